@@ -132,7 +132,9 @@ def ours(root: Path, packages: Iterable[str]) -> Files:
         for path in (root / folder).rglob("*")
         if path.is_file() and "__pycache__" not in path.parts
     }
-    kept = {name: path for name, path in found.items() if not name.startswith("deploy/bin/")}
+    kept = {
+        name: path for name, path in found.items() if not name.startswith(("deploy/bin/", "deploy/client/"))
+    }
     return {**kept, "LICENSE": root / "LICENSE"}
 
 

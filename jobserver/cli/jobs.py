@@ -28,8 +28,8 @@ from jobserver.cli.told import Told
 from jobserver.client import EndedJob, JobClient, Refused, Work
 from jobserver.client.core import ARROW, JSON, PARQUET, laid_over
 from jobserver.model import JobState
+from jobserver.model.code_names import is_address
 from jobserver.model.errors import BadRequest, TimedOut
-from jobserver.service.addresses import is_address
 
 CODES = {"FINISHED": 0, "ERROR": 3, "KILLED": 4}
 TIME_OVER = 5

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -448,6 +449,13 @@ def main() -> None:
         words = error.message if isinstance(error, JobServerError) else _of_a_file(error)
         typer.echo(harmless(words), err=True)
         sys.exit(1)
+    except ModuleNotFoundError:
+        if find_spec("jobserver.daemon") is not None:
+            raise
+        sys.exit(
+            "This command needs the whole package, and only its client is installed. "
+            "Uninstall ha-spark-job-server-client, then install ha-spark-job-server."
+        )
 
 
 def _of_a_file(error: OSError) -> str:

@@ -13,7 +13,7 @@ from rich.text import Text
 from jobserver.cli.told import Told
 from jobserver.client import JobClient, Refused
 from jobserver.model.errors import BadRequest, MoveRefused
-from jobserver.settings.units import seconds_of
+from jobserver.model.units import seconds_of
 
 LOOK = 0.5
 """Seconds between two looks at a server that drains."""

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from jobserver.service.addresses import is_address
+from jobserver.model.code_names import is_address
 
 SCRIPT = ":__main__"
 """The end of a main class that runs a module as a script."""

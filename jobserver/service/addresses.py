@@ -7,7 +7,6 @@ the address. `file:` and `local:` name files of that server.
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 import urllib.request
 from collections.abc import Awaitable, Callable
@@ -21,29 +20,16 @@ from urllib.parse import unquote, urlsplit
 
 from checkpoint.files import Content
 from jobserver.model import BinaryType
+from jobserver.model.code_names import scheme_of
 from jobserver.model.errors import JobLoadingFailed
 
-SCHEMES = frozenset({"http", "https", "ftp", "file", "local"})
-"""Schemes that existing clients use."""
 PIECE = 65_536
 MEBIBYTE = 2**20
-_SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):")
 
 Fetch = Callable[[str], Awaitable[tuple[BinaryType, Content]]]
 """The kind and the code at an address, which the caller closes if it is a file. Raises JobLoadingFailed, BadBinary."""
 Check = Callable[[BinaryType, Content], Awaitable[None]]
 """Raises BadBinary when the code cannot be of that kind."""
-
-
-def scheme_of(name: str) -> str | None:
-    """The scheme of an address, in lower case; None for the name of an upload. Pure."""
-    found = _SCHEME.match(name) if ":" in name else None
-    return None if found is None else found[1].lower()
-
-
-def is_address(name: str) -> bool:
-    """Whether it is an address that can be read. Pure."""
-    return scheme_of(name) in SCHEMES
 
 
 def kind_of(address: str) -> BinaryType:

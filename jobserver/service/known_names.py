@@ -11,7 +11,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 
 from jobserver.model import ContextState, References
-from jobserver.service.addresses import is_address
+from jobserver.model.code_names import is_address
 from jobserver.store.metadata import Metadata
 
 MOST = 1024

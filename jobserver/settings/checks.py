@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator
 from urllib.parse import urlsplit
 
 from jobserver.model.launch_spec import PROXY_USER, flatten
+from jobserver.model.units import duration_text as text
 from jobserver.settings.model import Settings
-from jobserver.settings.units import duration_text as text
 
 LOOPBACK = ("127.", "localhost", "::1")
 ANY_ADDRESS = ("0.0.0.0", "::")

@@ -7,8 +7,9 @@ import pytest
 
 from checkpoint.files import opened
 from jobserver.model import BinaryRef, BinaryType, JobSpec
+from jobserver.model.code_names import is_address
 from jobserver.model.errors import BadBinary, ContextInitFailed, JobLoadingFailed, NotFound
-from jobserver.service.addresses import fetcher, is_address, kind_of, refuse
+from jobserver.service.addresses import fetcher, kind_of, refuse
 from jobserver.service.binaries import Binaries, names_of_context
 from tests.fakes.database import FakeStore
 from tests.fakes.files import FaultyFiles

@@ -18,9 +18,10 @@ from pydantic import TypeAdapter
 from ha.diagram import arrows, mermaid
 from ha.ownership import TABLE, Phase
 from jobserver.model.diagrams import contexts, jobs
+from jobserver.model.units import seconds_of
 from jobserver.settings import Settings
 from jobserver.settings.loading import known_keys
-from jobserver.settings.units import Duration, seconds_of
+from jobserver.settings.units import Duration
 
 ROOT = Path(__file__).parent.parent.parent
 PICTURED = "docs/how-it-works.md"

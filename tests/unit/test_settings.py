@@ -11,11 +11,11 @@ from pydantic import ValidationError
 from jobserver.daemon.from_settings import driver_hosts
 from jobserver.daemon.predefined_contexts import check_predefined
 from jobserver.model.errors import SettingsRefused
+from jobserver.model.units import bytes_of, duration_text, seconds_of, size_text
 from jobserver.settings import Settings, defaults, load, secret_of, settings_of
 from jobserver.settings.document import default_file, page, schema
 from jobserver.settings.environment import filled
 from jobserver.settings.loading import known_keys
-from jobserver.settings.units import bytes_of, duration_text, seconds_of, size_text
 
 CONFIG = Path(__file__).parents[2] / "config"
 MANUAL = Path(__file__).parents[2] / "docs" / "settings.md"
