@@ -10,8 +10,20 @@ server:
   host: 127.0.0.1
   # Port that the server listens on.
   port: 8090
-  # URL at which the other servers reach this one; null: `http://<host>:<port>`.
+  # URL at which the other servers reach this one; null: `http://<host>:<port>`, with https if TLS is
+  # required.
   advertise: null
+  # File with the certificate of this server and its drivers, then those of intermediate authorities; null: no
+  # TLS. All files of certificates and keys are in PEM format, and are read again when they change.
+  tls_cert: null
+  # File with the private key of that certificate, without a password.
+  tls_key: null
+  # File with the authorities that certificates of servers and drivers are checked against; null: those of the
+  # system.
+  tls_ca: null
+  # With `tls_cert`: whether clients and drivers without TLS are refused. Set it to false while a cluster
+  # changes over.
+  tls_required: true
   # Folder of this server alone, for the files of its drivers, their output and cached binaries. On a local
   # disk.
   dir: jobserver-data/s1
@@ -49,6 +61,21 @@ zookeeper:
   call_timeout: 3s
   # Path in ZooKeeper below which each cluster keeps its data; created if it is missing.
   root: /jobserver
+  # File whose first line is a password of your choice, the same on all servers; they log in to ZooKeeper with
+  # it. null: everybody who reaches ZooKeeper may change the cluster's nodes.
+  password_file: null
+  # With `password_file`: whether the cluster's nodes are closed to all who lack the password. Set it to false
+  # while a cluster changes over.
+  password_required: true
+  # Whether connections to ZooKeeper are encrypted; `hosts` then names its ports for TLS.
+  tls: false
+  # File with the authorities that ZooKeeper's certificates and host names are checked against; null: those of
+  # the system.
+  tls_ca: null
+  # File with this server's client certificate, which ZooKeeper asks for by default.
+  tls_cert: null
+  # File with the private key of that certificate.
+  tls_key: null
 
 # The SQL database, the system of record: all jobs, contexts and uploads are in it.
 database:
@@ -64,7 +91,7 @@ database:
   # File with the password on its first line.
   password_file: null
   # Whether the connection to MySQL or MariaDB must be encrypted. With `tls_ca`, the database's certificate is
-  # checked. Certificates are read when the server starts.
+  # checked.
   tls: false
   # File with the certificates that the database's certificate is checked against; its host name is checked,
   # too.

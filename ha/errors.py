@@ -2,6 +2,7 @@
 
 HaError
 ├── CoordinationLost        ZooKeeper did not answer in time: nothing is known about the call
+│   └── AccessRefused       ZooKeeper does not let this server use the cluster's nodes
 └── SessionTimeoutRefused   ZooKeeper granted another session timeout than the configured one
 """
 
@@ -14,6 +15,10 @@ class HaError(Exception):
 
 class CoordinationLost(HaError):
     """ZooKeeper did not answer in time, or the connection broke during the call. It is unknown whether the call had an effect."""
+
+
+class AccessRefused(CoordinationLost):
+    """ZooKeeper does not let this server use the cluster's nodes. One that runs already goes on as if ZooKeeper were away."""
 
 
 class SessionTimeoutRefused(HaError):

@@ -12,6 +12,7 @@ import asyncio
 import errno
 import json
 import logging
+import ssl
 from collections.abc import Mapping
 
 import aiohttp
@@ -40,6 +41,7 @@ class PeerLinks(PeerWatch):
         headers: Mapping[str, str],
         ask_drivers: AskTheDrivers,
         *,
+        tls: ssl.SSLContext | None = None,
         connect_timeout: float = CONNECT_TIMEOUT,
         ask_timeout: float = ASK_TIMEOUT,
     ) -> None:
@@ -48,7 +50,7 @@ class PeerLinks(PeerWatch):
         self._ask_timeout = ask_timeout
         self._session = aiohttp.ClientSession(
             headers=headers,
-            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=60),
+            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=60, ssl=tls or True),
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=aiohttp.ClientTimeout(total=None),
         )

@@ -1,4 +1,4 @@
-"""The coordination port on ZooKeeper. The only module that imports kazoo.
+"""The coordination port on ZooKeeper. Only this module and `zookeeper_access.py` import kazoo.
 
 kazoo calls back from its own threads. All news goes into the event loop by `call_soon_threadsafe`, so only the loop uses the
 cache and the listener.
@@ -25,20 +25,23 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import (
     ConnectionLoss,
     KazooException,
+    NoAuthError,
     NodeExistsError,
     NoNodeError,
     OperationTimeoutError,
     SessionExpiredError,
 )
-from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandler
+from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.protocol.states import KazooState
 from kazoo.recipe.watchers import ChildrenWatch, DataWatch
 from kazoo.retry import KazooRetry
+from kazoo.security import OPEN_ACL_UNSAFE
 
 from ha.coordination import Elected, Link, Listener, NotElected, OwnerNode, ServerInfo
-from ha.errors import CoordinationLost, SessionTimeoutRefused
+from ha.errors import AccessRefused, CoordinationLost, SessionTimeoutRefused
 from ha.nodes import owner_data, owner_of, server_data, server_of
 from ha.picture import Picture, ignore
+from ha.zookeeper_access import Access, Sockets
 
 log = logging.getLogger(__name__)
 
@@ -71,11 +74,18 @@ class ZooKeeperCoordination:
         session_timeout: float,
         call_timeout: float = 3.0,
         root: str = "/jobserver/default",
+        access: Access | None = None,
     ) -> None:
+        self._access = access or Access()
         self._retry = KazooRetry(max_tries=-1, delay=0.05, backoff=2, max_delay=RECONNECT_DELAY)
-        handler = _ImpatientHandler(session_timeout * HANDSHAKE)
+        self._sockets = Sockets(session_timeout * HANDSHAKE, self._access.tls)
         self._client = KazooClient(
-            hosts, timeout=session_timeout, connection_retry=self._retry.copy(), handler=handler
+            hosts,
+            timeout=session_timeout,
+            connection_retry=self._retry.copy(),
+            handler=self._sockets,
+            auth_data=self._access.logins,
+            default_acl=self._access.acl,
         )
         self._root = root
         self._session_timeout = session_timeout
@@ -117,10 +127,17 @@ class ZooKeeperCoordination:
         connected = self._client.start_async()
         if not await asyncio.to_thread(connected.wait, max(self._call_timeout, self._session_timeout)):
             await self.stop()
-            raise CoordinationLost(f"no ZooKeeper answered at {self._client.hosts}")
+            why = f": {self._sockets.trouble}" if self._sockets.trouble else ""
+            raise CoordinationLost(f"no ZooKeeper answered at {self._client.hosts}{why}")
         await self._check_timeout()
         self._seen.link = Link.CONNECTED
-        await self._register()
+        try:
+            if self._access.password:
+                await self._set_access(self._root)
+            await self._register()
+        except AccessRefused:
+            await self.stop()
+            raise
         await asyncio.to_thread(self._watch_folders)
 
     async def stop(self) -> None:
@@ -224,6 +241,10 @@ class ZooKeeperCoordination:
             raise CoordinationLost(f"ZooKeeper gave no answer within {self._call_timeout:g} s") from error
         except _NO_ANSWER as error:
             raise CoordinationLost(f"the connection to ZooKeeper broke: {type(error).__name__}") from error
+        except NoAuthError as error:
+            raise AccessRefused(
+                f"ZooKeeper does not let this server use {self._root}: give all servers the same zookeeper.password_file"
+            ) from error
 
     async def _ignoring(self, expected: type[KazooException], result: Any) -> None:
         with contextlib.suppress(expected):
@@ -335,8 +356,10 @@ class ZooKeeperCoordination:
         me = self._announced()
         path = f"{self._root}/servers/{me.id}"
         folders = [f"{self._root}/{folder}" for folder in ("servers", "leader", "contexts")]
-        for folder in (*_parents(self._root), self._root, *folders):
-            await self._ignoring(NodeExistsError, self._client.create_async(folder))
+        for shared in _parents(self._root):  # other clusters, with other passwords, are below them, too
+            await self._make_folder(shared, OPEN_ACL_UNSAFE)
+        for folder in (self._root, *folders):
+            await self._make_folder(folder, self._access.acl)
         await self._ignoring(NoNodeError, self._client.delete_async(path))
         await self._call(self._client.create_async(path, server_data(me), ephemeral=True))
         if self._candidate:
@@ -346,6 +369,23 @@ class ZooKeeperCoordination:
                 f"{self._root}/leader/n-", me.id.encode(), ephemeral=True, sequence=True
             )
         )
+
+    async def _make_folder(self, path: str, acl: Any) -> None:
+        """Makes it unless it is there. Below a node that only others may change, ZooKeeper refuses even one that exists."""
+        try:
+            await self._ignoring(NodeExistsError, self._client.create_async(path, acl=acl))
+        except AccessRefused:
+            if await self._call(self._client.exists_async(path)) is None:
+                raise
+
+    async def _set_access(self, path: str) -> None:
+        """Gives our access list to a node and all below it: nodes inherit none, and may be older than the password."""
+        with contextlib.suppress(NoNodeError):
+            acl, _ = await self._call(self._client.get_acls_async(path))
+            if acl != self._access.acl:
+                await self._call(self._client.set_acls_async(path, self._access.acl))
+            for name in await self._call(self._client.get_children_async(path)):
+                await self._set_access(f"{path}/{name}")
 
     # watches (called from kazoo's threads)
 
@@ -432,17 +472,6 @@ class ZooKeeperCoordination:
             return True
 
         return changed
-
-
-class _ImpatientHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no types
-    """kazoo's threads, but an attempt to reach a host takes `limit` seconds at most, since a host without power never answers."""
-
-    def __init__(self, limit: float) -> None:
-        super().__init__()
-        self._limit = limit
-
-    def create_connection(self, *args: Any, timeout: float, **kwargs: Any) -> Any:
-        return super().create_connection(*args, timeout=min(timeout, self._limit), **kwargs)
 
 
 @dataclass(slots=True, eq=False)

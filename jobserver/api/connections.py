@@ -10,10 +10,13 @@ import asyncio
 import contextlib
 import logging
 import resource
+import ssl
 from collections.abc import AsyncIterator
 from typing import cast
 
 from aiohttp import web
+
+from jobserver.api.tls_port import TlsPort
 
 log = logging.getLogger(__name__)
 
@@ -24,6 +27,11 @@ _BODY = b"Too many connections: try again later, or on another server."
 _REFUSAL = (
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain; charset=UTF-8\r\nRetry-After: 1\r\n"
     b"Connection: close\r\nContent-Length: %d\r\n\r\n%s" % (len(_BODY), _BODY)
+)
+_ADVICE = b"This server speaks TLS only: let its address begin with https://"
+_NOT_PLAIN = (
+    b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=UTF-8\r\n"
+    b"Connection: close\r\nContent-Length: %d\r\n\r\n%s" % (len(_ADVICE), _ADVICE)
 )
 
 
@@ -56,19 +64,41 @@ class _Refusal(asyncio.Protocol):
         open_one.close()
 
 
+class _TlsOnly(asyncio.Protocol):
+    """Answers 400 to plain HTTP. It reads first: to close with unread bytes would reset the connection."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+
+    def data_received(self, data: bytes) -> None:
+        self._transport.write(_NOT_PLAIN)
+        self._transport.close()
+
+
 @contextlib.asynccontextmanager
-async def listening(runner: web.AppRunner, host: str, port: int, most: int) -> AsyncIterator[int]:
+async def listening(
+    runner: web.AppRunner,
+    host: str,
+    port: int,
+    most: int,
+    tls: ssl.SSLContext | None = None,
+    *,
+    tls_required: bool = True,
+) -> AsyncIterator[int]:
     """Listens, and yields the port. At its end it takes no new connections; the runner ends the others. Raises OSError."""
     if runner.server is None:
         raise RuntimeError("the runner must be set up before it listens")
-    allow_files(most + SPARE_FILES)
+    allow_files(most + SPARE_FILES + (BACKLOG if tls else 0))
     door = BoundedConnections(runner.server, most)
-    loop = asyncio.get_running_loop()
-    server = await loop.create_server(door, host, port, backlog=BACKLOG, reuse_address=True)
-    try:
-        yield server.sockets[0].getsockname()[1]
-    finally:
-        server.close()
+    if tls is None:
+        loop = asyncio.get_running_loop()
+        server = await loop.create_server(door, host, port, backlog=BACKLOG, reuse_address=True)
+        with contextlib.closing(server):
+            yield server.sockets[0].getsockname()[1]
+    else:
+        with contextlib.closing(TlsPort(tls, door, _TlsOnly if tls_required else door, BACKLOG)) as both:
+            await both.listen(host, port)
+            yield both.sockets[0].getsockname()[1]
 
 
 def allow_files(needed: int) -> None:

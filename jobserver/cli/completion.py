@@ -36,11 +36,12 @@ def _names(
     from jobserver.client import JobClient
     from jobserver.model.errors import JobServerError
 
-    known = (
-        credentials.chosen() if credentials.PASSWORD in os.environ else None
-    )  # without it the shell would ask for the password
+    would_ask = os.environ.get(credentials.USER) and credentials.PASSWORD not in os.environ
     try:
-        client = JobClient(ctx.params["url"], patience=PATIENCE, credentials=known)
+        known = None if would_ask else credentials.chosen()
+        client = JobClient(
+            ctx.params["url"], patience=PATIENCE, credentials=known, ca=os.environ.get(credentials.CA)
+        )
         return [_Word(name) for name in sorted(names(client.read(path))) if name.startswith(incomplete)]
     except JobServerError:
         return []

@@ -1,6 +1,6 @@
 """The user for whom a command asks: `--user` or JOBSERVER_USER. The password is in JOBSERVER_PASSWORD, or is asked for.
 
-Credentials in a URL win.
+Without a user, JOBSERVER_TOKEN counts. Credentials in a URL win over both.
 """
 
 from __future__ import annotations
@@ -13,10 +13,11 @@ import sys
 from collections.abc import Mapping, Sequence
 from urllib.parse import urlsplit
 
-from jobserver.client import Credentials, JobClient, core
+from jobserver.client import Credentials, JobClient, Token, core
 from jobserver.model.errors import BadRequest, Unavailable
 
 USER, PASSWORD = "JOBSERVER_USER", "JOBSERVER_PASSWORD"
+TOKEN, CA = "JOBSERVER_TOKEN", "JOBSERVER_CA"
 PATIENCE = 15.0
 """Seconds for which a command looks for a server that answers: longer than a failover takes."""
 AT_ONCE = 1.0
@@ -37,7 +38,7 @@ def client(urls: Sequence[str], patience: float = PATIENCE) -> JobClient:
         if sys.stderr.isatty() or patience <= AT_ONCE:
             raise Unavailable(missing)
         print(f"{missing} Waiting for {patience:g} s.", file=sys.stderr)
-    return JobClient(addresses, patience=patience, credentials=chosen())
+    return JobClient(addresses, patience=patience, credentials=chosen(), ca=os.environ.get(CA))
 
 
 def _listens(url: str) -> bool:
@@ -54,16 +55,16 @@ def _listens(url: str) -> bool:
 
 
 @functools.cache
-def chosen() -> Credentials | None:
-    """The credentials in the environment; the password is asked for only once. None if no user is named. Raises BadRequest."""
+def chosen() -> Credentials | Token | None:
+    """The credentials in the environment; the password is asked for only once. None if there are none. Raises BadRequest."""
     return of(os.environ)
 
 
-def of(environment: Mapping[str, str]) -> Credentials | None:
+def of(environment: Mapping[str, str]) -> Credentials | Token | None:
     """The credentials in these variables. Raises BadRequest if there is no password and no terminal to ask for it."""
     name = environment.get(USER)
     if not name:
-        return None
+        return Token(environment[TOKEN]) if environment.get(TOKEN) else None
     password = environment.get(PASSWORD)
     if password is None:
         if not sys.stdin.isatty():

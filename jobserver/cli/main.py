@@ -41,6 +41,9 @@ StandbyOption = Annotated[
     Literal["cold", "warm", "hot"] | None,
     typer.Option(help="What is kept ready for a failover; overrides the settings."),
 ]
+TlsOption = Annotated[
+    bool, typer.Option("--tls", help="Encrypt connections, with certificates made for this cluster.")
+]
 GraceOption = Annotated[
     str,
     typer.Option(help="Time that running jobs have to end, like 30s; the others run again after the move."),
@@ -87,10 +90,19 @@ def options(
             help="Your name, if the servers want a login; the password is asked for, unless JOBSERVER_PASSWORD has it.",
         ),
     ] = None,
+    ca: Annotated[
+        Path | None,
+        typer.Option(
+            envvar="JOBSERVER_CA",
+            help="File with the authority of the servers' certificates; default: those that the system trusts.",
+        ),
+    ] = None,
 ) -> None:
     """Shared, long-lived Spark contexts that survive the death of their server and driver."""
     if user is not None:
         os.environ["JOBSERVER_USER"] = user
+    if ca is not None:
+        os.environ["JOBSERVER_CA"] = str(ca)
 
 
 @app.command()
@@ -134,11 +146,12 @@ def up(
         typer.Option("--mysql", help="Start a MariaDB for jobs and contexts; without it they are in SQLite."),
     ] = False,
     hdfs: Annotated[bool, typer.Option("--hdfs", help="Start an HDFS for the checkpoints.")] = False,
+    tls: TlsOption = False,
 ) -> None:
     """Run a cluster on this machine until Ctrl-C: ZooKeeper and some servers."""
     from jobserver.cli import up
 
-    sys.exit(up.run(directory, servers, port, standby, config, mysql=mysql, hdfs=hdfs))
+    sys.exit(up.run(directory, servers, port, standby, config, mysql=mysql, hdfs=hdfs, tls=tls))
 
 
 @app.command()

@@ -10,7 +10,7 @@ import typer
 
 from jobserver.cli.told import Told
 
-config_app = typer.Typer(help="Settings files, and users.", no_args_is_help=True)
+config_app = typer.Typer(help="Settings files, users and certificates.", no_args_is_help=True)
 db_app = typer.Typer(help="The database: its schema, old records, export and import.", no_args_is_help=True)
 checkpoint_app = typer.Typer(
     help="Checkpoints: list, check and remove them. No server is needed.", no_args_is_help=True
@@ -45,6 +45,33 @@ def config_check_users(
     from jobserver.cli import users
 
     users.check(file).show(as_json=as_json)
+
+
+@config_app.command("certificates")
+def config_certificates(
+    hosts: Annotated[
+        list[str] | None,
+        typer.Argument(help="Names and addresses of all servers, beside localhost.", metavar="[HOST]..."),
+    ] = None,
+    directory: Annotated[
+        Path,
+        typer.Option(
+            "--dir", help="Folder for the files; give it again to renew the certificate.", file_okay=False
+        ),
+    ] = Path("tls"),
+    days: Annotated[int, typer.Option(min=1, max=3650, help="For how long the certificate is valid.")] = 365,
+    as_json: JsonOption = False,
+) -> None:
+    """Make an authority and a certificate for trying TLS, and print the settings that name them."""
+    import yaml
+
+    from jobserver.local import certificates
+
+    made = certificates.make(directory, hosts or (), days)
+    advice = f"# Clients need only {made.ca.name}. Keep {made.ca_key.name} away from the servers."
+    Told(yaml.safe_dump({"server": made.settings}, sort_keys=False) + advice, made.settings).show(
+        as_json=as_json
+    )
 
 
 @config_app.command("check")

@@ -10,6 +10,7 @@ from tempfile import TemporaryFile
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.principals import read_users
 from jobserver.cli.told import Told
+from jobserver.daemon.encryption import encryption_of, zookeeper_access
 from jobserver.daemon.predefined_contexts import check_predefined
 from jobserver.daemon.preloading import check_code
 from jobserver.settings import Settings, database_url, load, secret_of
@@ -28,6 +29,8 @@ def check(file: Path) -> Told:
 
 
 def _check_files(settings: Settings) -> None:
+    encryption_of(settings)
+    zookeeper_access(settings.zookeeper)
     if settings.access.users_file is not None:
         read_users(settings.access.users_file)
     for name, path in settings.binaries.preload.items():

@@ -35,9 +35,10 @@ def run(
     *,
     mysql: bool = False,
     hdfs: bool = False,
+    tls: bool = False,
 ) -> int:
     """Runs the cluster. Returns the exit code: 0 if it was asked to end, 1 if every server has ended by itself."""
-    plan = Plan(directory, servers, port, base_sections(standby, config), mysql=mysql, hdfs=hdfs)
+    plan = Plan(directory, servers, port, base_sections(standby, config), mysql=mysql, hdfs=hdfs, tls=tls)
     try:
         with ending_signals(), running(plan) as cluster:
             announce(cluster)
@@ -84,6 +85,9 @@ def announce(cluster: LocalCluster) -> None:
     """Prints all addresses."""
     for server in cluster.picture.servers:
         typer.echo(f"{server.id}  {server.url}  (pid {server.pid})")
+    if cluster.ca is not None:
+        urls = shlex.quote(" ".join(server.url for server in cluster.picture.servers))
+        typer.echo(f"For commands: export JOBSERVER_URL={urls} JOBSERVER_CA={shlex.quote(str(cluster.ca))}")
     if cluster.mariadb is not None:
         typer.echo(f"MariaDB {cluster.mariadb.url}")
     typer.echo(

@@ -4,7 +4,7 @@ methods.
 Both know several servers and ask the next one when one does not answer. `core` decides that; they only send and wait.
 """
 
-from jobserver.client.core import ARROW, PARQUET, Credentials, EndedJob, Refused, Work
+from jobserver.client.core import ARROW, PARQUET, Credentials, EndedJob, Refused, Token, Work
 from jobserver.client.sync import JobClient
 
-__all__ = ["ARROW", "PARQUET", "Credentials", "EndedJob", "JobClient", "Refused", "Work"]
+__all__ = ["ARROW", "PARQUET", "Credentials", "EndedJob", "JobClient", "Refused", "Token", "Work"]

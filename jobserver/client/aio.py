@@ -17,7 +17,6 @@ from jobserver.client import core
 from jobserver.client.core import (
     JSON,
     PIECE,
-    UNSENT,
     Conversation,
     Conversations,
     Credentials,
@@ -25,8 +24,10 @@ from jobserver.client.core import (
     Pause,
     Response,
     Send,
+    Token,
     Work,
 )
+from jobserver.client.sync import trusting, unsent
 
 T = TypeVar("T")
 Progress = Callable[[Mapping[str, Any]], None]
@@ -38,8 +39,14 @@ class AsyncJobClient:
     """`JobClient` for asyncio, with the same methods: `async with AsyncJobClient([…]) as client`."""
 
     def __init__(
-        self, servers: Sequence[str], *, patience: float = 60.0, credentials: Credentials | None = None
+        self,
+        servers: Sequence[str],
+        *,
+        patience: float = 60.0,
+        credentials: Credentials | Token | None = None,
+        ca: str | Path | None = None,
     ) -> None:
+        self._tls = trusting(ca)
         self._talk = Conversations(servers, time.monotonic, patience, credentials)
         self._session: aiohttp.ClientSession | None = None
 
@@ -164,9 +171,10 @@ class AsyncJobClient:
                 headers=step.headers,
                 timeout=limit,
                 allow_redirects=False,
+                ssl=self._tls or True,
             )
-        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
-            return UNSENT
+        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
+            return unsent(error.__cause__)
         except _BROKEN:
             return None
         async with answer:

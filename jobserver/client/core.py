@@ -25,7 +25,7 @@ LONGEST_PAUSE = 2.0
 POLL = 20.0
 """Seconds that a server is asked to wait for the end of a job; after that it is asked again."""
 POLL_WITH_PROGRESS = 1.0
-CONNECTING = 5.0
+CONNECTING = 2.5
 """Seconds that a server may take to accept a connection. A machine that is off never does."""
 LATER = (429, 503)
 """Statuses that mean "not now": the next server is asked, or the same one later."""
@@ -50,6 +50,10 @@ TYPES = {
 }
 """The endings of files of code, and their content types."""
 
+_TLS_ADVICE = (
+    "The server must speak TLS, with a certificate for that host; name the file of its authority by --ca or JOBSERVER_CA,"
+    " in Python by ca="
+)
 _OPENING = re.compile(r"(?>\s|#.*|//.*)*+\{")
 """The brace that opens a whole configuration, behind comments."""
 
@@ -100,6 +104,26 @@ class Response:
 UNSENT = Response(0, b"")
 """Returned instead of a Response if the server could not be connected to, so that nothing was sent. After None, the request
 may have been carried out."""
+
+
+def untrusted(why: object) -> Response:
+    """Like UNSENT, for a server with which no TLS connection can be made. Waiting does not help."""
+    return Response(UNSENT.status, str(why).encode())
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """A token that `jobserver token create` has made, in the place of `Credentials`. Raises BadRequest."""
+
+    text: str = field(repr=False)
+
+    def __post_init__(self) -> None:
+        if not re.fullmatch(r"[!-~]+", self.text.strip()):
+            raise BadRequest("this is no token: a token is one word, as `jobserver token create` prints it")
+
+    def headers(self) -> dict[str, str]:
+        """The header that carries it (RFC 6750)."""
+        return {"Authorization": f"Bearer {self.text.strip()}"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,7 +202,7 @@ class Conversations:
         servers: Sequence[str],
         now: Callable[[], float],
         patience: float = 60.0,
-        credentials: Credentials | None = None,
+        credentials: Credentials | Token | None = None,
     ) -> None:
         addresses = [servers] if isinstance(servers, str) else servers
         self._servers = [server_of(address, credentials) for address in addresses]
@@ -209,6 +233,7 @@ class Conversations:
         """
         deadline = self._now() + self._patience
         trouble, asked = "no server was asked", 0
+        distrusted: set[int] = set()
         while True:
             server = self._servers[self._at]
             left = max(deadline - self._now(), 1.0)
@@ -222,6 +247,11 @@ class Conversations:
                 )
             heard = None if response is UNSENT else response
             trouble = f"{server.url} does not answer" if heard is None else _sentence(heard)
+            if heard is not None and heard.status == UNSENT.status:
+                trouble = f"no TLS connection to {server.url} can be made: {trouble}. {_TLS_ADVICE}"
+                distrusted.add(self._at)
+                if len(distrusted) == len(self._servers):
+                    raise Unavailable(trouble)
             self._at = (self._at + 1) % len(self._servers)
             asked += 1
             pause = _retry_after(response) if asked % len(self._servers) == 0 else 0.0
@@ -370,7 +400,7 @@ def ended(job: Mapping[str, Any]) -> EndedJob:
     return EndedJob(job["jobId"], job["status"], error=job.get("result"))
 
 
-def server_of(address: str, credentials: Credentials | None = None) -> Server:
+def server_of(address: str, credentials: Credentials | Token | None = None) -> Server:
     """The server at an address. Raises BadRequest.
 
     Credentials in the address (`http://name:password@host:8090`) win over the others.

@@ -53,6 +53,8 @@ def launcher_settings(settings: Settings, secret: str) -> LauncherSettings:
         async_max_lag=settings.checkpoint.async_max_lag,
         start_timeout=settings.driver.start_timeout,
         machine_named=settings.server.machine is not None,
+        tls_cert=settings.server.tls_cert,
+        tls_key=settings.server.tls_key,
     )
 
 

@@ -23,6 +23,7 @@ from jobserver.api.connections import listening
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.daemon import from_settings
 from jobserver.daemon.chores import FolderLimits, chores, clear_disk, remove_ended_checkpoints, retain
+from jobserver.daemon.encryption import plain_warning
 from jobserver.daemon.preloading import preload
 from jobserver.daemon.retention import Pace, Pruner
 from jobserver.daemon.watchdog import Watchdog
@@ -109,8 +110,17 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         stack.push_async_callback(parts.coordination.stop)
         stack.push_async_callback(runner.cleanup)
         await stack.enter_async_context(
-            listening(runner, settings.server.host, settings.server.port, settings.api.max_connections)
+            listening(
+                runner,
+                settings.server.host,
+                settings.server.port,
+                settings.api.max_connections,
+                parts.tls.accepting,
+                tls_required=parts.tls.required,
+            )
         )
+        if warning := plain_warning(settings.server):
+            log.warning(warning)
         stack.push_async_callback(core.registry.leave)
         interval = settings.ha.sweep_interval
         unasked = {

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import secrets
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from aiohttp import web
@@ -28,6 +29,7 @@ from jobserver.api.requests.principals import UsersFile
 from jobserver.daemon import from_settings
 from jobserver.daemon.assembly import Core, Ports, assemble
 from jobserver.daemon.callbacks import CallbackDelivery, CallbackSettings
+from jobserver.daemon.encryption import Encryption, encryption_of, zookeeper_access
 from jobserver.model.proxy_users import ProxyUsers
 from jobserver.owner import fail_points
 from jobserver.peers.http import SECRET_HEADER, HttpPeers
@@ -52,20 +54,26 @@ class Parts:
     links: PeerLinks
     callbacks: CallbackDelivery
     app: web.Application
+    tls: Encryption
 
 
 def wire(settings: Settings, store: Metadata) -> Parts:
     """Builds the parts of a server. Call it in the event loop."""
     secret = from_settings.cluster_secret(settings)
+    tls = encryption_of(settings)
+    connect = partial(DriverLink.connect, tls=tls.connecting, tls_required=tls.required)
     coordination = ZooKeeperCoordination(
         settings.zookeeper.hosts,
         session_timeout=settings.zookeeper.session_timeout,
         call_timeout=settings.zookeeper.call_timeout,
         root=f"{settings.zookeeper.root}/{settings.cluster.name}",
+        access=zookeeper_access(settings.zookeeper),
     )
     me = _identity(settings)
-    links = PeerLinks(me, {SECRET_HEADER: secret}, LostOwners(coordination, store, DriverLink.connect))
-    peers = HttpPeers(secret)
+    links = PeerLinks(
+        me, {SECRET_HEADER: secret}, LostOwners(coordination, store, connect), tls=tls.connecting
+    )
+    peers = HttpPeers(secret, tls.connecting)
     trouble = TroubleCount()
     ports = Ports(
         me=me,
@@ -74,6 +82,7 @@ def wire(settings: Settings, store: Metadata) -> Parts:
         store=store,
         files=WatchedFiles(from_settings.checkpoint_files(settings), trouble),
         launcher=ProcessLauncher(from_settings.launcher_settings(settings, secret)),
+        connect=connect,
         start_lock=machine_lock(from_settings.archive_dir(settings) / "warming.lock"),
         fetch=_fetch(settings),
         reached=fail_points.from_environment(os.environ),
@@ -92,7 +101,7 @@ def wire(settings: Settings, store: Metadata) -> Parts:
         leads=lambda: coordination.leader == me.id,
         now=store.now,
     )
-    return Parts(core, coordination, peers, links, callbacks, _app(settings, core.service, internal))
+    return Parts(core, coordination, peers, links, callbacks, _app(settings, core.service, internal), tls)
 
 
 def _fetch(settings: Settings) -> Fetch:

@@ -27,6 +27,7 @@ from jobserver.driver.lifetime import Lifetime
 from jobserver.driver.listener import Listener
 from jobserver.driver.startup import read_config, start_spark_jvm, write_private
 from jobserver.model.protocol import HURRY, MOVED
+from jobserver.model.tls import accepting
 
 if TYPE_CHECKING:  # it imports Spark, which has to wait until the JVM starts
     from jobserver.driver.driver import Driver
@@ -109,8 +110,9 @@ def main() -> None:
 
 def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> None:
     """Start the JVM and Spark, and serve until the JVM has ended."""
+    tls = accepting(config.tls_cert, config.tls_key) if config.tls_cert else None
     # listens early: servers may connect before the driver is ready, and wait
-    listener = Listener(config.bind_host, config.secret)
+    listener = Listener(config.bind_host, config.secret, tls=tls)
     courtesy = Courtesy()
     if config.warm_up:
         # in a thread of its own: the signal may interrupt the main thread in the middle of such a change

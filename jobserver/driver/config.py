@@ -23,6 +23,7 @@ class DriverConfig:
 
     * `checkpoint_root`: a path or URL; empty: the driver has no checkpoint.
     * `bind_host`: where it listens. `host`: where servers and executors reach it; empty: at `bind_host`.
+    * `tls_cert`, `tls_key`: the files with which it offers TLS to servers; empty: it offers none.
     * `proxy_user`: the user for whom Spark works, if it is not the user of the process.
     """
 
@@ -35,6 +36,8 @@ class DriverConfig:
     hdfs: HdfsAccess | None = None
     bind_host: str = "127.0.0.1"
     host: str = ""
+    tls_cert: str = ""
+    tls_key: str = ""
     spark_conf: Mapping[str, str] = field(default_factory=dict)
     java_executable: str = "java"
     java_options: tuple[str, ...] = ()

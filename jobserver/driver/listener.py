@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import secrets
 import socket
+import ssl
 import struct
 import threading
 import time
@@ -16,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from queue import SimpleQueue
 
+from jobserver.driver.tls_socket import TlsSocket
 from jobserver.model.protocol import (
     PIECE,
     VERSION,
@@ -43,7 +45,7 @@ _LARGEST_PROOF = 4096
 class Connection:
     """A connection to a peer that knows the secret. All threads may write; writing never raises an error."""
 
-    def __init__(self, sock: socket.socket) -> None:
+    def __init__(self, sock: socket.socket | TlsSocket) -> None:
         self._socket = sock
         self.lock = threading.RLock()
         self.open = True
@@ -109,9 +111,10 @@ class Connection:
 
 
 class Listener:
-    """Listens as soon as it is made, and accepts connections after `serve`."""
+    """Listens as soon as it is made, and accepts connections after `serve`. With `tls`, peers may ask for encryption."""
 
-    def __init__(self, host: str, secret: str) -> None:
+    def __init__(self, host: str, secret: str, *, tls: ssl.SSLContext | None = None) -> None:
+        self._tls = tls
         self._secret = secret
         self._socket = socket.create_server((host, 0))
         self.port: int = self._socket.getsockname()[1]
@@ -140,31 +143,41 @@ class Listener:
             threading.Thread(target=self._attend, args=(sock,), name="reader", daemon=True).start()
 
     def _attend(self, sock: socket.socket) -> None:
-        with contextlib.closing(sock), contextlib.suppress(OSError, EOFError, ProtocolError):
-            if not _proven(sock, self._secret):
-                return
-            connection = Connection(sock)
-            self._connections.add(connection)
-            threading.Thread(target=connection.flush_late, name="late-writer", daemon=True).start()
-            try:
-                for message in connection.received():
-                    self._received(connection, message)
-            finally:
-                self._connections.discard(connection)
-                connection.close()
+        """Let the peer prove that it knows the secret, and then serve it."""
+        with sock, contextlib.suppress(OSError, EOFError, ProtocolError), contextlib.ExitStack() as stack:
+            _prepare(sock)
+            nonce = secrets.token_hex(16)
+            sock.sendall(
+                frame({"t": "challenge", "version": VERSION, "nonce": nonce, "tls": bool(self._tls)})
+            )
+            sock.settimeout(PROOF_TIMEOUT)
+            peer: socket.socket | TlsSocket = sock
+            answer = recv_frame(peer, _LARGEST_PROOF)
+            if answer["t"] == "tls" and self._tls is not None:
+                sock.sendall(frame({"t": "tls"}))
+                peer = stack.enter_context(contextlib.closing(TlsSocket(sock, self._tls)))
+                answer = recv_frame(peer, _LARGEST_PROOF)
+            sock.settimeout(None)
+            if answer.get("version") == VERSION and proof_fits(self._secret, nonce, answer.get("proof")):
+                self._read(Connection(peer))
+
+    def _read(self, connection: Connection) -> None:
+        self._connections.add(connection)
+        threading.Thread(target=connection.flush_late, name="late-writer", daemon=True).start()
+        try:
+            for message in connection.received():
+                self._received(connection, message)
+        finally:
+            self._connections.discard(connection)
+            connection.close()
+            with connection.lock:  # a write that has begun ends before its socket is closed
+                pass
 
 
-def _proven(sock: socket.socket, secret: str) -> bool:
-    """Let the peer prove that it knows the secret; whether it does. Then the socket is ready for messages."""
+def _prepare(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     # a warm or hot driver gets no message for hours, but must notice when its server's machine is gone
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in KEEPALIVE.items():
         sock.setsockopt(socket.IPPROTO_TCP, option, value)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", SEND_TIMEOUT, 0))
-    nonce = secrets.token_hex(16)
-    sock.sendall(frame({"t": "challenge", "version": VERSION, "nonce": nonce}))
-    sock.settimeout(PROOF_TIMEOUT)
-    answer = recv_frame(sock, _LARGEST_PROOF)
-    sock.settimeout(None)
-    return answer.get("version") == VERSION and proof_fits(secret, nonce, answer.get("proof"))

@@ -6,6 +6,7 @@ DIR/cluster.json         addresses and pids, while the cluster runs
 DIR/leftovers.json       processes that the next `up` has to end if this one is killed
 DIR/jobserver.db         SQL;   DIR/checkpoints/   the checkpoint store;   DIR/secret   the cluster's secret
 DIR/zookeeper/           the ZooKeeper server
+DIR/tls/                 with --tls: certificates (clients need ca.pem), and the password for ZooKeeper
 DIR/mariadb/             the MariaDB server, with --mysql;   DIR/hdfs/   NameNode and DataNode, with --hdfs
 DIR/s1/server.yaml       settings of server s1;   DIR/s1/server.log   its output
 DIR/s1/drivers/<id>/driver.json   a driver of s1: pid, pid_started, jvm_pid
@@ -27,6 +28,7 @@ import yaml
 
 from jobserver.local.ports import LOOPBACK
 from jobserver.local.processes import ProcessId
+from jobserver.model.errors import SettingsRefused
 from jobserver.settings import Settings, settings_of
 
 
@@ -55,6 +57,10 @@ class Layout:
     @property
     def zookeeper(self) -> Path:
         return self.root / "zookeeper"
+
+    @property
+    def tls(self) -> Path:
+        return self.root / "tls"
 
     @property
     def mariadb(self) -> Path:
@@ -116,6 +122,27 @@ def with_hdfs(base: Mapping[str, Any], hdfs: HdfsPlace) -> dict[str, Any]:
     conf = values.setdefault("driver", {}).setdefault("spark_conf", {})
     values["driver"]["spark_conf"] = {"spark.hadoop.dfs.replication": "1", **conf}
     return values
+
+
+def with_tls(base: Mapping[str, Any], layout: Layout, named: Mapping[str, str] | None) -> dict[str, Any]:
+    """The sections with TLS by the keys in `named`, and with ZooKeeper's nodes closed to others. Makes the password for that.
+
+    Without `named`, nodes that an earlier start has closed are opened again.
+    """
+    values = {name: dict(base.get(name) or {}) for name in ("server", "zookeeper")}
+    password = layout.tls / "zookeeper-password"
+    if named is not None:
+        values["server"] |= named
+        values["zookeeper"] |= {"tls": True, **named}
+        if not password.exists():
+            write_atomically(password, secrets.token_hex(32) + "\n")
+    elif values["server"].get("tls_cert"):
+        raise SettingsRefused(
+            "server.tls_cert is set, but a local cluster makes its own certificates: leave it out, and say --tls."
+        )
+    if password.exists():
+        values["zookeeper"] |= {"password_file": str(password), "password_required": named is not None}
+    return {**base, **values}
 
 
 def server_values(

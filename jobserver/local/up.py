@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import IO, Any
 
 import jobserver
-from jobserver.local import class_archive
+from jobserver.client.sync import connection_to, trusting
+from jobserver.local import certificates, class_archive
 from jobserver.local import layout as files
 from jobserver.local.hdfs import LocalHdfs, fetch_jar
 from jobserver.local.java import find_java
@@ -42,7 +43,7 @@ class Plan:
     """What to start. `base` holds the sections of a settings file; `port` is the first server's, the others follow.
 
     `mysql`: the cluster has a MariaDB of its own, whatever database `base` names. `hdfs`: the cluster has an HDFS of its own
-    for its checkpoints, unless `base` names another place.
+    for its checkpoints, unless `base` names another place. `tls`: all connections but those to HDFS are encrypted.
     """
 
     directory: Path
@@ -51,6 +52,7 @@ class Plan:
     base: Mapping[str, Any] = field(default_factory=dict)
     mysql: bool = False
     hdfs: bool = False
+    tls: bool = False
 
 
 class LocalCluster:
@@ -66,6 +68,7 @@ class LocalCluster:
         self._prepare_database = prepare_database
         self._zookeeper: ZooKeeperNode | None = None
         self._hdfs: LocalHdfs | None = None
+        self._tls: certificates.Certificates | None = None
         self._picture: ClusterPicture | None = None
         self._lock: IO[bytes] | None = None
 
@@ -81,6 +84,11 @@ class LocalCluster:
         """Addresses and pids. Only after `start`."""
         assert self._picture is not None
         return self._picture
+
+    @property
+    def ca(self) -> Path | None:
+        """The file of the authority that clients have to trust; None without TLS. Only after `start`."""
+        return None if self._tls is None else self._tls.ca
 
     @property
     def zookeeper(self) -> ZooKeeperNode:
@@ -164,7 +172,9 @@ class LocalCluster:
         _refuse_busy(list(ports.values()))
         files.ensure_secret(self.layout)
         self._zookeeper = single(self.layout.zookeeper, free_ports(1)[0])
+        self._zookeeper.tls = self._tls = certificates.make(self.layout.tls) if self.plan.tls else None
         base: Mapping[str, Any] = self._with_database(java) if self.plan.mysql else self.plan.base
+        base = files.with_tls(base, self.layout, self._tls.settings if self._tls else None)
         if self.plan.hdfs:
             base = self._with_hdfs(java, base)
         settings = [
@@ -202,12 +212,15 @@ class LocalCluster:
         base = unpacked(java, files.archive_cache(os.environ) / "mariadb")
         self.mariadb = MariaDbServer(self.layout.mariadb, free_ports(1)[0], base)
         self.mariadb.install()
+        if self._tls is not None:
+            self.mariadb.options = (f"--ssl-cert={self._tls.cert}", f"--ssl-key={self._tls.key}")
         self.mariadb.launch()
         self._note_leftovers()
         database = {
             **(self.plan.base.get("database") or {}),
             "url": self.mariadb.url,
             "password_file": str(self.mariadb.password_file),
+            **({"tls": True, "tls_ca": str(self.ca)} if self.ca else {}),
         }
         return {**self.plan.base, "database": database}
 
@@ -260,7 +273,7 @@ class LocalCluster:
                     raise LocalPartFailed(
                         f"Server {server_id} could not start: {child.last_words()}\n(its whole log: {child.log})"
                     )
-                if healthy(waiting[server_id]):
+                if healthy(waiting[server_id], ca=self.ca):
                     del waiting[server_id]
             if waiting and time.monotonic() > deadline:
                 names = ", ".join(waiting)
@@ -271,7 +284,8 @@ class LocalCluster:
 
     def url(self, server_id: str) -> str:
         """The URL of a server."""
-        return f"http://{LOOPBACK}:{self.plan.port + int(server_id.removeprefix('s')) - 1}"
+        scheme = "https" if self.plan.tls else "http"
+        return f"{scheme}://{LOOPBACK}:{self.plan.port + int(server_id.removeprefix('s')) - 1}"
 
     def _publish(self) -> None:
         servers = tuple(
@@ -304,9 +318,9 @@ def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def healthy(url: str, timeout: float = 1.0) -> bool:
+def healthy(url: str, timeout: float = 1.0, ca: Path | None = None) -> bool:
     """Whether a server answers GET /healthz with 200."""
-    connection = http.client.HTTPConnection(url.removeprefix("http://"), timeout=timeout)
+    connection = connection_to(url, timeout, trusting(ca))
     try:
         connection.request("GET", "/healthz")
         return connection.getresponse().status == 200

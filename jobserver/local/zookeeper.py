@@ -12,7 +12,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from jobserver.local.certificates import Certificates
 from jobserver.local.java import spark_jars
+from jobserver.local.layout import write_atomically
 from jobserver.local.ports import LOOPBACK, busy_ports, free_ports
 from jobserver.local.processes import Child, end_children, start, wait_until
 from jobserver.model.errors import LocalPartFailed
@@ -50,6 +52,8 @@ class ZooKeeperNode:
     number: int = 1
     peers: Sequence[Peer] = field(default_factory=tuple)
     child: Child | None = None
+    tls: Certificates | None = None
+    """With these its port takes TLS, too, from clients with a certificate of the same authority."""
 
     @property
     def address(self) -> str:
@@ -65,12 +69,25 @@ class ZooKeeperNode:
         data.mkdir(parents=True, exist_ok=True)
         (data / "myid").write_text(f"{self.number}\n")
         config = self.directory / "zoo.cfg"
-        config.write_text(zoo_cfg(data, self.port, self.peers))
+        config.write_text(zoo_cfg(data, self.port, self.peers) + self._tls_cfg())
         logging = self.directory / "log4j2.properties"
         logging.write_text(LOG4J2)
         log = self.directory / "zookeeper.log"
         command = _command(java, config, logging)
         self.child = start("ZooKeeper", command, log=log, cwd=self.directory, env=os.environ)
+
+    def _tls_cfg(self) -> str:
+        if self.tls is None:
+            return ""
+        both = self.directory / "key-and-cert.pem"
+        write_atomically(both, self.tls.key.read_text() + self.tls.cert.read_text())
+        return (
+            "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n"
+            "client.portUnification=true\n"
+            "authProvider.x509=org.apache.zookeeper.server.auth.X509AuthenticationProvider\n"
+            f"ssl.keyStore.location={both}\n"
+            f"ssl.trustStore.location={self.tls.ca}\n"
+        )
 
     def wait_serving(self, timeout: float = START_TIMEOUT) -> None:
         """Returns when the server serves clients. If it does not, raises LocalPartFailed with the end of its log."""

@@ -2,7 +2,8 @@
 
 One TCP connection; each frame is a 4-byte big-endian length and a JSON object in UTF-8.
 
-1. The driver opens: ``{"t": "challenge", "version": 1, "nonce": "<hex>"}``.
+1. The driver opens: ``{"t": "challenge", "version": 1, "nonce": "<hex>"}``, with ``"tls": true`` if it has a certificate.
+   Then the other side may send ``{"t": "tls"}``; the driver answers the same, and all that follows is TLS.
 2. The other side answers: ``{"t": "proof", "version": 1, "proof": HMAC-SHA256(secret, nonce)}`` and the driver
    closes the connection if it does not fit.
 3. Requests carry a number: ``{"t": <request>, "n": 7, ...}``; each is answered once, in any order, by
@@ -64,11 +65,10 @@ import hashlib
 import hmac
 import json
 import signal
-import socket
 import struct
 from collections.abc import Iterator
 from enum import StrEnum
-from typing import Any
+from typing import Any, Protocol
 
 from jobserver.model import AttemptOutcome, ErrorInfo, OutcomeKind
 
@@ -196,7 +196,14 @@ async def read_frame(reader: asyncio.StreamReader) -> Message:
     return decode(await reader.readexactly(body_length(header)))
 
 
-def recv_frame(connection: socket.socket, limit: int = MAX_FRAME) -> Message:
+class Receiving(Protocol):
+    """A blocking socket, with or without TLS."""
+
+    def recv(self, most: int, /) -> bytes:
+        """The next bytes; none at the end."""
+
+
+def recv_frame(connection: Receiving, limit: int = MAX_FRAME) -> Message:
     """The next message from a blocking socket, of at most `limit` bytes. Raises ProtocolError, and EOFError at the end."""
     length = body_length(_recv_exactly(connection, _LENGTH.size))
     if length > limit:
@@ -204,16 +211,14 @@ def recv_frame(connection: socket.socket, limit: int = MAX_FRAME) -> Message:
     return decode(_recv_exactly(connection, length))
 
 
-def _recv_exactly(connection: socket.socket, count: int) -> bytes:
-    buffer = bytearray(count)
-    view = memoryview(buffer)
-    got = 0
-    while got < count:
-        size = connection.recv_into(view[got:])
-        if size == 0:
+def _recv_exactly(connection: Receiving, count: int) -> bytearray:
+    data = bytearray()
+    while len(data) < count:
+        piece = connection.recv(min(count - len(data), PIECE))
+        if not piece:
             raise EOFError
-        got += size
-    return bytes(buffer)
+        data += piece
+    return data
 
 
 def proof_of(secret: str, nonce: str) -> str:

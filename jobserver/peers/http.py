@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import ssl
 from typing import Any
 
 import aiohttp
@@ -25,10 +26,10 @@ GRACE = 2.0
 class HttpPeers:
     """The port `Peers` on one aiohttp session. Create and close it inside the event loop."""
 
-    def __init__(self, secret: str) -> None:
+    def __init__(self, secret: str, tls: ssl.SSLContext | None = None) -> None:
         self._session = aiohttp.ClientSession(
             headers={SECRET_HEADER: secret},
-            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=60),
+            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=60, ssl=tls or True),
             cookie_jar=aiohttp.DummyCookieJar(),
         )
         self._kept: dict[str, KeptConnection] = {}

@@ -148,14 +148,20 @@ def _one_password(s: Settings) -> Iterator[str]:
 
 
 def _tls_is_on_where_it_is_meant(s: Settings) -> Iterator[str]:
-    database = s.database
-    if not database.tls and any((database.tls_ca, database.tls_cert, database.tls_key)):
+    for name, section in (("database", s.database), ("zookeeper", s.zookeeper)):
+        if not section.tls and any((section.tls_ca, section.tls_cert, section.tls_key)):
+            yield (
+                f"{name}.tls is false, but certificates are named: the connection would not be encrypted. Set"
+                f" {name}.tls to true, or leave the certificates out."
+            )
+    for name, files in (("database", s.database), ("zookeeper", s.zookeeper), ("server", s.server)):
+        if (files.tls_cert is None) != (files.tls_key is None):
+            yield f"{name}.tls_cert and {name}.tls_key belong together: only one of them is set."
+    if s.server.tls_only and s.server.url.startswith("http://"):
         yield (
-            "database.tls is false, but certificates are named: the connection would not be encrypted. Set"
-            " database.tls to true, or leave the certificates out."
+            f"server.advertise is '{s.server.url}' and server.tls_cert is set: this server would refuse the others. Let"
+            " server.advertise begin with https://, or set server.tls_required to false."
         )
-    if (database.tls_cert is None) != (database.tls_key is None):
-        yield "database.tls_cert and database.tls_key belong together: only one of them is set."
 
 
 def _reachable_means_secret(s: Settings) -> Iterator[str]:

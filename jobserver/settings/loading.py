@@ -16,7 +16,7 @@ from pydantic_core import ErrorDetails
 from jobserver.model.errors import SettingsRefused
 from jobserver.settings.checks import unsafe_together
 from jobserver.settings.environment import filled
-from jobserver.settings.model import ClusterSettings, DatabaseSettings, Settings
+from jobserver.settings.model import ClusterSettings, DatabaseSettings, Settings, ZooKeeperSettings
 from jobserver.settings.yaml_files import SettingsLoader, fault_in
 
 _EXPECTED = {
@@ -69,6 +69,11 @@ def secret_of(cluster: ClusterSettings) -> str:
     if cluster.secret is not None:
         return cluster.secret.get_secret_value()
     return _first_line("cluster.secret_file", cluster.secret_file)
+
+
+def zookeeper_password(zookeeper: ZooKeeperSettings) -> str:
+    """The password with which servers log in to ZooKeeper; empty if there is none. Raises SettingsRefused."""
+    return _first_line("zookeeper.password_file", zookeeper.password_file)
 
 
 def database_url(database: DatabaseSettings, environ: Mapping[str, str]) -> str:

@@ -77,7 +77,16 @@ class ServerSettings(Section):
     port: Port = 8090
     """Port that the server listens on."""
     advertise: str | None = None
-    """URL at which the other servers reach this one; null: `http://<host>:<port>`."""
+    """URL at which the other servers reach this one; null: `http://<host>:<port>`, with https if TLS is required."""
+    tls_cert: LocalPath | None = None
+    """File with the certificate of this server and its drivers, then those of intermediate authorities; null: no TLS. All files
+    of certificates and keys are in PEM format, and are read again when they change."""
+    tls_key: LocalPath | None = None
+    """File with the private key of that certificate, without a password."""
+    tls_ca: LocalPath | None = None
+    """File with the authorities that certificates of servers and drivers are checked against; null: those of the system."""
+    tls_required: bool = True
+    """With `tls_cert`: whether clients and drivers without TLS are refused. Set it to false while a cluster changes over."""
     dir: LocalPath = Path("jobserver-data/s1")
     """Folder of this server alone, for the files of its drivers, their output and cached binaries. On a local disk."""
     machine: Annotated[str, Field(min_length=1)] | None = None
@@ -91,9 +100,14 @@ class ServerSettings(Section):
     """With `on_stop: drain`: longest time for these moves; then the server leaves. Requests have 30 s more. Safe: 30s to 10m."""
 
     @property
+    def tls_only(self) -> bool:
+        """Whether the server refuses plain HTTP."""
+        return self.tls_cert is not None and self.tls_required
+
+    @property
     def url(self) -> str:
         """The URL at which the other servers reach this one."""
-        return self.advertise or f"http://{self.host}:{self.port}"
+        return self.advertise or f"{'https' if self.tls_only else 'http'}://{self.host}:{self.port}"
 
     @property
     def advertised_host(self) -> str:
@@ -128,6 +142,20 @@ class ZooKeeperSettings(Section):
     """Longest wait for an answer from ZooKeeper. Safe: 1s to 4s."""
     root: Annotated[str, Field(pattern=r"^(/[A-Za-z0-9][A-Za-z0-9_.-]*)+$")] = "/jobserver"
     """Path in ZooKeeper below which each cluster keeps its data; created if it is missing."""
+    password_file: LocalPath | None = None
+    """File whose first line is a password of your choice, the same on all servers; they log in to ZooKeeper with it. null:
+    everybody who reaches ZooKeeper may change the cluster's nodes."""
+    password_required: bool = True
+    """With `password_file`: whether the cluster's nodes are closed to all who lack the password. Set it to false while a cluster
+    changes over."""
+    tls: bool = False
+    """Whether connections to ZooKeeper are encrypted; `hosts` then names its ports for TLS."""
+    tls_ca: LocalPath | None = None
+    """File with the authorities that ZooKeeper's certificates and host names are checked against; null: those of the system."""
+    tls_cert: LocalPath | None = None
+    """File with this server's client certificate, which ZooKeeper asks for by default."""
+    tls_key: LocalPath | None = None
+    """File with the private key of that certificate."""
 
 
 class DatabaseSettings(Section):
@@ -143,8 +171,7 @@ class DatabaseSettings(Section):
     password_file: LocalPath | None = None
     """File with the password on its first line."""
     tls: bool = False
-    """Whether the connection to MySQL or MariaDB must be encrypted. With `tls_ca`, the database's certificate is checked.
-    Certificates are read when the server starts."""
+    """Whether the connection to MySQL or MariaDB must be encrypted. With `tls_ca`, the database's certificate is checked."""
     tls_ca: LocalPath | None = None
     """File with the certificates that the database's certificate is checked against; its host name is checked, too."""
     tls_cert: LocalPath | None = None

@@ -64,6 +64,8 @@ class LauncherSettings:
     async_max_lag: float
     start_timeout: float
     machine_named: bool = False
+    tls_cert: Path | None = None
+    tls_key: Path | None = None
 
 
 class Launcher(Protocol):
@@ -151,7 +153,9 @@ class ProcessLauncher:
         self, spec: LaunchSpec, driver_id: str, secret: str, folder: Path, warm_up: bool
     ) -> Mapping[str, Any]:
         settings = self._settings
+        tls = {"tls_cert": settings.tls_cert, "tls_key": settings.tls_key}
         return {
+            **{key: str(file.absolute()) for key, file in tls.items() if file is not None},
             "driver_id": driver_id,
             "secret": secret,
             "bind_host": settings.listen_host,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol, Self
@@ -82,8 +83,15 @@ class DriverLink:
         self._later: asyncio.Handle | None = None
 
     @classmethod
-    async def connect(cls, driver: DriverRecord, *, timeout: float) -> Self:
-        """Connects and proves the secret. Raises LinkBroken."""
+    async def connect(
+        cls,
+        driver: DriverRecord,
+        *,
+        timeout: float,
+        tls: ssl.SSLContext | None = None,
+        tls_required: bool = False,
+    ) -> Self:
+        """Connects and proves the secret; encrypted if there is `tls` and the driver offers it. Raises LinkBroken."""
         writer: asyncio.StreamWriter | None = None
         try:
             async with asyncio.timeout(timeout):
@@ -93,14 +101,25 @@ class DriverLink:
                     raise LinkBroken(
                         f"the driver speaks protocol {challenge.get('version')}, this server {VERSION}"
                     )
+                if tls is not None and challenge.get("tls"):
+                    writer.write(frame({"t": "tls"}))
+                    await read_frame(reader)
+                    await writer.start_tls(tls, server_hostname=driver.host)
+                elif tls_required:
+                    raise LinkBroken(
+                        f"the driver at {driver.host}:{driver.port} was started without TLS, and server.tls_required is true"
+                    )
                 nonce = str(challenge.get("nonce"))
                 proof = {"t": "proof", "version": VERSION, "proof": proof_of(driver.secret, nonce)}
                 writer.write(frame(proof))
                 await writer.drain()
         except (OSError, RuntimeError, asyncio.IncompleteReadError, ProtocolError) as error:  # see _send
-            raise LinkBroken(
-                f"no connection to the driver at {driver.host}:{driver.port}: {error}"
-            ) from error
+            why = (
+                f"no answer within {timeout:g} s"
+                if isinstance(error, TimeoutError)
+                else str(error) or repr(error)
+            )
+            raise LinkBroken(f"no connection to the driver at {driver.host}:{driver.port}: {why}") from error
         else:
             proven, writer = writer, None
             return cls.over(reader, proven, driver.driver_id)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import ssl
 from collections.abc import Callable
 
 from jobserver.model import AttemptOutcome, AttemptRef, DriverRecord, ErrorInfo, OutcomeKind
@@ -52,6 +53,7 @@ class FakeDriver:
         self.unanswered = 0
         self.lose_replies_to: set[Request] = set()
         self.die_after: set[Request] = set()
+        self.tls: ssl.SSLContext | None = None
         self._nonce = ""
         self._waiting_for_warm: list[tuple[Message, asyncio.StreamWriter]] = []
         self._server: asyncio.Server | None = None
@@ -122,8 +124,12 @@ class FakeDriver:
         self._writers.add(writer)
         try:
             nonce = secrets.token_hex(8)
-            writer.write(frame({"t": "challenge", "version": VERSION, "nonce": nonce}))
+            writer.write(frame({"t": "challenge", "version": VERSION, "nonce": nonce, "tls": bool(self.tls)}))
             proof = await read_frame(reader)
+            if self.tls is not None and proof["t"] == "tls":
+                writer.write(frame({"t": "tls"}))
+                await writer.start_tls(self.tls)
+                proof = await read_frame(reader)
             if not proof_fits(self.record.secret, nonce, proof.get("proof")):
                 return
             while True:

@@ -18,6 +18,7 @@ from ha.processes import own_start_ticks
 from jobserver.driver.lifetime import Lifetime
 from jobserver.model import AttemptRef, OutcomeKind
 from jobserver.model.protocol import Message
+from jobserver.model.tls import accepting
 from tests.fakes.driver import FakeDriver
 from tests.fakes.known_jobs import KnownJobs
 
@@ -64,6 +65,8 @@ async def live(config: dict[str, object], ready: int) -> None:
     driver = ProcessDriver(os.getpid())
     driver.heard_at = time.monotonic()
     driver.record = replace(driver.record, driver_id=str(config["driver_id"]), secret=str(config["secret"]))
+    if "tls_cert" in config:
+        driver.tls = accepting(str(config["tls_cert"]), str(config["tls_key"]))
     await driver.start()
     line = {
         "host": "127.0.0.1",

@@ -27,6 +27,7 @@ from sqlalchemy.exc import DisconnectionError
 from sqlalchemy.pool import ConnectionPoolEntry, PoolProxiedConnection
 
 from jobserver.model.errors import BadConfig, TooLarge
+from jobserver.model.tls import BadCertificates, connecting
 from jobserver.store.engine.address import MysqlAddress, Tls
 
 CONNECT_TIMEOUT: Final = 3.0
@@ -192,27 +193,11 @@ def _tls(address: MysqlAddress) -> Mapping[str, Any]:
 
 
 def tls_context(tls: Tls) -> ssl.SSLContext:
-    """The context that encrypts connections and, if `ca` is given, checks the server. Raises BadConfig for unfit files.
-
-    The files are read once. So later ones are taken at this server's next start, and none can break a server that runs.
-    """
+    """The context that encrypts connections and, if `ca` is given, checks the server. Raises BadConfig for unfit files."""
     try:
-        context = ssl.create_default_context(cafile=tls.ca)
-        # Python 3.13 sets it, and then refuses the certificates that MySQL and many handbooks make
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        if tls.ca is None:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-        if tls.cert is not None:
-            # without a password here, a locked key would ask for one at the terminal
-            context.load_cert_chain(tls.cert, tls.key, password="")
-    except (OSError, ValueError) as error:
-        named = ", ".join(file for file in (tls.ca, tls.cert, tls.key) if file is not None)
-        raise BadConfig(
-            f"the certificates for the metadata store cannot be used: {error}; {named} must be readable files in PEM format,"
-            " the key without a password"
-        ) from error
-    return context
+        return connecting(tls.ca, tls.cert, tls.key, checked=tls.ca is not None)
+    except BadCertificates as error:
+        raise BadConfig(f"the certificates for the metadata store cannot be used: {error}") from error
 
 
 def _connect(

@@ -1,0 +1,64 @@
+"""What a server encrypts its connections with, by its settings. Reads certificates, and opens no connection."""
+
+from __future__ import annotations
+
+import ssl
+from dataclasses import dataclass
+
+from ha.zookeeper_access import Access
+from jobserver.daemon.from_settings import driver_hosts
+from jobserver.model import tls
+from jobserver.model.errors import SettingsRefused
+from jobserver.settings import ServerSettings, Settings, ZooKeeperSettings
+from jobserver.settings.checks import LOOPBACK
+from jobserver.settings.loading import zookeeper_password
+
+
+@dataclass(frozen=True, slots=True)
+class Encryption:
+    """`accepting`: for the server's port. `connecting`: to other servers and to drivers. None where the settings name no files.
+
+    `required`: clients and drivers without TLS are refused.
+    """
+
+    accepting: ssl.SSLContext | None = None
+    connecting: ssl.SSLContext | None = None
+    required: bool = False
+
+
+def encryption_of(settings: Settings) -> Encryption:
+    """Raises SettingsRefused, also for a certificate that servers with the same `tls_ca` would refuse."""
+    server = settings.server
+    try:
+        if server.tls_cert is None or server.tls_key is None:
+            return Encryption(connecting=tls.connecting(server.tls_ca) if server.tls_ca else None)
+        accepting, connecting = tls.accepting(server.tls_cert, server.tls_key), tls.connecting(server.tls_ca)
+    except tls.BadCertificates as error:
+        raise SettingsRefused(f"The certificates of section server cannot be used: {error}.") from error
+    for host, who in ((server.advertised_host, "this server"), (driver_hosts(settings)[1], "its drivers")):
+        if why := tls.refusal(accepting, connecting, host):
+            raise SettingsRefused(
+                f"server.tls_cert {server.tls_cert} would be refused at {host}, where servers reach {who}: {why}. It must"
+                " be valid now, name that host, and come from an authority in server.tls_ca."
+            )
+    return Encryption(accepting, connecting, server.tls_required)
+
+
+def zookeeper_access(chosen: ZooKeeperSettings) -> Access:
+    """How ZooKeeper is spoken to. Raises SettingsRefused."""
+    try:
+        context = tls.connecting(chosen.tls_ca, chosen.tls_cert, chosen.tls_key) if chosen.tls else None
+    except tls.BadCertificates as error:
+        raise SettingsRefused(f"The certificates of section zookeeper cannot be used: {error}.") from error
+    return Access(context, zookeeper_password(chosen), chosen.password_required)
+
+
+def plain_warning(server: ServerSettings) -> str | None:
+    """What a server has to say at its start if other machines can speak plain HTTP to it."""
+    if server.host.startswith(LOOPBACK) or server.tls_only:
+        return None
+    cure = "server.tls_required to true" if server.tls_cert else "server.tls_cert and server.tls_key"
+    return (
+        f"other machines can reach this server without TLS at {server.host}:{server.port}: passwords, tokens, the cluster's"
+        f" secret and all data can be read on the network. Set {cure}"
+    )

@@ -1,0 +1,124 @@
+"""TLS contexts that follow their files: each new connection uses the certificates that are in them at that moment.
+
+Connections that are open go on. Files that cannot be used, such as a new certificate beside the old key, change nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import ssl
+import threading
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, Self
+
+log = logging.getLogger(__name__)
+
+File = Path | str
+
+
+class BadCertificates(OSError):
+    """Files of certificates or of a key cannot be used. The text names them."""
+
+
+def accepting(cert: File, key: File) -> ssl.SSLContext:
+    """The context of the side that listens. Raises BadCertificates."""
+
+    def read() -> ssl.SSLContext:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(cert, key, password="")  # else a locked key asks at the terminal
+        return context
+
+    return _Following(read, (cert, key))
+
+
+def connecting(
+    ca: File | None, cert: File | None = None, key: File | None = None, *, checked: bool = True
+) -> ssl.SSLContext:
+    """The context of the side that connects. Raises BadCertificates.
+
+    The other side must have a certificate for its host name from an authority in `ca`, or without `ca` from one that the
+    system trusts; unless it is not `checked`. `cert` and `key`: our own, if it asks for one.
+    """
+
+    def read() -> ssl.SSLContext:
+        context = ssl.create_default_context(cafile=ca)
+        # Python 3.13 sets it, and then refuses the certificates that MySQL and many handbooks make
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        if not checked:
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+        if cert is not None:
+            context.load_cert_chain(cert, key, password="")
+        return context
+
+    return _Following(read, (ca, cert, key))
+
+
+def refusal(listener: ssl.SSLContext, caller: ssl.SSLContext, host: str) -> str | None:
+    """Why the caller would refuse the listener's certificate at this host; None if it would not. Opens no connection."""
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = caller.wrap_bio(back, there, server_hostname=host)
+    server = listener.wrap_bio(there, back, server_side=True)
+    try:
+        for side in (client, server, client, server, client):
+            with contextlib.suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except ssl.SSLCertVerificationError as error:
+        return error.verify_message.rstrip(".")
+    return None
+
+
+class _Following(ssl.SSLContext):
+    """Hands each connection to the context that was read last.
+
+    Libraries take one context for their whole life, and a context never forgets an authority: so it cannot be changed in place.
+    """
+
+    def __new__(cls, *_: object) -> Self:
+        return super().__new__(cls, ssl.PROTOCOL_TLS_CLIENT)
+
+    def __init__(self, read: Callable[[], ssl.SSLContext], files: Sequence[File | None]) -> None:
+        self._read = read
+        self._files = [Path(file) for file in files if file is not None]
+        self._names = ", ".join(map(str, self._files))
+        self._lock = threading.Lock()
+        self._seen = list(map(_mark, self._files))
+        self._context = self._usable()
+
+    def wrap_socket(self, *args: Any, **kwargs: Any) -> ssl.SSLSocket:
+        return self._current().wrap_socket(*args, **kwargs)
+
+    def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
+        return self._current().wrap_bio(*args, **kwargs)
+
+    def _current(self) -> ssl.SSLContext:
+        with self._lock:
+            marks = list(map(_mark, self._files))
+            if marks != self._seen:
+                self._seen = marks
+                try:
+                    self._context = self._usable()
+                    log.info("the certificates in %s were read again", self._names)
+                except BadCertificates as error:
+                    log.error("changed certificates cannot be used, so the older ones stay: %s", error)
+            return self._context
+
+    def _usable(self) -> ssl.SSLContext:
+        try:
+            return self._read()
+        except (OSError, ValueError) as error:
+            raise BadCertificates(
+                f"{error}; {self._names} must be readable and in PEM format, and a key must belong to its certificate"
+                " and have no password"
+            ) from error
+
+
+def _mark(file: Path) -> tuple[int, int, int] | None:
+    """What differs once a file was written, replaced or made readable."""
+    try:
+        found = file.stat()
+    except OSError:
+        return None
+    return found.st_ctime_ns, found.st_size, found.st_ino
