@@ -27,7 +27,9 @@ from jobserver.api import (
     metrics,
     objects,
     pages,
+    passes,
     saved,
+    visitors,
 )
 from jobserver.api.envelopes import Answer, Streamed, error_answer, internal_error, text_answer
 from jobserver.api.metrics import COUNTERS, Metrics
@@ -82,6 +84,9 @@ HANDLERS: dict[Route, Handler] = {
     Route.POST_QUERY: saved.put_query,
     Route.DELETE_QUERY: saved.delete_query,
     Route.LIST_OPERATIONS: history.list_operations,
+    Route.TIMELINE: history.list_timeline,
+    Route.ME: visitors.me,
+    Route.PAGE_PASS: visitors.page_pass,
     Route.LIST_DATA: binaries.list_data,
     Route.POST_DATA: binaries.post_data,
     Route.DELETE_DATA: binaries.delete_data,
@@ -185,14 +190,29 @@ class _Api:
         self._metrics.answered(route, request.method, answer.status, time.perf_counter() - began)
         if "Origin" in request.headers:
             answer = _shared(answer, cors.shared(request, self._limits.trusted_origins))
+            if self._has_pass(request):
+                answer = _shared(answer, {"Access-Control-Expose-Headers": "*"})
+        if answer.status == 401 and request.headers.get("X-Requested-With") == "page":
+            # the page has its own form; with a challenge the browser would open one, too
+            answer = replace(
+                answer, headers={k: v for k, v in answer.headers.items() if k != "WWW-Authenticate"}
+            )
         return await self._stream(answer, request) if isinstance(answer, Streamed) else _response(answer)
+
+    def _has_pass(self, request: web.Request) -> bool:
+        """Whether the request comes from the page of a server of this cluster."""
+        shown = request.headers.get(passes.HEADER)
+        return shown is not None and passes.holds(
+            self._limits.secret, request.headers.get("Origin", ""), shown, self._service.store.now()
+        )
 
     async def _answer(self, request: web.Request) -> tuple[Answer | Streamed, Route | None]:
         found: Target | None = None
         try:
             method = effective_method(request.method, request.query.get(METHOD))
             found = target(method, request.rel_url.raw_path)
-            cors.check_change(request, method, self._limits.trusted_origins)
+            if not self._has_pass(request):
+                cors.check_change(request, method, self._limits.trusted_origins)
             who = await self._principals.admit(request.headers, NEEDS[found.route])
             query = _query(request, found.route, reads=method == "GET")
             call = Call(self._service, self._limits, found.name, query, request, found.item, who)

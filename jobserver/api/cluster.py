@@ -4,19 +4,23 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import Any
 
 from ha.coordination import ServerInfo
 from ha.draining import state_of
-from jobserver.api.envelopes import Answer, failed, json_answer, ok
+from jobserver.api.envelopes import Answer, failed, instant, json_answer, ok
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.parameters import Flag, Span, Word
+from jobserver.model import timeline
 from jobserver.service.contexts import ContextView
 
 TO = Word("to", "Server that takes the context over; the best placed one if absent.")
 GRACE = Span("grace", "How long running jobs may go on; those that have not ended then run again.")
 KEEP_DRIVER = Flag("keep-driver", "The other server adopts the running driver.")
 KEEP_DRIVERS = Flag("keep-drivers", "The other servers adopt the running drivers.")
+GONE_FOR = timedelta(days=3)
+"""How long a server is listed after it has left: over a weekend."""
 
 
 async def health(call: Call) -> Answer:
@@ -39,7 +43,18 @@ async def cluster(call: Call) -> Answer:
     owned = Counter(node.server for node in coordination.owners.values())
     servers = [_server(info, owned[name], names) for name, info in sorted(coordination.servers.items())]
     shown = [_context(view) for view in contexts]
-    return json_answer({"servers": servers, "leader": coordination.leader, "contexts": shown})
+    return json_answer(
+        {"servers": servers, "leader": coordination.leader, "contexts": shown, "gone": await _gone(call)}
+    )
+
+
+async def _gone(call: Call) -> list[dict[str, Any]]:
+    store = call.service.store
+    entries = await store.audit.timeline(timeline.OF_SERVERS, call.limits.max_list, store.now() - GONE_FOR)
+    return [
+        {"id": entry.target, "url": entry.detail["url"], "state": entry.action, "since": instant(entry.at)}
+        for entry in timeline.gone(entries, call.service.coordination.servers)
+    ]
 
 
 def _server(info: ServerInfo, owned: int, names: Mapping[str, str]) -> dict[str, Any]:

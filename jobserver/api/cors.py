@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Protocol
 
+from jobserver.api import passes
 from jobserver.api.envelopes import Answer, error_answer, text_answer
 from jobserver.api.requests.rejections import foreign_page
 from jobserver.model.origins import origin_of
@@ -69,12 +70,14 @@ def preflight(asked: Request, override: str | None, trusted: Collection[str]) ->
         return None
     if wanted not in _METHODS:
         return text_answer(f"CORS: invalid method '{wanted[:50]}'", 400)
-    foreign = _by_foreign_page(asked, trusted)
+    names = asked.headers.get("Access-Control-Request-Headers", "")
+    # a preflight only names the header of a pass; the request that follows is refused unless its pass holds
+    with_pass = passes.HEADER.lower() in names.lower().replace(" ", "").split(",")
+    foreign = _by_foreign_page(asked, trusted) and not with_pass
     if foreign and (override or wanted).upper() not in READS:
         return error_answer(foreign_page(asked.headers["Origin"]))
     methods = READS if foreign and override is None else _METHODS  # by `_method` a POST can be a read
     allowed = {"Access-Control-Allow-Methods": ", ".join(methods), "Access-Control-Max-Age": "1800"}
-    names = asked.headers.get("Access-Control-Request-Headers")
     if names and _speakable(names):
         allowed["Access-Control-Allow-Headers"] = names
     return Answer(200, b"", headers=allowed)

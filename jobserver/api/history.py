@@ -1,12 +1,18 @@
-"""The past: the states of a job, and the audit."""
+"""The past: the states of a job, the audit, and the timeline."""
 
 from __future__ import annotations
 
+from datetime import timedelta
+from typing import Any
+
 from jobserver.api.envelopes import Answer, instant, json_answer
 from jobserver.api.requests.calls import Call
-from jobserver.api.requests.parameters import Whole
+from jobserver.api.requests.parameters import Moment, Whole
+from jobserver.model.history import Operation
+from jobserver.model.timeline import OF_SERVERS, Kind
 
-LIMIT = Whole("limit", "Most operations to list.", lowest=0)
+LIMIT = Whole("limit", "Most entries to list.", lowest=0)
+SINCE = Moment("since", "Only what has happened then or later; the last 30 days if absent.")
 
 
 async def job_history(call: Call) -> Answer:
@@ -43,3 +49,18 @@ async def list_operations(call: Call) -> Answer:
             for operation in await call.service.store.audit.newest(most)
         ]
     )
+
+
+async def list_timeline(call: Call) -> Answer:
+    """GET /timeline: failovers, moves, and servers that came and went, newest first."""
+    store = call.service.store
+    since = SINCE.read(call.query) or store.now() - timedelta(days=30)
+    entries = await store.audit.timeline(tuple(Kind), call.limits.length(LIMIT.read(call.query)), since)
+    return json_answer([_entry(entry) for entry in entries])
+
+
+def _entry(entry: Operation) -> dict[str, Any]:
+    head = {"at": instant(entry.at), "kind": entry.action}
+    if entry.action in OF_SERVERS:
+        return {**head, "server": entry.target}
+    return {**head, "server": entry.server, "context": entry.target, **entry.detail}

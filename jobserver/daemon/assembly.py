@@ -17,6 +17,7 @@ from checkpoint.files import FileStore
 from ha.coordination import Coordination, ServerInfo
 from ha.deaths import LocalDeaths, WatchDeaths
 from jobserver.daemon import from_settings
+from jobserver.daemon.timeline import TimelineWriter
 from jobserver.model import BinaryRef, ContextRecord
 from jobserver.model.errors import JobServerError
 from jobserver.owner.answers import Answers
@@ -95,6 +96,7 @@ class Core:
     rebalancer: Rebalancer | None
     silent_drivers: SilentDrivers
     writes: WriteWatch
+    timeline: TimelineWriter
 
 
 def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
@@ -116,6 +118,7 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
     )
     standbys = _standbys(settings, ports, pool)
     silent_drivers = SilentDrivers(ports.store, ports.connect, lambda: standbys.hot)
+    timeline = TimelineWriter(ports.me, ports.coordination, ports.store)
     registry.use(
         KeeperParts(
             me=ports.me,
@@ -125,6 +128,7 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
             times=_times(settings),
             url_of=registry.url_of,
             ended=registry.ended,
+            to_timeline=timeline.add,
         )
     )
     standbys.taking_over = registry.takes_over
@@ -158,6 +162,7 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
         rebalancer=_rebalancer(settings, ports, service.switchover),
         silent_drivers=silent_drivers,
         writes=writes,
+        timeline=timeline,
     )
 
 

@@ -108,6 +108,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         stack.push_async_callback(runner.cleanup)
         await _announce(parts)
         stack.push_async_callback(parts.coordination.stop)
+        stack.push_async_callback(core.timeline.stop)
         stack.push_async_callback(runner.cleanup)
         await stack.enter_async_context(
             listening(
@@ -128,6 +129,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
             "callbacks": parts.callbacks.run(),
             "silent-drivers": core.silent_drivers.run(),
             "writes": core.writes.run(),
+            "timeline": core.timeline.run(),
             "removal": remove_ended_checkpoints(core),
             "disk": clear_disk(from_settings.drivers_folder(settings), interval),
         }

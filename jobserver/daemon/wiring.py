@@ -149,6 +149,7 @@ def _app(settings: Settings, service: Service, internal: web.Application) -> web
         proxy_users=ProxyUsers(settings.access.proxy_users),
         job_defaults=nested(settings.contexts.job_defaults),
         trusted_origins=frozenset(settings.access.origins),
+        secret=from_settings.cluster_secret(settings).encode(),
     )
     users = settings.access.users_file
     app = make_app(service, limits, None if users is None else UsersFile(users))

@@ -9,6 +9,9 @@ from typing import Any, Final
 
 from jobserver.model import JobState
 
+NOBODY: Final = ""
+"""The principal of what has happened by itself: entries of the timeline."""
+
 
 @dataclass(frozen=True, slots=True)
 class JobMove:

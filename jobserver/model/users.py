@@ -108,7 +108,7 @@ class User:
     @property
     def caller(self) -> Caller:
         """The user as handlers see them."""
-        return Caller(self.name, "*" in self.permissions)
+        return Caller(self.name, "*" in self.permissions, frozenset(filter(self.may, PERMISSIONS)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +117,8 @@ class Caller:
 
     name: str
     unrestricted: bool = False
+    permissions: frozenset[str] = frozenset()
+    """Those of `PERMISSIONS` that the caller has."""
 
 
 def users_of(document: Any) -> dict[str, User]:

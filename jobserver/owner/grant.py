@@ -15,10 +15,11 @@ from jobserver.owner.writes import LIVING, answered
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """The right to write under a new epoch, and the context as read after it was granted."""
+    """The right to write under a new epoch, and the context as read after it was granted. `source`: the owner before."""
 
     fence: Fence
     context: ContextRecord
+    source: str | None
 
 
 async def grant(
@@ -41,7 +42,7 @@ async def grant(
     context = await answered(context_id, lambda: parts.store.context(context_id))
     if context is None or context.state not in LIVING:
         return ContextEnded()
-    return Grant(fence, context)
+    return Grant(fence, context, row.owner)
 
 
 async def _raise_fence(parts: TakeoverParts, me: ServerInfo, row: FenceRow, fence: Fence) -> bool:

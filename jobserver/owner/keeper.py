@@ -46,6 +46,7 @@ from jobserver.model import ContextState, ErrorInfo, Failover, JobRecord
 from jobserver.model.errors import ContextInitFailed, MoveRefused, OwnerUnavailable
 from jobserver.model.errors import Superseded as SupersededError
 from jobserver.model.protocol import MOVED, Message, Request
+from jobserver.model.timeline import cause_after, of_context
 from jobserver.owner.candidacy import Candidacy
 from jobserver.owner.driver_watch import DriverWatch
 from jobserver.owner.ending import ContextEnd
@@ -83,6 +84,7 @@ class ContextKeeper:
         self._needless = False
         self.watch = DriverWatch(context_id, parts.times, self._give_up_driver)
         self._moves = Moves()
+        self._cause: str | None = None  # of the next takeover
         self._answered = False
         self.candidacy = Candidacy(
             context_id, parts, self._background, takeover=lambda: self._takeover, post=self.post
@@ -222,6 +224,7 @@ class ContextKeeper:
             self._step.cancel()
             self._clock.enter(decision.state.phase.value)
         self._state = decision.state
+        self._cause = cause_after(self._cause, event)
         for action in decision.actions:
             await self._carry_out(action)
         if self._state.phase is Phase.WATCHING:
@@ -331,7 +334,10 @@ class ContextKeeper:
             if takeover.is_failover
             else None
         )
+        cause, self._cause = self._cause, None
         await takeover.publish(failover)
+        if failover is not None:
+            self._parts.to_timeline(of_context(takeover.context.name, failover, takeover.source, cause))
         self._reached(Point.PUBLISHED)
         if takeover.context.state is ContextState.STOPPING:
             await self.ending.stop()

@@ -11,6 +11,7 @@ from typing import ParamSpec, Protocol, TypeVar
 from checkpoint.files import FileStore
 from ha.coordination import Coordination, ServerInfo
 from jobserver.model import ContextRecord, DriverRecord
+from jobserver.model.history import Operation
 from jobserver.model.launch_spec import LaunchSpec
 from jobserver.owner.fail_points import Reach, nowhere
 from jobserver.owner.jobs.context_jobs import JobsSettings
@@ -85,3 +86,4 @@ class KeeperParts:
     times: KeeperTimes
     url_of: Callable[[str], str | None]
     ended: Callable[[str], None]
+    to_timeline: Callable[[Operation], None]

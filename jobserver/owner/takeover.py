@@ -96,6 +96,7 @@ class Takeover:
         self.how = "adopted"
         self.is_failover = False
         self.damage: tuple[str, ...] = ()
+        self.source: str | None = None  # the owner before
 
     # Facts
 
@@ -165,6 +166,7 @@ class Takeover:
         if not isinstance(granted, Grant):
             return granted
         self._context, self._fence, self._driver = granted.context, granted.fence, granted.context.driver
+        self.source = granted.source
         self._writes = FencedWrites(self._parts.store, granted.fence, self._superseded)
         self.is_failover = granted.context.state is not ContextState.STARTED
         return Granted(granted.fence.epoch, self._driver is not None)

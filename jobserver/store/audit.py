@@ -1,14 +1,16 @@
-"""The audit: what operators and clients did to the cluster, appended and never changed."""
+"""The audit: what operators and clients did to the cluster. The timeline shares its table; rows are never changed."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 from dataclasses import replace
+from datetime import datetime
 from typing import Any
 
 from sqlalchemy import Connection, Row, Select, insert, select
 
-from jobserver.model.history import Operation
+from jobserver.model.history import NOBODY, Operation
 from jobserver.store.acceptance import check_storable
 from jobserver.store.engine.database import Database
 from jobserver.store.rows import instant, json_text, micros
@@ -46,8 +48,18 @@ class AuditLog:
 
     async def newest(self, limit: int) -> list[Operation]:
         """The last operations, newest first."""
-        query = newest_of(limit)
+        return await self._read(newest_of(limit).where(audit.c.principal != NOBODY))
 
+    async def timeline(
+        self, kinds: Collection[str], limit: int, since: datetime | None = None
+    ) -> list[Operation]:
+        """The last entries of the timeline that are of these kinds, newest first."""
+        query = newest_of(limit).where(
+            audit.c.principal == NOBODY, audit.c.action.in_([str(kind) for kind in kinds])
+        )
+        return await self._read(query if since is None else query.where(audit.c.at >= micros(since)))
+
+    async def _read(self, query: Select[Any]) -> list[Operation]:
         def run(connection: Connection) -> list[Operation]:
             return [_operation_of(row) for row in connection.execute(query)]
 

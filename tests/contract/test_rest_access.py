@@ -174,3 +174,21 @@ def test_a_server_does_not_start_with_a_users_file_that_it_cannot_use(tmp_path: 
 
 async def test_without_a_users_file_credentials_are_not_looked_at(rest: Rest) -> None:
     assert (await rest("GET", "/jobs", headers=basic("stranger"))).status == 200
+
+
+async def test_everybody_who_is_known_learns_what_they_may_do(guarded: Rest, rest: Rest) -> None:
+    for name, may in [
+        ("root", sorted(PERMISSIONS)),
+        ("reader", ["binaries:read", "jobs:read"]),
+        ("nobody", []),
+    ]:
+        assert (await guarded("GET", "/me", headers=basic(name))).json == {"name": name, "permissions": may}
+    assert (await guarded("GET", "/me")).status == (await guarded("POST", "/pass")).status == 401
+    assert (await rest("GET", "/me")).json == {"name": None, "permissions": sorted(PERMISSIONS)}
+
+
+async def test_a_pass_is_no_login_and_the_page_gets_no_challenge(guarded: Rest) -> None:
+    page = {"Origin": guarded.base, "X-Requested-With": "page"}
+    issued = (await guarded("POST", "/pass", headers=page | basic("root"))).json["pass"]
+    reply = await guarded("POST", "/contexts/c", headers={**page, "X-Page-Pass": issued})
+    assert (reply.status, reply.headers.get("WWW-Authenticate")) == (401, None)

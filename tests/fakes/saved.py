@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, Protocol, TypeVar
 
 from jobserver.model import JobRecord
-from jobserver.model.history import Operation
+from jobserver.model.history import NOBODY, Operation
 from jobserver.model.saved import Callback, CallbackState, SavedConfig, SavedQuery
 from jobserver.store.acceptance import check_storable
 from jobserver.store.audit import LONGEST_TARGET
@@ -156,8 +156,17 @@ class FakeAuditLog:
         await self._call("add_operation", lambda: self._rows.append(written))
 
     async def newest(self, limit: int) -> list[Operation]:
+        return await self._newest(limit, lambda one: one.principal != NOBODY)
+
+    async def timeline(
+        self, kinds: Collection[str], limit: int, since: datetime | None = None
+    ) -> list[Operation]:
+        return await self._newest(
+            limit, lambda one: one.principal == NOBODY and one.action in kinds and one.at >= (since or one.at)
+        )
+
+    async def _newest(self, limit: int, wanted: Callable[[Operation], bool]) -> list[Operation]:
         def newest() -> list[Operation]:
-            numbered = sorted(enumerate(self._rows), key=lambda one: (one[1].at, one[0]), reverse=True)
-            return [operation for _, operation in numbered[: max(limit, 0)]]
+            return sorted(filter(wanted, self._rows), key=lambda one: one.at)[::-1][: max(limit, 0)]
 
         return await self._call("newest_operations", newest)

@@ -276,6 +276,22 @@ OPERATIONS: dict[Route, Operation] = {
         (Reply(200, "Operations.", array(ref("Operation"))),),
         parameters=(history.LIMIT,),
     ),
+    Route.TIMELINE: Operation(
+        "server",
+        "Failovers and moves of contexts, and servers that came and went, newest first.",
+        (Reply(200, "The timeline.", array(ref("TimelineEntry"))),),
+        parameters=(history.LIMIT, history.SINCE),
+    ),
+    Route.ME: Operation(
+        "server",
+        "Who the caller is, and what they may do.",
+        (Reply(200, "`name` is null where nobody has to log in.", ref("Me")),),
+    ),
+    Route.PAGE_PASS: Operation(
+        "server",
+        "For the page: a pass with which other servers take its requests, in the header `X-Page-Pass`.",
+        (Reply(200, "The pass, and the servers that the page can reach.", ref("Pass")),),
+    ),
     Route.LIST_DATA: Operation(
         "data", "Paths of data files, as jobs open them.", (Reply(200, "Paths.", array(schemas.TEXT)),)
     ),
@@ -344,7 +360,9 @@ OPERATIONS: dict[Route, Operation] = {
         "server", "This description.", (Reply(200, "OpenAPI 3.1.", {"type": "object"}),)
     ),
     Route.PAGE: Operation(
-        "server", "A page that shows the cluster.", (Reply(200, "HTML.", schemas.TEXT, "text/html"),)
+        "server",
+        "The page: queries, jobs and the cluster.",
+        (Reply(200, "HTML.", schemas.TEXT, "text/html"),),
     ),
     Route.DOCS: Operation(
         "server",

@@ -14,7 +14,7 @@ from jobserver.api.requests.names import NAMES
 from jobserver.api.requests.parameters import Parameter
 from jobserver.api.requests.statements import ARGS, BY_NAME, LIMIT, SQL
 from jobserver.api.requests.submissions import CHOICES, CONTEXT, MAIN_CLASS, NUMBERS
-from jobserver.model import BinaryType, ContextState, JobState
+from jobserver.model import BinaryType, ContextState, JobState, timeline
 
 Schema = dict[str, Any]
 
@@ -162,6 +162,22 @@ SCHEMAS: dict[str, Schema] = {
             "server": TEXT,
         }
     ),
+    "TimelineEntry": record(
+        {
+            "at": {"type": "string", "format": "date-time"},
+            "kind": {"type": "string", "enum": [kind.value for kind in timeline.Kind]},
+            "server": {**TEXT, "description": "The one that came or went, or the new owner of the context."},
+        },
+        context=TEXT,
+        **{"from": nullable(TEXT)},
+        how=TEXT,
+        why=TEXT,
+        seconds=NUMBER,
+        steps={"type": "object", "additionalProperties": NUMBER},
+        damage=array(TEXT),
+    ),
+    "Me": record({"name": nullable(TEXT), "permissions": array(TEXT)}),
+    "Pass": record({"pass": TEXT, "servers": array(TEXT)}),
     "DataFile": record({"result": record({"filename": TEXT})}),
     "Cluster": record(
         {
@@ -172,6 +188,10 @@ SCHEMAS: dict[str, Schema] = {
                 "stay there because the drain was asked to keep them.",
             },
             "leader": nullable(TEXT),
+            "gone": {
+                **array(record({"id": TEXT, "url": TEXT, "state": TEXT, "since": TEXT})),
+                "description": "Servers that were `stopped` or `lost` in the last three days, and are not back.",
+            },
             "contexts": {
                 **array({"type": "object"}),
                 "description": "`owner` is who owns a context under the `epoch` beside it; null while it changes hands.",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -42,6 +43,8 @@ class ApiLimits:
     """Whether requests may name a user for whom Spark works."""
     trusted_origins: frozenset[str] = frozenset()
     """Origins whose pages may do what the server's own page may, in the form of `origin_of`."""
+    secret: bytes = field(default_factory=secrets.token_bytes, repr=False, compare=False)
+    """Signs the passes of the page. All servers of a cluster have the same."""
     job_defaults: Mapping[str, Any] = field(default_factory=dict)
     """Configuration that lies under that of every job."""
     max_binaries: int = 100

@@ -20,13 +20,14 @@ from typing import Protocol
 import yaml
 
 from jobserver.api.requests.rejections import not_allowed, not_authenticated
+from jobserver.api.requests.routes import ANY_USER
 from jobserver.model.errors import SettingsRefused
-from jobserver.model.users import NOBODY, Caller, User, users_of
+from jobserver.model.users import NOBODY, PERMISSIONS, Caller, User, users_of
 from jobserver.settings.yaml_files import TextLoader, fault_in
 
 log = logging.getLogger(__name__)
 
-ANONYMOUS = Caller("anonymous", unrestricted=True)
+ANONYMOUS = Caller("anonymous", unrestricted=True, permissions=PERMISSIONS)
 LOOK_EVERY = 2.0
 """Seconds between two looks whether the users file has changed."""
 HASHES_AT_ONCE = 2
@@ -72,7 +73,7 @@ class UsersFile:
         user = await self._user(given)
         if user is None:
             raise not_authenticated(supplied=True)
-        if not user.may(permission):
+        if permission != ANY_USER and not user.may(permission):
             raise not_allowed()
         return user.caller
 

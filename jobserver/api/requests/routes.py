@@ -54,6 +54,9 @@ class Route(StrEnum):
     POST_QUERY = "post_query"
     DELETE_QUERY = "delete_query"
     LIST_OPERATIONS = "list_operations"
+    TIMELINE = "timeline"
+    ME = "me"
+    PAGE_PASS = "page_pass"
     LIST_DATA = "list_data"
     POST_DATA = "post_data"
     DELETE_DATA = "delete_data"
@@ -157,6 +160,9 @@ _TABLE: dict[str, tuple[str, dict[tuple[str, _Shape], Route]]] = {
         },
     ),
     "audit": ("GET", {("GET", ()): Route.LIST_OPERATIONS}),
+    "timeline": ("GET", {("GET", ()): Route.TIMELINE}),
+    "me": ("GET", {("GET", ()): Route.ME}),
+    "pass": ("POST", {("POST", ()): Route.PAGE_PASS}),
     "data": (
         "GET, POST, DELETE, PUT",
         {
@@ -236,6 +242,8 @@ def _decoded(element: str) -> str:
 
 OPEN: None = None
 """For everybody: monitors, pages, and the description of the API."""
+ANY_USER = ""
+"""For all who have logged in, whatever their permissions."""
 NEEDS: dict[Route, str | None] = {
     Route.LIST_BINARIES: "binaries:read",
     Route.GET_BINARY: "binaries:read",
@@ -273,6 +281,9 @@ NEEDS: dict[Route, str | None] = {
     Route.POST_QUERY: "jobs:start",
     Route.DELETE_QUERY: "jobs:delete",
     Route.LIST_OPERATIONS: "cluster:read",
+    Route.TIMELINE: "cluster:read",
+    Route.ME: ANY_USER,
+    Route.PAGE_PASS: ANY_USER,
     Route.LIST_DATA: "data:read",
     Route.POST_DATA: "data:upload",
     Route.DELETE_DATA: "data:delete",

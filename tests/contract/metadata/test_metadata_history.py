@@ -169,3 +169,18 @@ async def test_what_a_group_of_writes_did_and_did_not_do_is_told_of_each(store: 
     for name in names:
         moves = await states_of(store, name)
         assert moves == ([(0, JobState.QUEUED), (1, JobState.RUNNING)] if name in taken else [])
+
+
+async def test_the_timeline_and_the_audit_do_not_show_each_other(store: Store) -> None:
+    await store.audit.add(Operation(after(1), "", "joined", "first"))
+    await store.audit.add(Operation(after(2), "", "lost", "second"))
+    await store.audit.add(Operation(after(2), "", "joined", "third"))
+    await store.audit.add(Operation(after(3), "", "move", "of another kind"))
+    await store.audit.add(Operation(after(4), "eve", "lost", "of a user"))
+
+    async def targets(*limits):
+        return [one.target for one in await store.audit.timeline(("joined", "lost"), *limits)]
+
+    assert await targets(10) == ["third", "second", "first"]
+    assert await targets(10, after(2)) == await targets(2) == ["third", "second"]
+    assert [one.target for one in await store.audit.newest(10)] == ["of a user"]

@@ -1,0 +1,99 @@
+"""The timeline: failovers and moves of contexts, and servers that come and go. Pure.
+
+Its entries are operations that nobody ordered. They are kept and removed together with those of the audit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from enum import StrEnum
+
+from ha.coordination import ServerInfo
+from ha.events import DriverLost, Event, OwnerDead, OwnerSeen, OwnerVanished, TakeOverAsked
+from jobserver.model import Failover
+from jobserver.model.history import NOBODY, Operation
+
+
+class Kind(StrEnum):
+    """What has happened. A server is LOST when it has left without saying that it stops."""
+
+    FAILOVER = "failover"
+    MOVE = "move"
+    JOINED = "joined"
+    STOPPED = "stopped"
+    LOST = "lost"
+
+
+OF_SERVERS = (Kind.JOINED, Kind.STOPPED, Kind.LOST)
+
+
+def cause_after(cause: str | None, event: Event) -> str | None:
+    """Why a context needs a takeover, after one more event. `cause`: what was known before it."""
+    match event:
+        case OwnerDead(node=node):
+            return f"the process of {node.server} has ended"
+        case TakeOverAsked(node=node):
+            return f"{node.server} handed it over"
+        case OwnerVanished():
+            return cause or "its owner stopped, gave it up, or lost its session with ZooKeeper"
+        case DriverLost(why=why):
+            return f"its driver was lost: {why}"
+        case OwnerSeen():
+            return None
+    return cause
+
+
+def of_context(name: str, failover: Failover, source: str | None, cause: str | None) -> Operation:
+    """The entry for a takeover by the server that writes it. `source`: the owner before."""
+    kind = Kind.MOVE if failover.kind.startswith("moved-") else Kind.FAILOVER
+    detail = {
+        "from": source,
+        "how": failover.kind,
+        "why": cause or "it had no owner",
+        "seconds": failover.seconds,
+        "steps": dict(failover.steps),
+        "damage": list(failover.damage),
+    }
+    return Operation(failover.at, NOBODY, kind.value, name, detail)
+
+
+def of_server(kind: Kind, server: ServerInfo, at: datetime) -> Operation:
+    """The entry for a server that joins or stops."""
+    return Operation(
+        at, NOBODY, kind.value, server.id, {"url": server.url, "incarnation": server.incarnation}
+    )
+
+
+def missing(entries: Sequence[Operation], living: Mapping[str, ServerInfo], at: datetime) -> list[Operation]:
+    """What has to be added to the `entries` about servers (newest first), so that they agree with who lives."""
+    latest = _latest(entries)
+    same = {
+        name
+        for name, entry in latest.items()
+        if name in living and entry.detail["incarnation"] == living[name].incarnation
+    }
+    lost = [
+        Operation(at, NOBODY, Kind.LOST.value, name, entry.detail)
+        for name, entry in latest.items()
+        if name not in same and entry.action == Kind.JOINED
+    ]
+    joined = [
+        of_server(Kind.JOINED, server, at)
+        for name, server in sorted(living.items())
+        if name not in same or latest[name].action == Kind.LOST
+    ]
+    return lost + joined
+
+
+def gone(entries: Sequence[Operation], living: Mapping[str, ServerInfo]) -> list[Operation]:
+    """The last entry of each server that has left and is not back. `entries`: about servers, newest first."""
+    last = _latest(entries).values()
+    return [entry for entry in last if entry.target not in living and entry.action != Kind.JOINED]
+
+
+def _latest(entries: Sequence[Operation]) -> dict[str, Operation]:
+    latest: dict[str, Operation] = {}
+    for entry in entries:
+        latest.setdefault(entry.target, entry)
+    return latest
