@@ -201,6 +201,8 @@ DATA = "data"
 """Where uploaded data files lie."""
 PROBES = "probes"
 """Where servers write to see whether the store takes data."""
+TOKENS = "access.tokens"
+"""Hashes of the clients' tokens. With the dot, no release takes the folder for that of a context."""
 OTHERS = frozenset({"binaries", "results", "logs", DATA, PROBES})
 """Folders below the root that belong to no context."""
 

@@ -29,6 +29,7 @@ from jobserver.api import (
     pages,
     passes,
     saved,
+    tokens,
     visitors,
 )
 from jobserver.api.envelopes import Answer, Streamed, error_answer, internal_error, text_answer
@@ -73,6 +74,9 @@ HANDLERS: dict[Route, Handler] = {
     Route.DELETE_JOB: jobs.delete_job,
     Route.DELETE_JOBS: jobs.delete_jobs,
     Route.GET_JOB_HISTORY: history.job_history,
+    Route.LIST_TOKENS: tokens.list_tokens,
+    Route.POST_TOKEN: tokens.post_token,
+    Route.DELETE_TOKEN: tokens.delete_token,
     Route.LIST_CONFIGS: saved.list_configs,
     Route.GET_CONFIG: saved.get_config,
     Route.PUT_CONFIG: saved.put_config,
@@ -117,6 +121,8 @@ AUDITED: dict[Route, str] = {
     Route.DELETE_OBJECT: "delete object",
     Route.DELETE_JOB: "kill",
     Route.DELETE_JOBS: "kill all of a context",
+    Route.POST_TOKEN: "create token",
+    Route.DELETE_TOKEN: "withdraw token",
     Route.PUT_CONFIG: "save config",
     Route.POST_CONFIG: "save config",
     Route.DELETE_CONFIG: "delete config",

@@ -28,6 +28,10 @@ app = typer.Typer(
     context_settings={"help_option_names": ["-h", "--help"]},
     pretty_exceptions_enable=False,
 )
+token_app = typer.Typer(
+    help="Tokens, with which programs log in. These commands need --user.", no_args_is_help=True
+)
+app.add_typer(token_app, name="token")
 app.add_typer(config_app, name="config")
 app.add_typer(db_app, name="db")
 app.add_typer(checkpoint_app, name="checkpoint")
@@ -450,6 +454,45 @@ def logs(
     from jobserver.cli.credentials import client
 
     output.follow(client(url), job, follow=follow, as_json=as_json)
+
+
+@token_app.command("create")
+def token_create(
+    name: Annotated[str, typer.Argument(help="What it is for, like nightly-report.")],
+    permission: Annotated[
+        list[str], typer.Option(help="One of your permissions, like jobs or jobs:read; repeatable.")
+    ],
+    expires: Annotated[str, typer.Option(help="For how long it is valid, like 12h.")] = "90d",
+    as_json: JsonOption = False,
+    url: UrlsOption = DEFAULT_URLS,
+) -> None:
+    """Make a token that acts as you, and print it."""
+    from jobserver.cli import tokens
+    from jobserver.cli.credentials import client
+
+    tokens.show_new(client(url).create_token(name, permission, expires=expires), as_json=as_json)
+
+
+@token_app.command("list")
+def token_list(as_json: JsonOption = False, url: UrlsOption = DEFAULT_URLS) -> None:
+    """List your tokens; with the permission * everybody's."""
+    from jobserver.cli import tokens
+    from jobserver.cli.credentials import client
+
+    tokens.show_all(client(url).read("/tokens"), as_json=as_json)
+
+
+@token_app.command("withdraw")
+def token_withdraw(
+    token: Annotated[str, typer.Argument(help="Id of the token.", metavar="ID")],
+    as_json: JsonOption = False,
+    url: UrlsOption = DEFAULT_URLS,
+) -> None:
+    """Withdraw a token, on all servers."""
+    from jobserver.cli.credentials import client
+
+    client(url).withdraw_token(token)
+    Told(f"Token {token} is withdrawn.", {"id": token}).show(as_json=as_json)
 
 
 def main() -> None:

@@ -135,6 +135,14 @@ class AsyncJobClient:
         """Lets a drained server take contexts again."""
         await self._carry_out(self._talk.undrain(server))
 
+    async def create_token(self, name: str, permissions: Sequence[str], *, expires: str | None = None) -> Any:
+        """Makes a token that acts as this user for a time like `12h`, by default `90d`. Its JSON has `id` and `token`."""
+        return await self._carry_out(self._talk.create_token(name, permissions, expires))
+
+    async def withdraw_token(self, token_id: str) -> None:
+        """Withdraws a token; `read("/tokens")` lists them."""
+        await self._carry_out(self._talk.withdraw_token(token_id))
+
     async def read(self, path: str, **query: Any) -> Any:
         """The JSON of any GET."""
         return await self._carry_out(self._talk.read(path, **query))

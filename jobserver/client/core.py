@@ -364,6 +364,16 @@ class Conversations:
         """Lets a server take contexts again. A second request does no harm."""
         yield from self.request("POST", f"/cluster/{_quoted(server)}/undrain")
 
+    def create_token(self, name: str, permissions: Sequence[str], expires: str | None) -> Conversation[Any]:
+        """Makes a token. Sent once only: a second request would make another."""
+        query = {"permissions": ",".join(permissions), "expires": expires}
+        path = _with_query(f"/tokens/{_quoted(name)}", query)
+        return (yield from self.request("POST", path, repeatable=False)).json()
+
+    def withdraw_token(self, token_id: str) -> Conversation[None]:
+        """Withdraws a token."""
+        yield from self.request("DELETE", f"/tokens/{_quoted(token_id)}")
+
     def log(self, job_id: str, offset: int) -> Conversation[bytes]:
         """The output of a job, from this byte on."""
         response = yield from self.request("GET", f"/jobs/{_quoted(job_id)}/log?offset={offset}")

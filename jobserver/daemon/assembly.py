@@ -37,6 +37,7 @@ from jobserver.service.objects import Objects
 from jobserver.service.owners import Owners
 from jobserver.service.saved import Saved
 from jobserver.service.service import Service
+from jobserver.service.tokens import Tokens
 from jobserver.service.vitals import Vitals, WriteWatch
 from jobserver.service.watching import JobWatch
 from jobserver.settings import Settings
@@ -136,7 +137,7 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
     writes = WriteWatch(ports.files, ports.me.id)
     answers = Answers(ports.me, registry, ports.store, standbys, pool)
     owners = Owners(ports.me, registry, answers, ports.peers)
-    service = _service(settings, ports, registry, owners, pool, kept, writes)
+    service = _service(settings, secret, ports, registry, owners, pool, kept, writes)
     announcer = Announcer(ports.me, ports.coordination, pool, standbys)
     answers.drains = drainer = Drainer(
         ports.me,
@@ -168,6 +169,7 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
 
 def _service(
     settings: Settings,
+    secret: str,
     ports: Ports,
     registry: ContextRegistry,
     owners: Owners,
@@ -190,6 +192,7 @@ def _service(
         binaries=binaries,
         data=DataFiles(files, store.now),
         saved=Saved(store),
+        tokens=Tokens(files, secret.encode(), store.now),
         switchover=switchover,
         vitals=Vitals(me, store, coordination, files, registry, pool, writes, ports.trouble),
         coordination=coordination,

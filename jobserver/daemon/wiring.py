@@ -152,6 +152,6 @@ def _app(settings: Settings, service: Service, internal: web.Application) -> web
         secret=from_settings.cluster_secret(settings).encode(),
     )
     users = settings.access.users_file
-    app = make_app(service, limits, None if users is None else UsersFile(users))
+    app = make_app(service, limits, None if users is None else UsersFile(users, tokens=service.tokens))
     app.add_subapp("/internal", internal)
     return app

@@ -18,7 +18,7 @@ import base64
 import binascii
 import hashlib
 import hmac
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -34,7 +34,7 @@ PERMISSIONS = frozenset(
     }
 )
 """The permissions of existing servers, and our own `cluster`: for the state of the cluster, the audit and planned moves."""
-_WORDS = PERMISSIONS | {each.partition(":")[0] for each in PERMISSIONS} | {"*"}
+WORDS = PERMISSIONS | {each.partition(":")[0] for each in PERMISSIONS} | {"*"}
 _COST, _BLOCK, _LANES = 2**14, 8, 1
 """Parameters of scrypt (RFC 7914): one hash takes 16 MiB and some 40 ms."""
 _LONGEST = 255
@@ -93,6 +93,11 @@ NOBODY = PasswordHash(_COST, _BLOCK, _LANES, b"nobody has this", bytes(32))
 """The password of an unknown user is compared with this, so that the refusal takes as long as any other."""
 
 
+def covers(words: Collection[str], permission: str) -> bool:
+    """Whether the words grant a permission: by itself, by its part before the colon, or by `*`."""
+    return any(word in words for word in (permission, permission.partition(":")[0], "*"))
+
+
 @dataclass(frozen=True, slots=True)
 class User:
     """A user and the user's permissions."""
@@ -102,13 +107,15 @@ class User:
     permissions: frozenset[str]
 
     def may(self, permission: str) -> bool:
-        """Whether the user has a permission: itself, its part before the colon, or `*`."""
-        return bool(self.permissions & {permission, permission.partition(":")[0], "*"})
+        """Whether the user has a permission."""
+        return covers(self.permissions, permission)
 
     @property
     def caller(self) -> Caller:
         """The user as handlers see them."""
-        return Caller(self.name, "*" in self.permissions, frozenset(filter(self.may, PERMISSIONS)))
+        return Caller(
+            self.name, "*" in self.permissions, frozenset(filter(self.may, PERMISSIONS)), by_password=True
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +126,7 @@ class Caller:
     unrestricted: bool = False
     permissions: frozenset[str] = frozenset()
     """Those of `PERMISSIONS` that the caller has."""
+    by_password: bool = False
 
 
 def users_of(document: Any) -> dict[str, User]:
@@ -187,8 +195,8 @@ def _texts(where: str, value: Any, faults: list[str]) -> list[str]:
 def _words(where: str, value: Any, faults: list[str]) -> frozenset[str]:
     words = _texts(where, value, faults)
     faults += [
-        f"{where}: {word!r} is no permission; these are {', '.join(sorted(_WORDS))}."
+        f"{where}: {word!r} is no permission; these are {', '.join(sorted(WORDS))}."
         for word in words
-        if word not in _WORDS
+        if word not in WORDS
     ]
     return frozenset(words)

@@ -12,6 +12,7 @@ from jobserver.service.jobs import Jobs
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.saved import Saved
+from jobserver.service.tokens import Tokens
 from jobserver.service.vitals import Vitals
 from jobserver.service.watching import JobWatch
 from jobserver.store.metadata import Metadata
@@ -28,6 +29,7 @@ class Service:
     binaries: Binaries
     data: DataFiles
     saved: Saved
+    tokens: Tokens
     switchover: Switchover
     vitals: Vitals
     coordination: Coordination

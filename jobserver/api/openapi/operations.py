@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from jobserver.api import binaries, cluster, contexts, history, job_views, jobs, objects, saved
+from jobserver.api import binaries, cluster, contexts, history, job_views, jobs, objects, saved, tokens
 from jobserver.api.envelopes import JSON, TEXT
 from jobserver.api.openapi import schemas
 from jobserver.api.openapi.schemas import Schema, array, posted, ref
@@ -245,6 +245,20 @@ OPERATIONS: dict[Route, Operation] = {
         ),
         (406,),
         headers=("Range",),
+    ),
+    Route.LIST_TOKENS: Operation(
+        "tokens",
+        "Your tokens, oldest first; with the permission `*` everybody's.",
+        (Reply(200, "Tokens, without their texts.", array(ref("Token"))),),
+    ),
+    Route.POST_TOKEN: Operation(
+        "tokens",
+        "Makes a token that acts as you, for `Authorization: Bearer <token>`. Its name says what it is for.",
+        (Reply(201, "The token; its text is never shown again.", ref("Token")),),
+        parameters=(tokens.PERMISSIONS, tokens.EXPIRES),
+    ),
+    Route.DELETE_TOKEN: Operation(
+        "tokens", "Withdraws the token whose id is in the path.", (Reply(200, "Withdrawn.", _OK),)
     ),
     Route.LIST_CONFIGS: Operation(
         "configs",

@@ -144,6 +144,18 @@ SCHEMAS: dict[str, Schema] = {
         }
     ),
     "Counts": record({"total": WHOLE, "done": WHOLE, "active": WHOLE, "failed": WHOLE}),
+    "Token": record(
+        {
+            "id": TEXT,
+            "name": TEXT,
+            "user": TEXT,
+            "permissions": array(TEXT),
+            "createdAt": {"type": "string", "format": "date-time"},
+            "expiresAt": {"type": "string", "format": "date-time"},
+            "expired": {"type": "boolean"},
+        },
+        token=TEXT,
+    ),
     "Config": record(
         {
             "name": TEXT,

@@ -1,4 +1,4 @@
-"""Who sends a request, and whether they may: HTTP Basic with the users of a file. Without a file everybody may do everything.
+"""Who sends a request, and whether they may: users of a file, by password or token. Without a file everybody may do everything.
 
 Hashing a password is slow. So a right one is remembered, under a digest of name and password, and others are hashed in a
 thread, a few at a time: who guesses passwords does not slow down users who are known already.
@@ -19,10 +19,11 @@ from typing import Protocol
 
 import yaml
 
-from jobserver.api.requests.rejections import not_allowed, not_authenticated
+from jobserver.api.requests.rejections import not_allowed, not_authenticated, token_expired
 from jobserver.api.requests.routes import ANY_USER
 from jobserver.model.errors import SettingsRefused
 from jobserver.model.users import NOBODY, PERMISSIONS, Caller, User, users_of
+from jobserver.service.tokens import Tokens
 from jobserver.settings.yaml_files import TextLoader, fault_in
 
 log = logging.getLogger(__name__)
@@ -53,7 +54,10 @@ class Everybody:
 class UsersFile:
     """Users of a file, which is read again when it changes. Raises SettingsRefused when it cannot be read at the start."""
 
-    def __init__(self, path: Path, now: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, path: Path, now: Callable[[], float] = time.monotonic, tokens: Tokens | None = None
+    ) -> None:
+        self._tokens = tokens
         self._path = path
         self._now = now
         self._key = secrets.token_bytes(32)
@@ -70,15 +74,26 @@ class UsersFile:
         given = headers.get("Authorization")
         if given is None:
             raise not_authenticated(supplied=False)
-        user = await self._user(given)
-        if user is None:
-            raise not_authenticated(supplied=True)
-        if permission != ANY_USER and not user.may(permission):
-            raise not_allowed()
-        return user.caller
-
-    async def _user(self, header: str) -> User | None:
         self._look()
+        scheme, _, text = given.strip().partition(" ")
+        caller = await (
+            self._by_token(text.strip()) if scheme.lower() == "bearer" else self._by_password(given)
+        )
+        if caller is None:
+            raise not_authenticated(supplied=True)
+        if permission != ANY_USER and permission not in caller.permissions:
+            raise not_allowed()
+        return caller
+
+    async def _by_token(self, text: str) -> Caller | None:
+        if self._tokens is None or (token := await self._tokens.find(text)) is None:
+            return None
+        if self._tokens.expired(token):
+            raise token_expired(token.expires_at)
+        user = self._users.get(token.user)
+        return None if user is None else token.acting_as(user.caller)
+
+    async def _by_password(self, header: str) -> Caller | None:
         found = credentials(header)
         if found is None:
             return None
@@ -88,7 +103,7 @@ class UsersFile:
         ).digest()
         user = self._users.get(name)
         if user is not None and digest in self._right:
-            return user
+            return user.caller
         async with self._hashing:
             known = NOBODY if user is None else user.password
             right = await asyncio.to_thread(known.matches, password)
@@ -98,7 +113,7 @@ class UsersFile:
         if len(self._right) >= REMEMBERED:
             self._right.clear()
         self._right[digest] = name
-        return user
+        return user.caller
 
     def _look(self) -> None:
         if self._now() - self._looked < LOOK_EVERY:

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import datetime
 
 from jobserver.model.errors import BadRequest, CallerError
 
@@ -38,6 +39,15 @@ def not_authenticated(*, supplied: bool) -> Rejected:
         else "The resource requires authentication, which was not supplied with the request"
     )
     return Rejected(401, text, _CHALLENGE)
+
+
+def token_expired(at: datetime) -> Rejected:
+    """The token is known, and its end has come."""
+    return Rejected(
+        401,
+        f"The token expired at {at:%Y-%m-%d %H:%M} UTC: `jobserver token create` makes a new one",
+        _CHALLENGE,
+    )
 
 
 def not_allowed() -> Rejected:

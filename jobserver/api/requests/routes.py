@@ -43,6 +43,9 @@ class Route(StrEnum):
     DELETE_JOB = "delete_job"
     DELETE_JOBS = "delete_jobs"
     GET_JOB_HISTORY = "get_job_history"
+    LIST_TOKENS = "list_tokens"
+    POST_TOKEN = "post_token"
+    DELETE_TOKEN = "delete_token"
     LIST_CONFIGS = "list_configs"
     GET_CONFIG = "get_config"
     PUT_CONFIG = "put_config"
@@ -137,6 +140,14 @@ _TABLE: dict[str, tuple[str, dict[tuple[str, _Shape], Route]]] = {
             ("DELETE", _ONE): Route.DELETE_JOB,
             ("DELETE", ()): Route.DELETE_JOBS,
             ("GET", ("*", "history")): Route.GET_JOB_HISTORY,
+        },
+    ),
+    "tokens": (
+        "GET, POST, DELETE",
+        {
+            ("GET", ()): Route.LIST_TOKENS,
+            ("POST", _ONE): Route.POST_TOKEN,
+            ("DELETE", _ONE): Route.DELETE_TOKEN,
         },
     ),
     "configs": (
@@ -270,6 +281,9 @@ NEEDS: dict[Route, str | None] = {
     Route.DELETE_JOB: "jobs:delete",
     Route.DELETE_JOBS: "jobs:delete",
     Route.GET_JOB_HISTORY: "jobs:read",
+    Route.LIST_TOKENS: ANY_USER,
+    Route.POST_TOKEN: ANY_USER,
+    Route.DELETE_TOKEN: ANY_USER,
     Route.LIST_CONFIGS: "jobs:read",
     Route.GET_CONFIG: "jobs:read",
     Route.PUT_CONFIG: "jobs:start",

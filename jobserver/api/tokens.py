@@ -1,0 +1,75 @@
+"""Routes under /tokens. They want a password: a token that made tokens would outlive its end."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from jobserver.api.envelopes import Answer, instant, json_answer, ok
+from jobserver.api.requests.calls import Call
+from jobserver.api.requests.names import check_text
+from jobserver.api.requests.parameters import Word
+from jobserver.api.requests.rejections import Rejected
+from jobserver.model.errors import BadRequest
+from jobserver.model.tokens import TokenRecord
+from jobserver.model.units import seconds_of
+from jobserver.model.users import Caller
+
+USUAL, LONGEST = "90d", "3650d"
+LONGEST_NAME = 100
+PERMISSIONS = Word(
+    "permissions", "What the token allows, separated by commas: `jobs:start,jobs:read`.", needed=True
+)
+EXPIRES = Word("expires", f"For how long it is valid, like `12h`; {USUAL} by default, {LONGEST} at most.")
+
+
+async def list_tokens(call: Call) -> Answer:
+    """GET /tokens"""
+    return json_answer([_shown(call, token) for token in await call.service.tokens.listed(_user(call))])
+
+
+async def post_token(call: Call) -> Answer:
+    """POST /tokens/<name>: the only answer that has the token's text."""
+    words = [word.strip() for word in (PERMISSIONS.read(call.query) or "").split(",")]
+    name, seconds = (
+        check_text("token name", call.name, LONGEST_NAME),
+        _lifetime(EXPIRES.read(call.query) or USUAL),
+    )
+    token, text = await call.service.tokens.create(_user(call), name, sorted(set(words)), seconds)
+    return json_answer({**_shown(call, token), "token": text}, 201, {"Cache-Control": "no-store"})
+
+
+async def delete_token(call: Call) -> Answer:
+    """DELETE /tokens/<id>"""
+    await call.service.tokens.withdraw(_user(call), call.name)
+    return ok()
+
+
+def _user(call: Call) -> Caller:
+    if not call.caller.by_password:
+        raise Rejected(
+            403,
+            "Tokens are made, listed and withdrawn by users of access.users_file who log in with their password",
+        )
+    return call.caller
+
+
+def _lifetime(text: str) -> float:
+    try:
+        seconds = seconds_of(text)
+    except ValueError:
+        seconds = 0
+    if not 1 <= seconds <= seconds_of(LONGEST):
+        raise BadRequest(f"expires must be a time from 1s to {LONGEST}, like 12h or 90d, not '{text[:100]}'")
+    return seconds
+
+
+def _shown(call: Call, token: TokenRecord) -> dict[str, Any]:
+    return {
+        "id": token.id,
+        "name": token.name,
+        "user": token.user,
+        "permissions": token.permissions,
+        "createdAt": instant(token.created_at),
+        "expiresAt": instant(token.expires_at),
+        "expired": call.service.tokens.expired(token),
+    }

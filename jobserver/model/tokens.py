@@ -1,0 +1,86 @@
+"""Tokens: what is kept of one, and what it allows. Pure.
+
+A token acts as the user who made it, with some of that user's permissions, until its end. Its text has 256 random bits, so
+nobody can guess it from its SHA-256, and no slow hash is needed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import json
+import re
+from collections.abc import Collection
+from dataclasses import asdict, dataclass, replace
+from datetime import datetime
+
+from jobserver.model.errors import BadRequest
+from jobserver.model.users import PERMISSIONS, WORDS, Caller, covers
+
+PREFIX = "jst_"
+"""The beginning of every token, by which scanners for leaked secrets can find them."""
+FORM = re.compile(rf"{PREFIX}[0-9a-f]{{64}}")
+
+
+@dataclass(frozen=True, slots=True)
+class TokenRecord:
+    """All that is kept of a token. `name`: what it is for. `permissions`: words as in the users file."""
+
+    digest: str
+    name: str
+    user: str
+    permissions: tuple[str, ...]
+    created_at: datetime
+    expires_at: datetime
+
+    @property
+    def id(self) -> str:
+        """By this it is listed and withdrawn. It is no secret."""
+        return self.digest[:16]
+
+    def acting_as(self, user: Caller) -> Caller:
+        """The caller who sends this token: it never allows more than its user may do today."""
+        return replace(
+            user,
+            unrestricted=user.unrestricted and "*" in self.permissions,
+            permissions=frozenset(each for each in user.permissions if covers(self.permissions, each)),
+            by_password=False,
+        )
+
+
+def digest_of(text: str) -> str:
+    """The hash of a token's text."""
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def check_permissions(words: Collection[str], user: Caller) -> None:
+    """Raises BadRequest unless the user has all of them."""
+    for word in words:
+        if word not in WORDS:
+            raise BadRequest(f"{word[:100]!r} is no permission; these are {', '.join(sorted(WORDS))}")
+    if lacking := sorted(each for each in PERMISSIONS - user.permissions if covers(words, each)):
+        raise BadRequest(
+            f"a token cannot allow more than its user may do: {user.name} lacks {', '.join(lacking)}"
+        )
+
+
+def token_bytes(token: TokenRecord, secret: bytes) -> bytes:
+    """The token's file: a line with a proof by the cluster's secret, then JSON."""
+    body = json.dumps(asdict(token), default=datetime.isoformat).encode()
+    return _proof(body, secret) + b"\n" + body
+
+
+def token_of(data: bytes, secret: bytes) -> TokenRecord | None:
+    """The token in a file; None if it is damaged, or no server of this cluster has written it."""
+    proof, _, body = data.partition(b"\n")
+    if not hmac.compare_digest(proof, _proof(body, secret)):
+        return None
+    kept = json.loads(body)
+    created, expires = (datetime.fromisoformat(kept[key]) for key in ("created_at", "expires_at"))
+    return TokenRecord(
+        kept["digest"], kept["name"], kept["user"], tuple(kept["permissions"]), created, expires
+    )
+
+
+def _proof(body: bytes, secret: bytes) -> bytes:
+    return hmac.new(secret, b"token 1\n" + body, hashlib.sha256).hexdigest().encode()
