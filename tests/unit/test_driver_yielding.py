@@ -178,6 +178,19 @@ def test_all_of_a_waiting_driver_yields_until_it_is_told_not_to():
     assert yielding_and_after("yielding.end()") == [all_of(YIELDING, YIELDING), all_of(0, 0)]
 
 
+def test_job_processes_that_were_started_while_their_driver_waited_stop_yielding_with_it():
+    """They are in groups of their own, in the session of their template."""
+    act = """
+forks = "import subprocess as s; job = s.Popen(['cat'], process_group=0); print(job.pid, flush=True); job.wait()"
+template = subprocess.Popen([sys.executable, "-c", forks], stdin=-1, stdout=-1, start_new_session=True)
+job = int(template.stdout.readline())
+yielding.end()
+settled()
+told.append([of(template.pid), of(job)])
+"""
+    assert yielding_and_after(act)[1] == [os.getpriority(os.PRIO_PROCESS, 0)] * 2
+
+
 def test_one_that_shares_its_session_with_others_lets_nobody_yield():
     told = yielding_and_after("yielding.end()", start_new_session=False)
     assert told[0]["own"] == told[1]["own"] == [os.getpriority(os.PRIO_PROCESS, 0)]

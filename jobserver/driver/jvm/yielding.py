@@ -92,13 +92,13 @@ class Courtesy:
         rest.start()
 
     def _change_rest(self, before: int, added: int, session_done: bool) -> None:
-        """Change the rest, for which no first answer has to wait: Python workers, which have process groups of their own, and
-        threads that were started during the first change.
+        """Change the rest, for which no first answer has to wait: Python workers and job processes, which have process
+        groups of their own, and threads that were started during the first change.
 
         Process groups with another niceness have set it themselves, and keep it.
         """
         if self._may_go_back:
-            for group in _groups_of_session():
+            for group in _own_groups():
                 with self._changing, contextlib.suppress(OSError):  # the group has ended
                     ours = os.getpriority(os.PRIO_PGRP, group) == self._niceness(before)
                     if (ours or group == os.getpgrp()) and self._added == added:
@@ -127,13 +127,19 @@ def _set_group(group: int, niceness: int) -> None:
         os.setpriority(os.PRIO_PGRP, group, niceness)
 
 
-def _groups_of_session() -> set[int]:
-    found, session = set(), os.getsid(0)
-    for process in Path("/proc").glob("[0-9]*"):
+def _own_groups() -> list[int]:
+    """Process groups in this session and in those of its children: the template of job processes leads one of its own.
+
+    Leaders come first, so that what they fork meanwhile has the new niceness.
+    """
+    processes = []
+    for file in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # processes come and go
-            if os.getsid(int(process.name)) == session:
-                found.add(os.getpgid(int(process.name)))
-    return found
+            _state, parent, group, session, *_ = (file / "stat").read_bytes().rpartition(b")")[2].split()
+            processes.append((int(parent), int(group), int(session)))
+    sessions = {os.getsid(0)} | {session for parent, _, session in processes if parent == os.getpid()}
+    groups = {group for _, group, session in processes if session in sessions}
+    return sorted(groups, key=lambda group: group not in sessions)
 
 
 log = logging.getLogger(__name__)
