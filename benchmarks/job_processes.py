@@ -39,7 +39,8 @@ def run(effort: Effort) -> Section:
         for number in range(1 + effort.rounds_of(5)):
             keep = number > 0  # the first round warms up
             for context, series in ((USED, used), (FRESH, fresh)):
-                series.values += _one_by_one(bench, context, effort.times(100, 3)) if keep else []
+                values = _one_by_one(bench, context, effort.times(100, 3))
+                series.values += values if keep else []
             calls, took = plain.run_threads("compute", TOGETHER, seconds)
             ours = _all_at_once(bench, seconds)
             if keep:
