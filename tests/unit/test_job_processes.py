@@ -156,6 +156,8 @@ def test_each_process_draws_random_numbers_of_its_own(driver):
         "os.environ['X'] = '1'",
         "sys.path.append('/x')",
         "os.umask(0o077)",
+        "import resource\nresource.setrlimit(resource.RLIMIT_FSIZE, (2**40, 2**40))",
+        "signal.alarm(600)",
         "socket.setdefaulttimeout(1)",
         "sys.setrecursionlimit(5000)",
         "logging.disable()",

@@ -11,6 +11,7 @@ import ctypes
 import io
 import logging
 import os
+import resource
 import signal
 import socket
 import sys
@@ -44,6 +45,7 @@ from sparkjobserver.configuration import configuration
 _C = ctypes.CDLL(None)
 _LINE_BUFFERED = 1
 _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD, signal.SIGALRM)
+_LIMITS = [getattr(resource, f"RLIMIT_{name}") for name in ("AS", "DATA", "CPU", "FSIZE", "NOFILE", "NPROC")]
 
 
 class Killed(BaseException):
@@ -67,6 +69,7 @@ class JobProcess:
         self._code = ""
         self._context_config: Any = ConfigFactory.from_dict({})
         self._threads = set(threading.enumerate())
+        self._condition: dict[str, Any] = {}
         if first is None:
             self._control.send({"t": "ready"})
 
@@ -90,7 +93,6 @@ class JobProcess:
         """Run a job. Returns whether another may run in this process."""
         streams = sys.stdout, sys.stderr = _stream(1), _stream(2)
         self._prepare(order)
-        before = _condition()
         self._spark.begin(order["group"], f"job {order['job_id']}", order["pool"])
         try:
             last, data = self._last_message(order)
@@ -101,7 +103,8 @@ class JobProcess:
             with contextlib.suppress(Exception):  # the job may have closed it, or put anything in its place
                 stream.flush()
         _C.fflush(None)
-        again = self._is_as(before)
+        # what has filled the memory may be kept by a module
+        again = last.get("class") != MemoryError.__name__ and self._is_unchanged()
         self._control.send({**last, "again": again}, data)
         return again
 
@@ -121,6 +124,7 @@ class JobProcess:
             if order["session"]:
                 self._spark.join_session(order["session"])
                 self._frames.tell_of_views()
+        self._condition = self._condition or _condition()
 
     def _last_message(self, order: Message) -> tuple[Message, bytes]:
         """Run the job and return what to tell of its end."""
@@ -162,8 +166,8 @@ class JobProcess:
     def _code_folder(self, source: list[str]) -> Path:
         return Path(self._driver.ask("code", source=source)["folder"])
 
-    def _is_as(self, before: dict[str, Any]) -> bool:
-        """Whether the process is as before the job: only then may another job run in it."""
+    def _is_unchanged(self) -> bool:
+        """Whether the process is as before its first job: only then may another job run in it."""
         if not self._threads.issuperset(threading.enumerate()):
             return False
         try:
@@ -172,7 +176,7 @@ class JobProcess:
         except ChildProcessError:
             pass
         try:
-            return _condition() == before
+            return _condition() == self._condition
         except OSError:  # its folder or its output is gone
             return False
 
@@ -252,11 +256,13 @@ def _condition() -> dict[str, Any]:
         "environment": dict(os.environ),
         "path": list(sys.path),
         "umask": umask,
+        "limits": [resource.getrlimit(kind) for kind in _LIMITS],
         "timeout of sockets": socket.getdefaulttimeout(),
         "recursion": sys.getrecursionlimit(),
         "logging": (root.manager.disable, root.level, list(root.handlers)),
         "output": [os.fstat(number).st_ino for number in (1, 2)],
         "main module": sys.modules.get("__main__"),
+        "alarm": signal.getitimer(signal.ITIMER_REAL),
         "signals": [signal.getsignal(number) for number in _SIGNALS],
     }
 

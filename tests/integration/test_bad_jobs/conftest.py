@@ -188,6 +188,26 @@ def twice(number):
 def eat(spark, env, config):
     return len(bytearray(config["bytes"]))
 
+def eat_all(spark, env, config):
+    """Keeps all that it gets. A limit of its own stands for the machine's, which other tests need."""
+    import resource
+    size = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+    resource.setrlimit(resource.RLIMIT_AS, (size + 200_000_000,) * 2)
+    kept = sys.kept_for_ever = []
+    while True:
+        kept.append(b"x" * 1_000_000 + b"%d" % len(kept))
+
+def first_to_go(spark, env, config):
+    """Whether the kernel, when the machine's memory is full, would end this process before those of the driver."""
+    scores = [int(open(f"/proc/{pid}/oom_score").read()) for pid in ("self", *config["pids"])]
+    return scores[0] > max(scores[1:])
+
+def never_returns(spark, env, config):
+    import signal
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    env.named_objects.update("patient-endless", lambda: os.getpid())
+    threading.Event().wait()
+
 def eat_in_jvm(spark, env, config):
     kept = [spark.sparkContext._gateway.new_array(spark.sparkContext._jvm.long, 2**27) for _ in range(8)]
     return len(kept)

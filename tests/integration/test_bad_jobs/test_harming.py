@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from live_cluster import Live
 
+from jobserver.local.processes import identify
 from test_bad_jobs.answers import error_of
 
 
@@ -90,6 +91,26 @@ def test_memory_that_a_job_eats_is_given_back_or_refused(
 ) -> None:
     assert live.value(code, "bad:eat", place, {"bytes": 300_000_000}) == 300_000_000
     assert "MemoryError" in error_of(live.submit(code, "bad:eat", place, {"bytes": 10**15}))["errorClass"]
+
+
+def test_jobs_that_fill_their_memory_crash_and_never_return_all_at_once_harm_no_other(
+    live: Live, code: str, place: str, unharmed: None, survives: None
+) -> None:
+    endless = live.start(code, "bad:never_returns", place)
+    pid = live.eventually(lambda: live.value(code, "bad:started", place, {"name": "endless"}), bool)
+    assert "SIGSEGV" in error_of(live.submit(code, "bad:die_by_signal", place, {"signal": 11}))["message"]
+    assert error_of(live.submit(code, "bad:eat_all", place))["errorClass"] == "MemoryError"
+    for _ in range(3):  # in whichever process waits
+        assert live.value(code, "bad:eat", place, {"bytes": 300_000_000}) == 300_000_000
+    assert live.ask("DELETE", f"/jobs/{endless}").status == 200
+    live.eventually(lambda: identify(pid), lambda found: found is None)
+
+
+def test_a_machine_whose_memory_is_full_ends_a_job_before_its_driver(
+    live: Live, code: str, place: str
+) -> None:
+    driver = live.running(place)["driver"]
+    assert live.value(code, "bad:first_to_go", place, {"pids": [driver["pid"], driver["jvm_pid"]]}) is True
 
 
 def test_memory_that_a_job_eats_in_the_jvm_ends_the_job_at_most_the_driver(
