@@ -185,9 +185,12 @@ async def answered(
     trouble: tuple[type[JobServerError], ...] = (StoreUnavailable, OutcomeUnknown),
 ) -> T:
     """The store's answer, however long it takes; only for calls that may be repeated after `trouble`."""
+    told = ""
     while True:
         try:
             return await call()
         except trouble as error:
-            log.warning("context %s: the store does not answer (%s): trying again", context_id, error)
+            if str(error) != told:
+                told = str(error)
+                log.warning("context %s: the store does not answer (%s): trying again", context_id, error)
             await asyncio.sleep(STORE_RETRY)
