@@ -24,7 +24,7 @@ from jobserver.local.java import find_java
 from jobserver.local.layout import archive_cache
 from jobserver.local.mariadb import MariaDbServer, unpacked
 from jobserver.local.ports import free_ports
-from jobserver.local.processes import wait_until
+from jobserver.local.processes import end_all, naming, wait_until
 from tests.mesos_task import MesosTask, fetch, offered
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
@@ -58,8 +58,9 @@ class Agents:
         self.folder = folder
         self.servers: dict[str, MesosTask] = {}
         self.killed: list[str] = []
+        self.checks = 0
         self._ends = threading.Event()
-        self._checks = threading.Thread(target=self._check)
+        self._checking = threading.Thread(target=self._check)
         self._count = 0
 
     def __enter__(self) -> Agents:
@@ -78,7 +79,7 @@ class Agents:
             self.database.launch()
             self.database.wait_serving()
             (self.folder / "secret").write_text("secret\n")
-            self._checks.start()
+            self._checking.start()
         except BaseException:
             self.__exit__()
             raise
@@ -86,12 +87,13 @@ class Agents:
 
     def __exit__(self, *_: object) -> None:
         self._ends.set()
-        if self._checks.is_alive():
-            self._checks.join()
+        if self._checking.is_alive():
+            self._checking.join()
         for task in self.servers.values():
             task.lose()
         self.zookeeper.stop(grace=0)
         self.database.stop(grace=0)
+        end_all(naming(self.folder), grace=0)  # of tasks without a container
 
     def url(self, host: str) -> str:
         return f"http://{host}:{PORT}"
@@ -207,3 +209,4 @@ class Agents:
                     self.killed.append(host)
                     task.ending = True
                     task.lose()
+            self.checks += 1
