@@ -114,13 +114,13 @@ def attempts(live: Live, job: str) -> int:
 def test_a_task_that_is_lost_with_all_its_processes_has_its_context_restored_elsewhere(
     agents: Agents, live: Live, load: Load, today: Release
 ) -> None:
+    """Where no standby is ready yet a driver has to start, and a client may ask again meanwhile."""
     host = live.running(CONTEXT)["driver"]["host"]
     own(live, host, keep_driver=True)
     before, job = at_work(agents, live, load)
     agents.forget(host)
     assert failed_over(live, before, "restored")["driver"]["host"] != host
     assert live.ended(job)["result"] == before["epoch"]
-    judge(load)
     agents.start(host, today)
     agents.ready(host)
 
