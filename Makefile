@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
 
-.PHONY: setup demo test spark35 sim deployment check format bench package lock settings clean
+.PHONY: setup demo drill fences test spark35 sim deployment check format bench package lock settings clean
 
 setup: $(STAMP)
 
@@ -15,6 +15,16 @@ $(STAMP): requirements.lock pyproject.toml scripts/setup.sh
 
 demo: setup
 	@$(BIN)/python -m jobserver.cli.main demo
+
+# All drills on a local cluster of three, twice. Others: DRILL="--random --seconds 3600"
+DRILL ?= all --rounds 2
+drill: setup
+	@mkdir -p build
+	@$(BIN)/python -m jobserver.cli.main drill --local --json build/scorecard.json $(DRILL)
+
+# Real clusters with one fence switched off, which drills must notice.
+fences: setup
+	$(PYTEST) tests/fences $(PART)
 
 # Two processes share the files, fast layers first: most of the time of a real failover is waiting.
 TESTS ?= $(wildcard tests/unit tests/contract tests/sim tests/integration)

@@ -5,7 +5,7 @@
     <context>/queries/<epoch>-<seq>              <context>/streaming/<name>/…
     binaries/<sha256>                            results/<job>/<attempt>/<start>
     logs/<job>/<attempt>/<start>                 data/<name>
-    probes/<server>/…
+    probes/<server>/…                            drills.scorecards/<id>
 
 Numbers are zero-padded, so that names sort as their numbers do. Any text may name an object, a job or a token: see
 `component`. A manifest's name is `<epoch>-<seq>`, without ".json".
@@ -203,6 +203,8 @@ PROBES = "probes"
 """Where servers write to see whether the store takes data."""
 TOKENS = "access.tokens"
 """Hashes of the clients' tokens. With the dot, no release takes the folder for that of a context."""
+DRILLS = "drills.scorecards"
+"""Scorecards of drills; with a dot for the same reason."""
 OTHERS = frozenset({"binaries", "results", "logs", DATA, PROBES})
 """Folders below the root that belong to no context."""
 

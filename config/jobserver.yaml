@@ -314,3 +314,12 @@ callbacks:
   tries: 10
   # Longest time that one try may take. Safe: 1s to 1m. A server makes 16 at once.
   timeout: 10s
+
+# Rehearsed failovers (`jobserver drill`).
+drills:
+  # Whether this server kills, freezes and cuts off itself when somebody with the permission `drills:run`
+  # asks. Without a users file that is everybody.
+  enabled: false
+  # Set by `jobserver up` to its folder: drills may then also break the ZooKeeper and the stores that it has
+  # made.
+  local_cluster: null

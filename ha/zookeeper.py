@@ -198,6 +198,10 @@ class ZooKeeperCoordination:
         transaction.delete(parent, stat.version)
         await self._call(transaction.commit_async())
 
+    async def has_node(self, context_id: str) -> bool:
+        """Whether ZooKeeper has anything of the context."""
+        return await self._call(self._client.exists_async(self._parent(context_id))) is not None
+
     async def owner(self, context_id: str) -> OwnerNode | None:
         try:
             data, _ = await self._call(self._client.get_async(self._owner_path(context_id)))

@@ -30,6 +30,7 @@ BUSY = frozenset(
     for name in (
         "deaths_in_takeovers_on_spark",
         "documents",
+        "drills",
         "failover",
         "faults",
         "surviving_jobs",

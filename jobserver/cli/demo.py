@@ -1,107 +1,65 @@
-"""`jobserver demo`: starts a local cluster, kills its servers and drivers, and asks the same query after each death.
-
-It uses the client library, as any program would. The demo ends at the first wrong answer.
-"""
+"""Drills on a cluster that is started for them: `jobserver drill --local`, and `jobserver demo`, the shortest of them."""
 
 from __future__ import annotations
 
 import shutil
 import tempfile
-import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import typer
-from rich.console import Console
-from rich.table import Table
 
-from jobserver.cli.demo_steps import STEPS, Cluster, StepFailed
-from jobserver.cli.up import Stopped, announce, base_sections, ending_signals, running, watch
-from jobserver.local.up import LocalCluster, Plan
-from jobserver.model.errors import JobServerError, LocalPartFailed
+from jobserver.cli import drill
+from jobserver.cli.up import Stopped, announce, base_sections, ending_signals, running, supervised, watch
+from jobserver.drills.catalog import named
+from jobserver.drills.runner import Programme
+from jobserver.local.ports import free_row
+from jobserver.local.up import Plan
+from jobserver.model.errors import LocalPartFailed
 
-EXAMPLES = Path(__file__).with_name("examples")
-"""The example jobs: in the source tree a link to their folder, in a package a copy."""
-
-
-@dataclass(frozen=True, slots=True)
-class StepResult:
-    """How a step went. `seconds` is the time that a client would have waited, the kills included."""
-
-    title: str
-    seconds: float
-    good: bool
-    note: str
+DEMO = drill.Order(
+    Programme(named(["kill-server", "kill-driver", "kill-both"]), interval=0.5, clean_up=False)
+)
+"""It waits for no standby: a failover takes the driver that is furthest with its start."""
 
 
-def run(directory: Path | None, servers: int, port: int, standby: str | None, *, keep: bool) -> int:
-    """Runs the demo. Returns exit code 0 only if every answer was right."""
+def sections(standby: str | None) -> dict[str, Any]:
+    """The settings of such a cluster. Its drivers live for seconds, in which Java's optimizing compiler only takes processors."""
+    quick = {"spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1"}
+    return {**base_sections(standby, None, drills=True), "driver": {"spark_conf": quick}}
+
+
+def run(
+    directory: Path | None,
+    servers: int,
+    port: int | None,
+    standby: str | None,
+    *,
+    keep: bool = False,
+    tls: bool = False,
+    order: drill.Order = DEMO,
+) -> int:
+    """Returns the drills' exit code. Without `directory` a temporary one is used, which stays only if something went wrong."""
     if directory is not None and (directory / "jobserver.db").exists():
         raise LocalPartFailed(
             f"{directory} holds the data of another cluster; the demo needs an empty directory."
         )
-    with place(directory) as folder:
-        try:
-            with (
-                ending_signals(),
-                running(Plan(folder, servers, port, base_sections(standby, None))) as cluster,
-            ):
-                return play(cluster, Cluster(cluster.layout, EXAMPLES, standby or "warm"), keep=keep)
-        except Stopped:
-            typer.echo("Ended.")
-            return 0 if keep else 1
-
-
-@contextmanager
-def place(directory: Path | None) -> Iterator[Path]:
-    """The folder of the demo. A temporary one is removed afterwards, but not after an error: the logs are in it."""
-    if directory is not None:
-        yield directory
-        return
-    folder = Path(tempfile.mkdtemp(prefix="jobserver-demo-"))
-    yield folder
-    shutil.rmtree(folder, ignore_errors=True)
-
-
-def play(cluster: LocalCluster, target: Cluster, *, keep: bool) -> int:
-    """Runs all steps against a running cluster and prints the table."""
-    console = Console()
-    results = []
-    for title, step in STEPS:
-        result = timed(title, step, target)
-        console.print(f"{'ok ' if result.good else 'BAD'} {result.seconds:6.2f} s  {title}")
-        results.append(result)
-        if not result.good:
-            break
-    console.print(table(results))
-    good = all(result.good for result in results)
-    if not good:
-        console.print(
-            f"Logs are below {cluster.layout.root} (servers: server.log, drivers: drivers/*/stderr)."
-        )
-    if keep:
-        announce(cluster)
-        watch(cluster)
-    if not good:
-        raise LocalPartFailed("An answer was wrong, or there was none.")
-    return 0
-
-
-def timed(title: str, step: Callable[[Cluster], str], target: Cluster) -> StepResult:
-    """Runs a step. An error in it becomes its result."""
-    begin = time.monotonic()
+    folder = directory or Path(tempfile.mkdtemp(prefix="jobserver-drill-"))
+    plan = Plan(folder, servers, port or free_row(servers), sections(standby), tls=tls)
+    code = None
+    typer.echo(f"Starting ZooKeeper and {servers} servers in {folder} …")
     try:
-        note, good = step(target), True
-    except (JobServerError, StepFailed) as error:
-        note, good = str(error), False
-    return StepResult(title, time.monotonic() - begin, good, note)
-
-
-def table(results: list[StepResult]) -> Table:
-    """All steps with their times."""
-    shown = Table("step", "time", "right", "what was seen", title="A cluster that loses servers and drivers")
-    for result in results:
-        shown.add_row(result.title, f"{result.seconds:.2f} s", "yes" if result.good else "NO", result.note)
-    return shown
+        with ending_signals(), running(plan) as cluster:
+            urls = [server.url for server in cluster.picture.servers]
+            with supervised(cluster):
+                code = drill.run(drill.reached(urls, order.patience, cluster.ca), order)
+            if keep:
+                announce(cluster)
+                watch(cluster)
+    except Stopped:
+        typer.echo("Ended.")
+    if code:
+        typer.echo(f"Logs are below {folder} (servers: server.log, drivers: drivers/*/stderr).")
+    elif directory is None:
+        shutil.rmtree(folder, ignore_errors=True)
+    return 1 if code is None else code

@@ -145,6 +145,9 @@ def up(
     config: Annotated[
         Path | None, typer.Option(help="Settings for all servers; `up` sets ports, paths and ZooKeeper.")
     ] = None,
+    drills: Annotated[
+        bool, typer.Option("--drills", help="Allow drills, and start again what they end.")
+    ] = False,
     mysql: Annotated[
         bool,
         typer.Option("--mysql", help="Start a MariaDB for jobs and contexts; without it they are in SQLite."),
@@ -155,23 +158,109 @@ def up(
     """Run a cluster on this machine until Ctrl-C: ZooKeeper and some servers."""
     from jobserver.cli import up
 
-    sys.exit(up.run(directory, servers, port, standby, config, mysql=mysql, hdfs=hdfs, tls=tls))
+    sys.exit(
+        up.run(directory, servers, port, standby, config, drills=drills, mysql=mysql, hdfs=hdfs, tls=tls)
+    )
 
 
 @app.command()
 def demo(
-    servers: Annotated[int, typer.Option(min=3, max=9, help="How many servers; two of them will die.")] = 3,
+    servers: Annotated[int, typer.Option(min=3, max=9, help="How many servers.")] = 3,
     port: PortOption = 8090,
     directory: Annotated[
         Path | None, typer.Option("--dir", help="Folder of the cluster's data; default: a temporary one.")
     ] = None,
     standby: StandbyOption = None,
     keep: Annotated[bool, typer.Option("--keep", help="Leave the cluster up until Ctrl-C.")] = False,
+    tls: TlsOption = False,
 ) -> None:
-    """Watch a cluster lose servers and drivers, but no data. Takes about a minute."""
+    """Watch a cluster lose servers and drivers, but no data. The shortest drill."""
     from jobserver.cli import demo
 
-    sys.exit(demo.run(directory, servers, port, standby, keep=keep))
+    sys.exit(demo.run(directory, servers, port, standby, keep=keep, tls=tls))
+
+
+@app.command()
+def drill(
+    names: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[NAME...]", help="Drills, or `all`; without any they are listed."),
+    ] = None,
+    rounds: Annotated[
+        int | None,
+        typer.Option(min=1, help="How often each runs; default: once, or until --seconds are over."),
+    ] = None,
+    seconds: Annotated[
+        float | None, typer.Option(min=0, help="After so long no further drill begins.")
+    ] = None,
+    shuffled: Annotated[
+        bool, typer.Option("--random", help="In random order; without names, all drills.")
+    ] = False,
+    seed: Annotated[int | None, typer.Option(min=0, help="Repeats the order of an earlier run.")] = None,
+    json_file: Annotated[Path | None, typer.Option("--json", help="File for the scorecard.")] = None,
+    junit: Annotated[Path | None, typer.Option(help="File for the scorecard as JUnit XML.")] = None,
+    conf: Annotated[
+        list[str] | None, typer.Option(help="key=value of the drill's context, like standby=hot; repeatable.")
+    ] = None,
+    pause: Annotated[
+        float, typer.Option(min=0, help="Seconds before each drill, for standbys to get ready.")
+    ] = 0,
+    interval: Annotated[
+        float, typer.Option(min=0.01, help="Seconds between two requests of a client.")
+    ] = 0.25,
+    outage: Annotated[
+        float | None,
+        typer.Option(min=1, max=300, help="Seconds of a freeze or cut; default: enough for a takeover."),
+    ] = None,
+    patience: Annotated[float, typer.Option(min=1, help="Seconds after which an outcome is unknown.")] = 120,
+    local: Annotated[
+        bool, typer.Option("--local", help="Start three servers without warm drivers for it, and end them.")
+    ] = False,
+    url: UrlsOption = DEFAULT_URLS,
+) -> None:
+    """Break a cluster under load, and see whether its promises hold. Exit code 1: one broke; 5: an outcome is unknown."""
+    import secrets
+
+    from jobserver.cli import drill, jobs
+    from jobserver.drills.catalog import named
+    from jobserver.drills.runner import Programme
+
+    if not (names or shuffled):
+        drill.show_drills()
+        return
+    programme = Programme(
+        drills=named([] if names == ["all"] else names or []),
+        rounds=rounds or (1 if seconds is None else None),
+        seconds=seconds,
+        shuffled=shuffled,
+        seed=secrets.randbelow(10**6) if seed is None else seed,
+        pause=pause,
+        interval=interval,
+        outage=outage,
+        settings=jobs.pairs(conf or []),
+    )
+    order = drill.Order(programme, patience, json_file, junit)
+    if local:
+        from jobserver.cli import demo
+
+        sys.exit(demo.run(None, 3, None, "cold", order=order))
+    sys.exit(drill.run_remote(url, order))
+
+
+@app.command()
+def scorecards(
+    ids: Annotated[
+        list[str] | None, typer.Argument(metavar="[ID [ID]]", help="One to show, or two to compare.")
+    ] = None,
+    limit: Annotated[int, typer.Option(min=1, max=1000, help="Largest number of scorecards.")] = 20,
+    as_json: JsonOption = False,
+    url: UrlsOption = DEFAULT_URLS,
+) -> None:
+    """List the scorecards of earlier drills, newest first."""
+    from jobserver.cli import scorecards
+    from jobserver.cli.credentials import client
+
+    scorecards.show_kept(client(url), ids or [], limit, as_json=as_json)
 
 
 @app.command()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 import signal
+import threading
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -16,6 +17,7 @@ import typer
 from jobserver.cli.db import upgrade_url
 from jobserver.daemon.predefined_contexts import check_predefined
 from jobserver.local.up import LocalCluster, Plan
+from jobserver.model.errors import LocalPartFailed
 from jobserver.settings.loading import read_sections, settings_of
 from jobserver.settings.model import Section
 
@@ -33,12 +35,14 @@ def run(
     standby: str | None,
     config: Path | None,
     *,
+    drills: bool = False,
     mysql: bool = False,
     hdfs: bool = False,
     tls: bool = False,
 ) -> int:
     """Runs the cluster. Returns the exit code: 0 if it was asked to end, 1 if every server has ended by itself."""
-    plan = Plan(directory, servers, port, base_sections(standby, config), mysql=mysql, hdfs=hdfs, tls=tls)
+    base = base_sections(standby, config, drills=drills)
+    plan = Plan(directory, servers, port, base, mysql=mysql, hdfs=hdfs, tls=tls)
     try:
         with ending_signals(), running(plan) as cluster:
             announce(cluster)
@@ -48,11 +52,13 @@ def run(
         return 0
 
 
-def base_sections(standby: str | None, config: Path | None) -> dict[str, Any]:
+def base_sections(standby: str | None, config: Path | None, *, drills: bool = False) -> dict[str, Any]:
     """The sections of the settings that all servers share. Raises SettingsRefused."""
     sections = {} if config is None else read_sections(config)
     if standby is not None:
         sections["ha"] = {**sections.get("ha", {}), "standby": standby}
+    if drills:
+        sections["drills"] = {"enabled": True}
     settings = settings_of(sections)
     check_predefined(settings)
     return {name: _from_here(section, getattr(settings, name)) for name, section in sections.items()}
@@ -97,7 +103,9 @@ def announce(cluster: LocalCluster) -> None:
 
 
 def watch(cluster: LocalCluster) -> int:
-    """Prints when a server has ended, and restarts none. Returns when no server is left."""
+    """Prints when a server has ended, and returns when none is left. Only a cluster with drills starts them again."""
+    if cluster.plan.base.get("drills", {}).get("enabled"):
+        _supervise(cluster, threading.Event())
     told: set[str] = set()
     while len(told) < len(cluster.servers):
         for name, child in cluster.ended_servers().items():
@@ -107,6 +115,27 @@ def watch(cluster: LocalCluster) -> int:
         time.sleep(WATCH_INTERVAL)
     typer.echo("No server is left.", err=True)
     return 1
+
+
+@contextlib.contextmanager
+def supervised(cluster: LocalCluster) -> Iterator[None]:
+    """Inside, a thread starts again what drills have ended."""
+    over = threading.Event()
+    thread = threading.Thread(target=_supervise, args=(cluster, over), name="supervisor")
+    thread.start()
+    try:
+        yield
+    finally:
+        over.set()
+        thread.join()
+
+
+def _supervise(cluster: LocalCluster, over: threading.Event) -> None:
+    while not over.wait(WATCH_INTERVAL):
+        try:
+            cluster.start_ended()
+        except LocalPartFailed as error:
+            typer.echo(error.message, err=True)
 
 
 def ended_text(name: str, code: int, settings: Path) -> str:

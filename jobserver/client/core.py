@@ -240,7 +240,7 @@ class Conversations:
             sent = {**server.headers, **(headers or {})}
             response = yield Send(server.url, method, path, body, sent, wait + min(left, 30.0), into)
             if response is not None and response.status not in (UNSENT.status, *later):
-                return _checked(response)
+                return checked(response)
             if response is None and not repeatable:
                 raise Unavailable(
                     f"{server.url} did not answer, so it is not known whether {method} {path} was carried out"
@@ -443,7 +443,8 @@ def _text(value: Any) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _checked(response: Response) -> Response:
+def checked(response: Response) -> Response:
+    """The response, unless it is an error. Raises Refused, TimedOut, Unavailable."""
     if response.status < 400:
         return response
     sentence = _sentence(response)

@@ -30,6 +30,7 @@ from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
 from jobserver.service.data_files import DataFiles
 from jobserver.service.drain import Drainer, Rebalancer
+from jobserver.service.drills import Scorecards
 from jobserver.service.jobs import Jobs
 from jobserver.service.kept_checkpoints import KeptCheckpoints
 from jobserver.service.moves import Switchover
@@ -191,6 +192,7 @@ def _service(
         objects=Objects(store, owners, patience=settings.contexts.sync_timeout),
         binaries=binaries,
         data=DataFiles(files, store.now),
+        scorecards=Scorecards(files),
         saved=Saved(store),
         tokens=Tokens(files, secret.encode(), store.now),
         switchover=switchover,

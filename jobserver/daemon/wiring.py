@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import secrets
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -30,10 +30,15 @@ from jobserver.daemon import from_settings
 from jobserver.daemon.assembly import Core, Ports, assemble
 from jobserver.daemon.callbacks import CallbackDelivery, CallbackSettings
 from jobserver.daemon.encryption import Encryption, encryption_of, zookeeper_access
+from jobserver.faults.breaker import Breaker
+from jobserver.faults.cut import Cut
+from jobserver.faults.traces import Traces
+from jobserver.local.layout import Layout
 from jobserver.model.proxy_users import ProxyUsers
 from jobserver.owner import fail_points
 from jobserver.peers.http import SECRET_HEADER, HttpPeers
 from jobserver.service.addresses import Fetch, fetcher, refuse
+from jobserver.service.drills import Faults
 from jobserver.service.saved import nested
 from jobserver.service.service import Service
 from jobserver.settings import Settings
@@ -92,6 +97,8 @@ def wire(settings: Settings, store: Metadata) -> Parts:
     core = assemble(settings, secret, ports)
     internal = internal_routes(core.answers.answer, secret)
     links.add_routes(internal)
+    if settings.drills.enabled:
+        core = _with_faults(settings, core, coordination, internal)
     callbacks = CallbackDelivery(
         store.callbacks,
         store,
@@ -102,6 +109,22 @@ def wire(settings: Settings, store: Metadata) -> Parts:
         now=store.now,
     )
     return Parts(core, coordination, peers, links, callbacks, _app(settings, core.service, internal), tls)
+
+
+def _with_faults(
+    settings: Settings, core: Core, coordination: ZooKeeperCoordination, internal: web.Application
+) -> Core:
+    """Adds what drills ask for. A freeze lasts 3 s longer than others need to give up the server and its driver."""
+    ports, folder = core.ports, settings.drills.local_cluster
+    here, standby_of = ports.launcher.runs_here, core.standbys.driver_of
+    outage = settings.zookeeper.session_timeout + settings.driver.adopt_timeout + 3.0
+    local = None if folder is None else Layout(folder.absolute())
+    drivers = from_settings.drivers_folder(settings)
+    faults = Faults(
+        Breaker(ports.me, ports.store, Cut(internal), here, standby_of, local, outage),
+        Traces(ports.store, ports.files, drivers, core.registry, coordination.has_node, standby_of, here),
+    )
+    return replace(core, service=replace(core.service, faults=faults))
 
 
 def _fetch(settings: Settings) -> Fetch:

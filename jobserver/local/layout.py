@@ -4,6 +4,7 @@
 DIR/up.lock              locked by the `up` that uses DIR
 DIR/cluster.json         addresses and pids, while the cluster runs
 DIR/leftovers.json       processes that the next `up` has to end if this one is killed
+DIR/parts.json           ZooKeeper and the stores, for drills that break them
 DIR/jobserver.db         SQL;   DIR/checkpoints/   the checkpoint store;   DIR/secret   the cluster's secret
 DIR/zookeeper/           the ZooKeeper server
 DIR/tls/                 with --tls: certificates (clients need ca.pem), and the password for ZooKeeper
@@ -19,7 +20,7 @@ import copy
 import json
 import os
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -45,6 +46,10 @@ class Layout:
     @property
     def picture(self) -> Path:
         return self.root / "cluster.json"
+
+    @property
+    def parts(self) -> Path:
+        return self.root / "parts.json"
 
     @property
     def leftovers(self) -> Path:
@@ -106,6 +111,17 @@ class ClusterPicture:
 
 
 @dataclass(frozen=True, slots=True)
+class LocalParts:
+    """The content of parts.json: the processes, SQLite's file and the folder of checkpoints, as far as `up` has made them."""
+
+    zookeeper: Sequence[ProcessId] = ()
+    database: Sequence[ProcessId] = ()
+    store: Sequence[ProcessId] = ()
+    database_file: str | None = None
+    store_folder: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class HdfsPlace:
     """The two URLs of a local HDFS: for Spark, and of WebHDFS on its NameNode."""
 
@@ -164,6 +180,8 @@ def server_values(
     _unless_named(values, "checkpoint", "root", str(layout.root / "checkpoints"))
     _unless_named(values, "driver", "java", str(java))
     _unless_named(values, "driver", "archive_dir", str(archive_cache(os.environ)))
+    if values.get("drills", {}).get("enabled"):
+        values["drills"]["local_cluster"] = str(layout.root)
     return values
 
 
@@ -206,6 +224,21 @@ def read_picture(layout: Layout) -> ClusterPicture:
     return ClusterPicture(
         **(values | {"servers": tuple(ServerPicture(**each) for each in values["servers"])})
     )
+
+
+def write_parts(layout: Layout, parts: LocalParts) -> None:
+    """Writes parts.json."""
+    write_atomically(layout.parts, json.dumps(asdict(parts)) + "\n")
+
+
+def read_parts(layout: Layout) -> LocalParts:
+    """Reads parts.json; there are no parts while no cluster runs there."""
+    try:
+        values = json.loads(layout.parts.read_text())
+    except FileNotFoundError:
+        return LocalParts()
+    processes = {key: [ProcessId(**one) for one in values[key]] for key in ("zookeeper", "database", "store")}
+    return LocalParts(**values | processes)
 
 
 def write_leftovers(layout: Layout, processes: list[ProcessId]) -> None:

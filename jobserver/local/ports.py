@@ -38,6 +38,14 @@ def free_ports(count: int) -> list[int]:
     )
 
 
+def free_row(count: int) -> int:
+    """The first of so many free ports in a row."""
+    while True:
+        [first] = free_ports(1)
+        if not busy_ports(range(first, first + count)):
+            return first
+
+
 def _first_of_connections() -> int:
     try:
         return max(int(CONNECTIONS.read_text().split()[0]), 10_000)

@@ -22,7 +22,7 @@ from jobserver.local import certificates, class_archive
 from jobserver.local import layout as files
 from jobserver.local.hdfs import LocalHdfs, fetch_jar
 from jobserver.local.java import find_java
-from jobserver.local.layout import ClusterPicture, HdfsPlace, Layout, ServerPicture
+from jobserver.local.layout import ClusterPicture, HdfsPlace, Layout, LocalParts, ServerPicture
 from jobserver.local.mariadb import MariaDbServer, unpacked
 from jobserver.local.ports import LOOPBACK, busy_ports, free_ports
 from jobserver.local.processes import Child, ProcessId, end_all, end_children, naming, session_of, start
@@ -117,6 +117,16 @@ class LocalCluster:
         self._wait_healthy([server_id])
         self._publish()
 
+    def start_ended(self) -> None:
+        """Starts ZooKeeper and the servers again if they have ended, as a supervisor would. Raises LocalPartFailed."""
+        if self.zookeeper.child is not None and not self.zookeeper.child.running:
+            self.zookeeper.launch(find_java(_java_of(self.plan.base)).command)
+            self._note_leftovers()
+            self._publish()
+            self.zookeeper.wait_serving()
+        for server_id in self.ended_servers():
+            self.start_server(server_id)
+
     def stop(self) -> None:
         """Ends every process of the cluster. May be called again."""
         if self._lock is None:
@@ -130,6 +140,7 @@ class LocalCluster:
         if self._hdfs is not None:
             self._hdfs.stop()
         self.layout.picture.unlink(missing_ok=True)
+        self.layout.parts.unlink(missing_ok=True)
         self.layout.leftovers.unlink(missing_ok=True)
         self._lock.close()
         self._lock = None
@@ -293,7 +304,20 @@ class LocalCluster:
         )
         old = self.picture
         self._picture = ClusterPicture(servers, old.zookeeper, old.database_url, old.checkpoint_root)
+        files.write_parts(self.layout, self._parts())
         files.write_picture(self.layout, self._picture)
+
+    def _parts(self) -> LocalParts:
+        """What drills may break. A database or a store that the settings name is somebody else's."""
+        file, folder = f"{self.layout.root}/jobserver.db", f"{self.layout.root}/checkpoints"
+        root, hdfs = self.picture.checkpoint_root, self._hdfs
+        return LocalParts(
+            zookeeper=[self.zookeeper.child.id] if self.zookeeper.child else [],
+            database=[self.mariadb.child.id] if self.mariadb and self.mariadb.child else [],
+            store=[child.id for child in hdfs.children] if hdfs and root.startswith(hdfs.url) else [],
+            database_file=file if self.picture.database_url == f"sqlite:///{file}" else None,
+            store_folder=folder if root == folder else None,
+        )
 
     def _end_drivers(self) -> None:
         """Ends the drivers, which do not end with their servers.

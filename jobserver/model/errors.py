@@ -15,6 +15,7 @@ JobServerError                      http  whose fault    retry helps
 │   ├── ContextStopping             409   the context is being stopped
 │   ├── ObjectRefused               409   a named object is not what the request needs, or its refresh failed
 │   ├── MoveRefused                 409   a planned move cannot be made now; nothing has changed
+│   ├── FaultRefused                409   drills are not enabled, or what one wants to break is not here
 │   ├── TooLarge                    413   the database takes no statement of that size
 │   ├── UnsupportedBinaryType       415   content type is missing or unknown
 │   └── KeyReused                   422   same Idempotency-Key, another request
@@ -119,6 +120,12 @@ class ContextStopping(CallerError):
 
 class ObjectRefused(CallerError):
     """This named object does not allow what was asked; the sentence says why, and what is possible."""
+
+    http_status = 409
+
+
+class FaultRefused(CallerError):
+    """What a drill asks for is not allowed or not possible; nothing was broken."""
 
     http_status = 409
 

@@ -30,6 +30,7 @@ PERMISSIONS = frozenset(
         *("contexts:read", "contexts:start", "contexts:delete", "contexts:reset"),
         *("data:read", "data:upload", "data:delete", "data:reset"),
         *("jobs:read", "jobs:start", "jobs:delete"),
+        "drills:run",
         *("cluster:read", "cluster:move"),
     }
 )

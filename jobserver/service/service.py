@@ -8,6 +8,7 @@ from ha.coordination import Coordination
 from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
 from jobserver.service.data_files import DataFiles
+from jobserver.service.drills import Faults, Scorecards
 from jobserver.service.jobs import Jobs
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
@@ -28,6 +29,7 @@ class Service:
     objects: Objects
     binaries: Binaries
     data: DataFiles
+    scorecards: Scorecards
     saved: Saved
     tokens: Tokens
     switchover: Switchover
@@ -36,3 +38,5 @@ class Service:
     """Which servers live, and which of them leads."""
     store: Metadata
     """For what is only read: lists, and the audit."""
+    faults: Faults | None = None
+    """None unless drills are enabled."""

@@ -405,6 +405,16 @@ class CallbacksSettings(Section):
     """Longest time that one try may take. Safe: 1s to 1m. A server makes 16 at once."""
 
 
+class DrillsSettings(Section):
+    """Rehearsed failovers (`jobserver drill`)."""
+
+    enabled: bool = False
+    """Whether this server kills, freezes and cuts off itself when somebody with the permission `drills:run` asks. Without a users
+    file that is everybody."""
+    local_cluster: LocalPath | None = None
+    """Set by `jobserver up` to its folder: drills may then also break the ZooKeeper and the stores that it has made."""
+
+
 class Settings(Section):
     """All sections of a server. `loading.settings_of` also applies the rules of `checks`."""
 
@@ -422,3 +432,4 @@ class Settings(Section):
     access: AccessSettings = AccessSettings()
     binaries: BinariesSettings = BinariesSettings()
     callbacks: CallbacksSettings = CallbacksSettings()
+    drills: DrillsSettings = DrillsSettings()

@@ -176,6 +176,11 @@ class HotStandbys:
                 self._drop(self._bound.pop(context_id))
                 self.on_change()
 
+    def driver_of(self, context_id: str) -> DriverRecord | None:
+        """The bound driver of a context, which stays here; None if there is none."""
+        driver = self._bound.get(context_id)
+        return None if driver is None else driver.record
+
     def take(self, context_id: str) -> StartedDriver | None:
         """Hands the bound driver of a context out, for a takeover; None if there is none."""
         driver = self._bound.pop(context_id, None)

@@ -48,6 +48,8 @@ async def test_its_command_and_its_class_ask_a_cluster(installed, behind):
         program = f"from jobserver.client import JobClient; print(JobClient({url!r}).read('/contexts'))"
         assert await told("python", "-c", program) == "['shop']\n"
         await told("jobserver", "delete", "shop")
+        assert "kill-driver" in await told("jobserver", "drill")
+        assert "No drill has run" in await told("jobserver", "scorecards")
 
 
 @pytest.mark.parametrize("command", ["up", "demo", "config default"])

@@ -101,7 +101,7 @@ def load(live: Live, truth: Any) -> Iterator[Load]:
         lambda n: [n, n % 50, total],
         attempt=PATIENCE,
     ) as load:
-        load.workload.pauses.update(dict.fromkeys(load.workload.pauses, PAUSE))
+        load.workload.pause = PAUSE
         load.goes_on()
         yield load
         load.goes_on()

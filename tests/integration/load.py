@@ -1,4 +1,4 @@
-"""The workload of `tests/drills` on a context of a live cluster, judged through every server."""
+"""The workload of drills on a context of a live cluster, judged through every server."""
 
 from __future__ import annotations
 
@@ -10,9 +10,12 @@ from typing import Any, Self
 
 from live_cluster import Live
 
+from jobserver.client.core import FINAL
+from jobserver.drills import checker
+from jobserver.drills.checker import JobSeen, Operation, Repeat
+from jobserver.drills.workload import ATTEMPT, Task, Workload
 from jobserver.local.processes import wait_until
-from tests.drills.checker import JobSeen, faults, unsettled
-from tests.drills.workload import ATTEMPT, Task, Workload
+from jobserver.model.drills import Verdict
 
 MANY = 10_000
 """The longest list of jobs that a server gives; more than the tests submit."""
@@ -22,6 +25,22 @@ REST = 5.0
 """The same while they are at rest."""
 SETTLE = 90.0
 """Seconds after which every acknowledged job must be final."""
+
+
+def both_clients(
+    query: Mapping[str, str], config: Callable[[int, bool], Mapping[str, Any]], expected: Callable[[int], Any]
+) -> list[Task]:
+    """One that waits for results, and one that does not."""
+    return [
+        Task("sync job", query, lambda number: config(number, True), expected),
+        Task("async job", query, lambda number: config(number, False), expected, sync=False),
+    ]
+
+
+def faults(history: Sequence[Operation], jobs: Mapping[str, JobSeen]) -> list[str]:
+    """What the checker finds wrong, or cannot tell."""
+    checks = checker.answers(history), checker.jobs(history, jobs)
+    return [check.evidence for check in checks if check.verdict is not Verdict.OK]
 
 
 class Load:
@@ -42,9 +61,8 @@ class Load:
         query = {"cp": binary, "mainClass": main, "context": context}
         self.workload = Workload(
             lambda: [live.cluster.url(one) for one in live.ids],
-            Task(query, config, expected),
+            both_clients(query, config, expected),
             pause=PAUSE,
-            sync_pause=PAUSE,
             attempt=attempt,
         )
 
@@ -62,15 +80,14 @@ class Load:
     @contextlib.contextmanager
     def at_rest(self) -> Iterator[None]:
         """Clients ask seldom meanwhile, so that what yields to all jobs comes to its end."""
-        usual = dict(self.workload.pauses)
-        self.workload.pauses.update(dict.fromkeys(usual, REST))
+        usual, self.workload.pause = self.workload.pause, REST
         try:
             yield
         finally:
-            self.workload.pauses.update(usual)
+            self.workload.pause = usual
 
     @property
-    def repeated(self) -> list[str]:
+    def repeated(self) -> list[Repeat]:
         """Every attempt that a client had to make again."""
         return self.workload.repeated
 
@@ -84,14 +101,16 @@ class Load:
         """Everything that was acknowledged is final, once, and right, whichever server is asked."""
         history, jobs = self.workload.history, dict[str, JobSeen]()
         deadline = time.monotonic() + SETTLE
-        while (left := unsettled(history, jobs)) and time.monotonic() < deadline:
+        left = {one.job_id for one in history if one.job_id is not None}
+        while left and time.monotonic() < deadline:
             jobs |= {one: self._seen(one) for one in left}
+            left = {one for one in left if jobs[one].status not in FINAL}
         servers = itertools.cycle(self._live.ids)
         for server in self._live.ids:
             on_record = self._listed(server).keys() - self._before
             jobs |= {one: self._seen(one, next(servers)) for one in on_record - jobs.keys()}
             found = faults(history, {one: jobs[one] for one in on_record})
-            assert found == [], f"asked {server}: {found[:20]}"
+            assert found == [], f"asked {server}: {found}"
 
     def _seen(self, job_id: str, server: str | None = None) -> JobSeen:
         job = self._live.job(job_id, server)

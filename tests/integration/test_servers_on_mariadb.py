@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from load import both_clients, faults
 
+from jobserver.drills.checker import JobSeen
+from jobserver.drills.workload import Workload
 from jobserver.local.zookeeper import ZooKeeperNode
-from tests.drills.checker import JobSeen, faults
-from tests.drills.workload import Task, Workload
 from tests.fakes.proxy import Cut, Proxies, TcpProxy
 from tests.integration import clock_ahead, frozen_writer
 from tests.integration.forked_servers import ForkedServers, all_here, ask, context_at, until
@@ -85,10 +86,10 @@ def answered(
 
 def load_on(servers: ForkedServers) -> Workload:
     """Clients of all three servers."""
-    task = Task(
+    tasks = both_clients(
         {"appName": "t", "classPath": "t.Answer", "context": NAME}, lambda number, sync: {}, lambda number: 1
     )
-    return Workload(lambda: list(servers.urls.values()), task, attempt=2.0)
+    return Workload(lambda: list(servers.urls.values()), tasks, pause=0.02, attempt=2.0)
 
 
 def goes_on(load: Workload, what: str) -> None:

@@ -1,51 +1,166 @@
-"""The checker of workloads finds each way in which a promise can be broken, and nothing in a good history."""
+"""The checker of drills finds each way in which a promise can be broken, and takes nothing that is only slow for lost."""
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 
 import pytest
 
-from tests.drills.checker import JobSeen, Operation, faults, longest_pause, unsettled
+from jobserver.drills import checker
+from jobserver.drills.checker import JobSeen, Operation, Place, Repeat, Why
 
-SYNC = Operation(1, "k-1", True, [1], 0.0, 1.0, "a", [1])
-ASYNC = Operation(2, "k-2", False, [2], 0.5, 1.0, "b")
-UNKNOWN = Operation(3, "k-3", False, [3], 0.5, 9.0, None)
-JOBS = {"a": JobSeen("a", "FINISHED", [1]), "b": JobSeen("b", "FINISHED", [2])}
+SYNC = Operation(1, "update", True, 1, 0.0, 1.0, "a", 1, epoch=2)
+ASYNC = Operation(2, "echo", False, 2, 0.5, 1.0, "b")
+SILENT = Operation(3, "update", True, 3, 0.5, 9.5)
+REFUSED = Operation(4, "update", True, 4, 0.5, 1.0, "d", error="the store is away")
+A, B, C = JobSeen("a", "FINISHED", 1), JobSeen("b", "FINISHED", 2), JobSeen("c", "FINISHED", 3)
+NOTHING = {"owns": False, "standby": None, "node": False, "checkpoint": False, "drivers": {}}
 
 
-def test_what_is_as_promised_has_no_fault():
-    assert faults([SYNC, ASYNC], JOBS) == []
-    assert faults([SYNC, ASYNC, UNKNOWN], JOBS) == []
-    assert faults([SYNC, ASYNC, UNKNOWN], {**JOBS, "c": JobSeen("c", "FINISHED", [3])}) == []
+def holds(check, verdict, words):
+    assert (check.verdict, words in check.evidence) == (verdict, True), check
 
 
 @pytest.mark.parametrize(
-    ("history", "jobs", "fault"),
+    ("history", "verdict", "words"),
     [
-        ([SYNC, ASYNC], {"a": JOBS["a"]}, "acknowledged as b and is lost"),
-        ([SYNC, ASYNC], {**JOBS, "b": JobSeen("b", "RUNNING")}, "is RUNNING"),
-        ([SYNC, ASYNC], {**JOBS, "b": JobSeen("b", "FINISHED", [9])}, r"with \[9\]"),
-        ([SYNC, ASYNC], {**JOBS, "b": JobSeen("b", "ERROR")}, "is ERROR"),
-        ([replace(SYNC, result=[7]), ASYNC], JOBS, r"answered \[7\]"),
-        ([SYNC, replace(ASYNC, job_id="a")], JOBS, "the same id a"),
-        ([SYNC, ASYNC], {**JOBS, "c": JobSeen("c", "FINISHED", [2])}, "no client knows of"),
-        ([SYNC, UNKNOWN], {"a": JOBS["a"], "c": JobSeen("c", "RUNNING")}, "for ever"),
-        ([SYNC, replace(ASYNC, fault="500", job_id=None)], JOBS, "500"),
+        ([SYNC, ASYNC], "ok", "2 answers were right"),
+        ([replace(SYNC, expected={"rows": [1]}, result={"rows": [1], "schema": []})], "ok", "right"),
+        ([SYNC, REFUSED], "ok", "1 named the fault"),
+        ([SYNC, SILENT], "unknown", "update 3 had no answer after 9 s"),
+        ([], "unknown", "no request"),
+        ([replace(SYNC, result=7), SILENT], "failed", "answered 7, not 1"),
+        ([replace(SYNC, expected={"rows": [1]}, result={})], "failed", "answered {}"),
+        ([replace(REFUSED, error="500 a bug")], "failed", "500 a bug"),
     ],
 )
-def test_every_broken_promise_is_a_fault(history, jobs, fault):
-
-    assert any(re.search(fault, found) for found in faults(history, jobs)), faults(history, jobs)
-
-
-def test_jobs_that_are_still_to_be_waited_for_are_named():
-    assert unsettled([SYNC, ASYNC, UNKNOWN], {"a": JOBS["a"], "b": JobSeen("b", "RUNNING")}) == {"b"}
-    assert unsettled([SYNC, ASYNC], {"a": JOBS["a"]}) == {"b"}
+def test_answers_are_right_or_name_the_fault(history, verdict, words):
+    holds(checker.answers(history, excused="store"), verdict, words)
 
 
-def test_the_longest_pause_is_between_answers_or_at_the_ends():
-    history = [replace(SYNC, ended=at) for at in (1.0, 1.5, 4.0)]
-    assert longest_pause(history, 1.0, 4.5) == 2.5
-    assert longest_pause(history, 0.0, 9.0) == 5.0
+def test_no_error_is_excused_unless_the_drill_says_so():
+    holds(checker.answers([REFUSED]), "failed", "the store is away")
+
+
+@pytest.mark.parametrize(
+    ("history", "jobs", "verdict", "words"),
+    [
+        ([SYNC, ASYNC], [A, B], "ok", "2 jobs are final"),
+        ([SYNC, SILENT], [A], "ok", "final"),
+        ([SYNC, SILENT], [A, C], "ok", "final"),
+        ([ASYNC], [JobSeen("b", "ERROR", "the store is away")], "ok", "final"),
+        ([ASYNC], [JobSeen("b", "RUNNING")], "unknown", "still RUNNING"),
+        ([SILENT], [JobSeen("c", "QUEUED")], "unknown", "still QUEUED"),
+        ([SYNC, ASYNC], [A], "failed", "acknowledged as job b and is lost"),
+        ([SYNC], [JobSeen("a", "RUNNING")], "failed", "is RUNNING"),
+        ([ASYNC], [replace(B, result=9)], "failed", "with 9"),
+        ([ASYNC], [JobSeen("b", "ERROR", "a bug")], "failed", "is ERROR"),
+        ([REFUSED], [JobSeen("d", "FINISHED", 4)], "failed", "answered with an error"),
+        ([SYNC, replace(SYNC, number=5)], [A], "failed", "2 keys were given the same job a"),
+        ([SYNC, ASYNC], [A, B, C], "failed", "a key has made two jobs"),
+        ([SYNC], [replace(A, moves=[("FINISHED", 2), ("FINISHED", 3)])], "failed", "has ended 2 times"),
+    ],
+)
+def test_each_job_is_final_and_there_once(history, jobs, verdict, words):
+    holds(checker.jobs(history, {job.id: job for job in jobs}, excused="store"), verdict, words)
+
+
+@pytest.mark.parametrize(
+    ("found", "verdict", "words"),
+    [
+        ([1], "ok", "all 1 acknowledged"),
+        ([1, 3, 4], "ok", "all 1 acknowledged"),
+        ([3], "failed", "update 1 was acknowledged and is lost"),
+        ([1, 3, 3], "failed", "update 3 is there 2 times"),
+        ([1, 8], "failed", "never sent"),
+    ],
+)
+def test_each_acknowledged_update_is_there_once_and_others_may_be(found, verdict, words):
+    holds(checker.updates([SYNC, SILENT, REFUSED], found), verdict, words)
+
+
+@pytest.mark.parametrize(("found", "verdict"), [(2, "ok"), (3, "ok"), (1, "failed"), (None, "failed")])
+def test_a_frame_is_never_older_than_its_last_acknowledged_version(found, verdict):
+    holds(checker.rewrites([SYNC, replace(SYNC, number=2), SILENT], found), verdict, str(found))
+
+
+@pytest.mark.parametrize(
+    ("status", "told", "verdict", "words"),
+    [
+        ("FINISHED", [(1, 1), (3, 2)], "ok", "all its 3 steps"),
+        ("FINISHED", [], "unknown", "names no step"),
+        ("FINISHED", [(3, 1), (3, 2)], "failed", "step 3 was acknowledged to attempt 1 and is lost"),
+        ("FINISHED", [(4, 2)], "failed", "step 4"),
+        ("LOST", [], "failed", "is LOST"),
+    ],
+)
+def test_no_saved_step_of_the_long_job_is_lost(status, told, verdict, words):
+    output = "".join(f"step {step} saved by attempt {attempt}.\n" for step, attempt in told)
+    holds(checker.progress(JobSeen("j", status, [1, 1, 2]), output), verdict, words)
+
+
+@pytest.mark.parametrize(
+    ("moves", "verdict", "words"),
+    [
+        ([("RUNNING", 2), ("FINISHED", 3)], "ok", "none of 2 writes"),
+        ([("RUNNING", 1), ("FINISHED", 2)], "failed", "epoch 1 made job a RUNNING after epoch 2"),
+        ([("RUNNING", 3), ("FINISHED", 2)], "failed", "epoch 2 made job a FINISHED after epoch 3"),
+    ],
+)
+def test_a_superseded_owner_writes_nothing(moves, verdict, words):
+    holds(checker.superseded([SYNC, SILENT], {"a": replace(A, moves=moves)}), verdict, words)
+
+
+@pytest.mark.parametrize(
+    ("then", "verdict"),
+    [
+        (Place(2, "s1", 7), "ok"),
+        (Place(2, "s1", None), "ok"),
+        (Place(3, "s2", 8), "ok"),
+        (Place(1, "s1", 7), "failed"),
+        (Place(2, "s2", 7), "failed"),
+        (Place(2, "s1", 8), "failed"),
+    ],
+)
+def test_another_owner_or_driver_has_a_higher_epoch(then, verdict):
+    holds(checker.epochs([Place(2, "s1", 7), then]), verdict, str(then))
+
+
+@pytest.mark.parametrize(
+    ("owning", "named", "verdict"),
+    [(["s1"], "s1", "ok"), (["s1"], None, "unknown"), ([], "s1", "unknown"), (["s1", "s2"], "s1", "failed")],
+)
+def test_one_server_owns_the_context(owning, named, verdict):
+    holds(checker.owner(owning, {"s1": "s1", "s2": named}), verdict, "s1")
+
+
+@pytest.mark.parametrize(
+    ("left", "ended", "verdict", "words"),
+    [
+        ({"owns": True, "node": True, "checkpoint": True}, False, "ok", "no process"),
+        ({"drivers": {"another's": {"processes": [5], "files": True}}}, True, "ok", "no node"),
+        (
+            {"drivers": {"old": {"processes": [5], "files": True}}},
+            False,
+            "failed",
+            "processes [5] of driver old",
+        ),
+        ({"drivers": {"old": {"processes": [], "files": True}}}, False, "failed", "files of driver old"),
+        ({"node": True}, True, "failed", "left in ZooKeeper"),
+        ({"checkpoint": True}, True, "failed", "left in the store"),
+        ({"standby": "d"}, True, "failed", "standby is left on s2"),
+        ({"owns": True}, True, "failed", "s2 still owns"),
+    ],
+)
+def test_nothing_is_left_behind(left, ended, verdict, words):
+    holds(checker.leftovers({"s1": NOTHING, "s2": NOTHING | left}, {"old"}, ended=ended), verdict, words)
+
+
+def test_a_planned_move_may_be_slow_and_may_fail_no_request():
+    slow, later = Repeat(1, "http://a", Why.SLOW), Repeat(2, "http://a", Why.LATER, "no owner")
+    holds(checker.undisturbed([slow], [Why.LATER]), "ok", "no server failed")
+    holds(checker.undisturbed([slow, later], [Why.LATER]), "failed", "request 2 at http://a")
+
+
+def test_evidence_says_how_much_of_it_is_left_out():
+    holds(checker.judged("x", "", ["y" * 1000] * 5), "failed", "y…; and 2 more")

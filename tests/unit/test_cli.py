@@ -17,12 +17,10 @@ import pytest
 from typer.testing import CliRunner
 
 from jobserver import __version__
-from jobserver.cli import db, demo, demo_steps, moves, scripts, status
+from jobserver.cli import db, demo, moves, scripts, status
 from jobserver.cli.credentials import PATIENCE, client
-from jobserver.cli.demo_steps import Cluster, StepFailed
 from jobserver.cli.main import app
 from jobserver.cli.up import Stopped, base_sections, ended_text, ending_signals, ignoring_signals
-from jobserver.local.layout import ClusterPicture, Layout, ServerPicture, write_picture
 from jobserver.local.ports import free_ports
 from jobserver.model.errors import BadRequest, LocalPartFailed, MoveRefused, SettingsRefused, WrongSchema
 from jobserver.settings.document import default_file
@@ -69,14 +67,6 @@ def service(tmp_path):
     server.shutdown()
     server.server_close()
     thread.join()
-
-
-@pytest.fixture
-def cluster(service, tmp_path):
-    """The demo's view of a cluster whose only server is the prepared service."""
-    servers = (ServerPicture("s1", service.url, os.getpid()),)
-    write_picture(Layout(tmp_path), ClusterPicture(servers, "z", "d", "c"))
-    return Cluster(Layout(tmp_path), tmp_path)
 
 
 PICTURE = {
@@ -490,43 +480,6 @@ def test_status_asks_the_next_server_of_several_when_one_is_away(service, given)
         catch_exceptions=False,
     )
     assert json.loads(done.stdout) == PICTURE
-
-
-def test_a_job_of_the_demo_that_fails_is_not_repeated(service, cluster):
-    failed = {"jobId": "j", "status": "ERROR", "result": {"message": "boom"}}
-    service.answers += [(202, {"jobId": "j"}), (200, failed)]
-    with pytest.raises(StepFailed, match="boom"):
-        cluster.run("b", "m:f", {})
-    assert len(service.asked) == 2
-
-
-def test_a_wrong_answer_makes_a_step_fail_with_both_values(service, cluster):
-    cluster.totals = {"north": 1}
-    job = {"jobId": "j", "status": "FINISHED", "result": {"north": 2}}
-    service.answers += [(202, {"jobId": "j"}), (200, job)]
-    with pytest.raises(StepFailed, match=r"expected \{'north': 1\}, got \{'north': 2\}"):
-        demo_steps.query(cluster)
-
-
-def test_a_driver_that_is_the_same_after_its_kill_makes_a_step_fail():
-    context = {"driver": {"pid": 5}}
-    with pytest.raises(StepFailed, match="pid 5"):
-        demo_steps._replaced(context, context)
-
-
-def test_an_epoch_that_did_not_grow_makes_a_step_fail():
-    context = {"epoch": 2, "owner": "s1"}
-    with pytest.raises(StepFailed, match="the epoch did not grow"):
-        demo_steps._moved(context, context)
-
-
-def test_what_goes_wrong_in_a_step_is_its_result(cluster):
-    def broken(_):
-        raise StepFailed("no")
-
-    result = demo.timed("a step", broken, cluster)
-    assert (result.good, result.note) == (False, "no")
-    assert cells(demo.table([result]))[2] == ["NO"]
 
 
 def test_the_demo_refuses_a_directory_with_the_data_of_another_cluster(tmp_path):

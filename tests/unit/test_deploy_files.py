@@ -13,7 +13,9 @@ from typing import Any
 import kubernetes_validate
 import pytest
 import yaml
+from typer.main import get_command
 
+from jobserver.cli import main
 from jobserver.daemon.serving import LEAVE_TIMEOUT
 from jobserver.peers.questions import ELECTION_TIMEOUT
 from jobserver.settings import Settings, load
@@ -67,9 +69,15 @@ def test_what_chronos_would_drop_or_misread_is_refused(change: dict[str, Any], f
     assert fault in found
 
 
-@pytest.mark.parametrize("file", CHRONOS, ids=lambda file: file.stem)
-def test_a_scheduled_job_counts_its_slots_as_its_schedule_does(file: Path) -> None:
-    job = json.loads(file.read_text())
+def test_the_weekly_drill_is_a_command_of_the_servers_archive_and_is_not_retried() -> None:
+    job, app = json.loads((DEPLOY / "chronos" / "weekly_drill.json").read_text()), MARATHON.read_text()
+    _, program, command, *words = job["command"].split()
+    assert (program in app, job["fetch"][0]["uri"] in app, job["retries"]) == (True, True, 0)
+    assert get_command(main.app).commands[command].make_context(command, words).params["shuffled"]
+
+
+def test_a_scheduled_job_counts_its_slots_as_its_schedule_does() -> None:
+    job = json.loads((DEPLOY / "chronos" / "region_totals.json").read_text())
     _, start, interval = job["schedule"].split("/")
     every = re.sub(r"^PT?", "", interval).lower()
     assert f"--every {every} --from {start} " in job["command"]

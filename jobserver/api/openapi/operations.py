@@ -7,7 +7,18 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from jobserver.api import binaries, cluster, contexts, history, job_views, jobs, objects, saved, tokens
+from jobserver.api import (
+    binaries,
+    cluster,
+    contexts,
+    drills,
+    history,
+    job_views,
+    jobs,
+    objects,
+    saved,
+    tokens,
+)
 from jobserver.api.envelopes import JSON, TEXT
 from jobserver.api.openapi import schemas
 from jobserver.api.openapi.schemas import Schema, array, posted, ref
@@ -369,6 +380,34 @@ OPERATIONS: dict[Route, Operation] = {
         "Lets a drained server own contexts again.",
         (Reply(200, "It takes contexts again.", {"type": "object"}),),
         (409,),
+    ),
+    Route.GET_FAULTS: Operation(
+        "drills",
+        "What this server can break, whether something is broken, and what it sees of a context. Never forwarded.",
+        (Reply(200, "Its faults.", {"type": "object"}),),
+        (409,),
+        parameters=(drills.CONTEXT,),
+    ),
+    Route.POST_FAULT: Operation(
+        "drills",
+        "This server breaks itself, or the driver of a drill. Needs `drills.enabled`. Never forwarded.",
+        (Reply(202, "The fault is in the audit, and begins in a moment.", {"type": "object"}),),
+        (409,),
+        parameters=(drills.FAULT, drills.CONTEXT, drills.SECONDS),
+    ),
+    Route.LIST_SCORECARDS: Operation(
+        "drills",
+        "Scorecards of drills, newest first.",
+        (Reply(200, "Scorecards.", array(ref("Scorecard"))),),
+        parameters=(drills.LIMIT,),
+    ),
+    Route.GET_SCORECARD: Operation("drills", "One scorecard.", (Reply(200, "It.", ref("Scorecard")),)),
+    Route.POST_SCORECARD: Operation(
+        "drills",
+        "Keeps a scorecard. Needs `drills.enabled`.",
+        (Reply(201, "Stored durably.", _OK),),
+        (408, 409, 413),
+        body={JSON: ref("Scorecard")},
     ),
     Route.OPENAPI: Operation(
         "server", "This description.", (Reply(200, "OpenAPI 3.1.", {"type": "object"}),)

@@ -15,6 +15,7 @@ from jobserver.api.requests.parameters import Parameter
 from jobserver.api.requests.statements import ARGS, BY_NAME, LIMIT, SQL
 from jobserver.api.requests.submissions import CHOICES, CONTEXT, MAIN_CLASS, NUMBERS
 from jobserver.model import BinaryType, ContextState, JobState, timeline
+from jobserver.model.drills import Verdict
 
 Schema = dict[str, Any]
 
@@ -263,6 +264,26 @@ BODIES: dict[str, Schema] = {
         "description": "Settings of the context, here or in `spark.context-settings`, which wins.",
         **record({}, spark=ref("SparkBlock")),
     },
+    "Verdict": {"type": "string", "enum": [verdict.value for verdict in Verdict]},
+    "Score": record(
+        {
+            **dict.fromkeys(("name", "promise", "broken"), TEXT),
+            **dict.fromkeys(("round", "requests", "failed_requests", "repeated_requests"), WHOLE),
+            **dict.fromkeys(("seconds", "longest_wait"), NUMBER),
+            **dict.fromkeys(("data", "verdict"), ref("Verdict")),
+            "checks": array(record({"name": TEXT, "verdict": ref("Verdict"), "evidence": TEXT})),
+        }
+    ),
+    "Scorecard": record(
+        {
+            **dict.fromkeys(("id", "began", "version"), TEXT),
+            "seconds": NUMBER,
+            "seed": WHOLE,
+            "verdict": ref("Verdict"),
+            "skipped": {"type": "object", "additionalProperties": TEXT},
+            "drills": array(ref("Score")),
+        }
+    ),
     "SparkBlock": record(
         {},
         **{

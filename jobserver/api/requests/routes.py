@@ -72,6 +72,11 @@ class Route(StrEnum):
     SWITCHOVER = "switchover"
     DRAIN = "drain"
     UNDRAIN = "undrain"
+    GET_FAULTS = "get_faults"
+    POST_FAULT = "post_fault"
+    LIST_SCORECARDS = "list_scorecards"
+    GET_SCORECARD = "get_scorecard"
+    POST_SCORECARD = "post_scorecard"
     OPENAPI = "openapi"
     PAGE = "page"
     PAGE_FILE = "page_file"
@@ -193,6 +198,16 @@ _TABLE: dict[str, tuple[str, dict[tuple[str, _Shape], Route]]] = {
             ("GET", ()): Route.CLUSTER,
             ("POST", ("*", "drain")): Route.DRAIN,
             ("POST", ("*", "undrain")): Route.UNDRAIN,
+            ("GET", ("*", "faults")): Route.GET_FAULTS,
+            ("POST", ("*", "faults")): Route.POST_FAULT,
+        },
+    ),
+    "drills": (
+        "GET, POST",
+        {
+            ("GET", ()): Route.LIST_SCORECARDS,
+            ("GET", _ONE): Route.GET_SCORECARD,
+            ("POST", ()): Route.POST_SCORECARD,
         },
     ),
     "openapi.json": ("GET", {("GET", ()): Route.OPENAPI}),
@@ -306,6 +321,11 @@ NEEDS: dict[Route, str | None] = {
     Route.SWITCHOVER: "cluster:move",
     Route.DRAIN: "cluster:move",
     Route.UNDRAIN: "cluster:move",
+    Route.GET_FAULTS: "drills:run",
+    Route.POST_FAULT: "drills:run",
+    Route.LIST_SCORECARDS: "cluster:read",
+    Route.GET_SCORECARD: "cluster:read",
+    Route.POST_SCORECARD: "drills:run",
     Route.HEALTH: OPEN,
     Route.STATUSZ: OPEN,
     Route.METRICZ: OPEN,

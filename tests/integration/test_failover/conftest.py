@@ -12,8 +12,9 @@ from typing import Any
 import pytest
 from leftovers import end_contexts, no_process_left
 from live_cluster import Live
+from load import Load
 
-from test_failover.clients import DRIVER_TIMEOUT, PLACE, Load
+from test_failover.clients import DRIVER_TIMEOUT, PLACE
 
 CODE = """
 import time
@@ -83,7 +84,12 @@ def load(live: Live, code: str, truth: Any) -> Iterator[Load]:
     for server in set(live.cluster.servers) - set(live.ids):
         live.cluster.start_server(server)
     live.agreed(PLACE)
-    with Load(live, code, truth) as load:
+    total = sum(amount for _, amount in truth[0])
+
+    def config(number: int, sync: bool) -> dict[str, Any]:
+        return {"n": number, "seconds": 0.0 if sync else 0.3}
+
+    with Load(live, code, "work:work", PLACE, config, lambda number: [number, total]) as load:
         load.goes_on(count=3)
         yield load
         load.goes_on()

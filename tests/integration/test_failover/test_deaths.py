@@ -10,11 +10,12 @@ from typing import Any
 
 import pytest
 from live_cluster import Live, NoAnswer, Reply
+from load import Load
 from signals import freeze_between_writes, kill_server, other_than, process
 
 from jobserver.client import JobClient, Work
 from jobserver.local.processes import identify, session_of, wait_until
-from test_failover.clients import DRIVER_TIMEOUT, PLACE, Load, in_background
+from test_failover.clients import DRIVER_TIMEOUT, PLACE, in_background
 
 SESSION = 4.0
 """ZooKeeper's session timeout of the cluster, seconds."""

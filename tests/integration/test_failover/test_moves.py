@@ -6,10 +6,11 @@ import urllib.parse
 from typing import Any
 
 from live_cluster import Live
+from load import Load
 from signals import other_than, process
 
 from jobserver.local.processes import identify, session_of, wait_until
-from test_failover.clients import PLACE, Load, stop_server
+from test_failover.clients import PLACE, stop_server
 
 
 def moved(live: Live, path: str, status: int = 200, **query: str) -> Any:
@@ -22,7 +23,7 @@ def moved(live: Live, path: str, status: int = 200, **query: str) -> Any:
 def test_a_switchover_fails_no_request_and_jobs_end_in_the_grace_or_go_on_from_what_they_saved(
     live: Live, code: str, truth: Any, load: Load
 ) -> None:
-    load.patience = 60.0
+    load.go_through(live.ids)
     before = live.running(PLACE)
     members = session_of(process(before["driver"]["pid"]))
     to = other_than(live, before["owner"])
@@ -48,7 +49,7 @@ def test_a_switchover_fails_no_request_and_jobs_end_in_the_grace_or_go_on_from_w
 def test_a_switchover_that_keeps_the_driver_changes_the_owner_only(
     live: Live, code: str, truth: Any, load: Load
 ) -> None:
-    load.patience = 60.0
+    load.go_through(live.ids)
     before = live.running(PLACE)
     job = live.start(code, "work:slow", PLACE, {"n": 11, "seconds": 3})
     moved(live, f"/contexts/{PLACE}/switchover", **{"keep-driver": "true"})
@@ -65,7 +66,7 @@ def test_a_switchover_that_keeps_the_driver_changes_the_owner_only(
 def test_a_drained_server_is_stopped_without_anybody_noticing(
     live: Live, code: str, truth: Any, load: Load
 ) -> None:
-    load.patience = 60.0
+    load.go_through(live.ids)
     owner = live.running(PLACE)["owner"]
     moved(live, f"/cluster/{owner}/drain", 202, grace="20s")
     live.eventually(
@@ -73,7 +74,7 @@ def test_a_drained_server_is_stopped_without_anybody_noticing(
         lambda states: states[owner] == "drained",
         limit=120.0,  # nobody waits for it: a driver is started elsewhere first, and may rehearse for 20 s
     )
-    load.through = [server for server in live.ids if server != owner]
+    load.go_through([server for server in live.ids if server != owner])
     after = live.agreed(PLACE)
     assert after["owner"] != owner
     stop_server(live, owner)
@@ -85,11 +86,12 @@ def test_a_drained_server_is_stopped_without_anybody_noticing(
 def test_a_server_that_is_restarted_leaves_its_driver_to_another_and_fails_no_request_sent_elsewhere(
     live: Live, code: str, truth: Any, load: Load
 ) -> None:
-    load.patience = 60.0
+    load.go_through(live.ids)
     before = live.running(PLACE)
-    load.through = [server for server in live.ids if server != before["owner"]]
+    others = [server for server in live.ids if server != before["owner"]]
+    load.go_through(others)
     load.goes_on()
-    job = live.start(code, "work:slow", PLACE, {"n": 12, "seconds": 4}, server=load.through[0])
+    job = live.start(code, "work:slow", PLACE, {"n": 12, "seconds": 4}, server=others[0])
     stop_server(live, before["owner"])
     live.cluster.start_server(before["owner"])
     after = live.agreed(PLACE)

@@ -1,0 +1,85 @@
+"""`jobserver drill`: lists the drills, or runs some against a cluster and prints the scorecard."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+from jobserver.cli import credentials, scorecards
+from jobserver.cli.shown import say, show, table
+from jobserver.client import JobClient, core, sync
+from jobserver.drills.catalog import DRILLS
+from jobserver.drills.cluster import Cluster
+from jobserver.drills.runner import Programme, Runner, keep
+from jobserver.drills.workload import PATIENCE
+from jobserver.model.drills import Verdict
+from jobserver.model.errors import JobServerError
+
+EXIT_CODES = {Verdict.OK: 0, Verdict.FAILED: 1, Verdict.UNKNOWN: 5}
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """What the command line asks for. `patience`: seconds after which an outcome is unknown."""
+
+    programme: Programme
+    patience: float = PATIENCE
+    json_file: Path | None = None
+    junit_file: Path | None = None
+
+
+def show_drills() -> None:
+    """Prints what each drill breaks, and the promise that it tests."""
+    show(
+        table(["drill", "what it does", "promise"], ([d.name, d.breaks, d.promise] for d in DRILLS)),
+        fitting=True,
+    )
+    say("Name some, or `all`. Servers that are killed, frozen or drained are so for all their contexts.")
+
+
+def reached(urls: Sequence[str], patience: float, ca: str | Path | None = None) -> Cluster:
+    """The cluster behind these addresses. All its servers get the credentials of the first."""
+    addresses = [address for text in urls for address in text.split()]
+    client = JobClient(addresses, patience=credentials.PATIENCE, credentials=credentials.chosen(), ca=ca)
+    login, tls = core.server_of(addresses[0], credentials.chosen()).headers, sync.trusting(ca)
+    return Cluster(
+        client.cluster(),
+        lambda send: sync.exchange(replace(send, headers={**login, **send.headers}), tls),
+        patience,
+    )
+
+
+def run_remote(urls: Sequence[str], order: Order) -> int:
+    """The same as `run`, at these addresses. SIGTERM counts as Ctrl-C, so that the drill undrains and removes its context."""
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        return run(reached(urls, order.patience, os.environ.get(credentials.CA)), order)
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+def run(cluster: Cluster, order: Order) -> int:
+    """Runs the drills, and returns the exit code."""
+    runner = Runner(cluster, order.programme, scorecards.show_score)
+    for file in filter(None, (order.json_file, order.junit_file)):
+        file.write_bytes(b"")  # a file that cannot be written is refused before anything is broken
+    print(
+        f"Drills on {', '.join(cluster.urls)} with seed {order.programme.seed}. Their context starts …\n",
+        flush=True,
+    )
+    card = runner.run()
+    scorecards.show_card(card)
+    if order.json_file is not None:
+        order.json_file.write_text(json.dumps(asdict(card), indent=2) + "\n")
+    if order.junit_file is not None:
+        order.junit_file.write_bytes(scorecards.junit(card))
+    try:
+        keep(cluster, card)
+    except JobServerError as error:
+        say(f"The cluster has not kept the scorecard: {error.message}")
+        return EXIT_CODES[card.verdict] or EXIT_CODES[Verdict.UNKNOWN]
+    return EXIT_CODES[card.verdict]

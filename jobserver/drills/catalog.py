@@ -1,0 +1,128 @@
+"""All drills: what each breaks, which promise it tests, and what may happen meanwhile. Also the order in which they run."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from difflib import get_close_matches
+from functools import partial
+from random import Random
+
+from jobserver.drills.checker import NO_ERROR, Why
+from jobserver.drills.nemesis import Nemesis
+from jobserver.model.drills import Fault
+from jobserver.model.errors import BadRequest
+
+CLIENTS = ("query", "echo", "update")
+
+
+@dataclass(frozen=True, slots=True)
+class Drill:
+    """One way to break a cluster."""
+
+    name: str
+    breaks: str
+    promise: str
+    strike: Callable[[Nemesis], None]
+    needs: Fault | None = None
+    """A fault that only local clusters offer."""
+    clients: Sequence[str] = CLIENTS
+    """Their kinds. Without clients there is no long job, either."""
+    steps: int = 1
+    """Steps that the long job saves in the time of a client's pause."""
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """With settings, the drill has a context of its own."""
+    excused: str = NO_ERROR
+    """A pattern of the errors with which jobs may end."""
+    forbidden: Sequence[Why] = ()
+    """No request may have to be repeated for these reasons."""
+
+
+def _local(fault: Fault, breaks: str, promise: str, words: str, excused: str = NO_ERROR) -> Drill:
+    strike = partial(Nemesis.take_away, fault=fault, words=words)
+    return Drill(fault.value, f"{breaks} (local clusters)", promise, strike, needs=fault, excused=excused)
+
+
+_RESTORED = "named data, jobs and waiting clients come through"
+_FENCED = "whoever was superseded acknowledges nothing"
+_PLANNED = "no request fails, no job is lost"
+_FAILED = (Why.LATER, Why.BROKEN)
+_GOES_ON = "contexts go on"
+
+DRILLS = (
+    Drill("kill-server", "kills the owner", "its driver and running jobs go on", Nemesis.kill_owner),
+    Drill("kill-driver", "kills the driver", _RESTORED, Nemesis.kill_driver),
+    Drill("kill-both", "kills owner and driver", _RESTORED, Nemesis.kill_both),
+    Drill(
+        "kill-writer",
+        "kills the driver while it writes DataFrames",
+        "what was acknowledged is whole",
+        Nemesis.kill_driver,
+        clients=("rewrite", "update"),
+        steps=25,
+    ),
+    Drill(
+        "kill-standby",
+        "kills the hot standby, later the driver",
+        "a new standby comes, and has the data",
+        Nemesis.kill_standby,
+        settings={"standby": "hot"},
+    ),
+    Drill("kill-leader", "kills the leader", "another server leads", Nemesis.kill_leader),
+    Drill("freeze-server", "freezes the owner, and wakes it", _FENCED, Nemesis.freeze_owner),
+    Drill("freeze-both", "freezes owner and driver, and wakes them", _FENCED, Nemesis.freeze_both),
+    Drill(
+        "cut-servers", "cuts all links between servers", "requests wait, nothing is lost", Nemesis.cut_servers
+    ),
+    Drill("switchover", "moves the context", _PLANNED, Nemesis.switchover, forbidden=_FAILED),
+    Drill("drain", "drains the owner, and undrains it", _PLANNED, Nemesis.drain, forbidden=_FAILED),
+    # a connection breaks if it arrives just when its server stops listening
+    Drill(
+        "rolling-restart", "stops each server in turn", _PLANNED, Nemesis.restart_all, forbidden=[Why.LATER]
+    ),
+    Drill(
+        "job-exits", "runs a job that ends its process", "one job cannot harm another", Nemesis.end_process
+    ),
+    Drill(
+        "out-of-memory",
+        "fills the driver's heap",
+        "the job is told why, and no data is lost",
+        Nemesis.fill_heap,
+        excused="OutOfMemory",
+    ),
+    _local(Fault.KILL_ZOOKEEPER, "kills ZooKeeper", _GOES_ON, "ZooKeeper killed and started"),
+    _local(Fault.FREEZE_ZOOKEEPER, "freezes ZooKeeper", _GOES_ON, "ZooKeeper frozen for {seconds}"),
+    _local(
+        Fault.FREEZE_DATABASE,
+        "freezes the database",
+        "requests wait, nothing is lost",
+        "database frozen for {seconds}",
+    ),
+    _local(
+        Fault.STOP_STORE,
+        "takes the checkpoint store away",
+        "updates wait or say why they fail",
+        "checkpoint store away for {seconds}",
+        excused="(?i)checkpoint|StoreUnavailable",
+    ),
+)
+
+
+def named(names: Sequence[str]) -> list[Drill]:
+    """The drills with these names. Raises BadRequest."""
+    known = {drill.name: drill for drill in DRILLS}
+    for name in names:
+        if name not in known:
+            near = "".join(f" Did you mean {one}?" for one in get_close_matches(name, known, 1))
+            raise BadRequest(f"There is no drill {name}; `jobserver drill` lists them.{near}")
+    return [known[name] for name in names]
+
+
+def schedule(
+    drills: Sequence[Drill], rounds: int | None, random: Random | None
+) -> Iterator[tuple[int, Drill]]:
+    """Each drill once in each round, with the round's number; without `rounds` for ever. `random` shuffles each round."""
+    for number in itertools.islice(itertools.count(1), rounds):
+        for drill in drills if random is None else random.sample(drills, len(drills)):
+            yield number, drill

@@ -1,0 +1,265 @@
+"""Judges what clients were told against what the cluster has once everything has healed. Pure.
+
+A promise has failed only if something was seen that contradicts it. What has merely not happened yet is unknown: slow is not
+lost. A request without an answer may have been carried out or not, but not twice.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from itertools import pairwise
+from typing import Any
+
+from jobserver.client.core import FINAL
+from jobserver.model.drills import Check, Verdict
+
+SHOWN, LONGEST = 3, 400
+"""Evidence names so many findings, each with so many characters at most."""
+LOST = "LOST"
+"""Stands for the status of a job that the servers do not know."""
+NO_ERROR = "(?!)"
+"""A pattern that excuses no error."""
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """One submission as its client saw it. Times are of one monotonic clock.
+
+    `error`: an answer that was not the wanted one. `epoch`: the context had reached it before the request was sent.
+    """
+
+    number: int
+    kind: str
+    sync: bool
+    expected: Any
+    begun: float
+    ended: float
+    job_id: str | None = None
+    result: Any = None
+    error: str | None = None
+    epoch: int = 0
+
+    @property
+    def answered(self) -> bool:
+        """Whether any answer came."""
+        return self.job_id is not None or self.error is not None
+
+    @property
+    def acknowledged(self) -> bool:
+        """Whether the client was told that all went well."""
+        return self.job_id is not None and self.error is None
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.number}"
+
+
+class Why(StrEnum):
+    """Why a request had to be sent again."""
+
+    UNSENT = "no connection"
+    BROKEN = "the connection broke"
+    SLOW = "no answer in time"
+    LATER = "told to ask later"
+
+
+@dataclass(frozen=True, slots=True)
+class Repeat:
+    """A request that had to be sent again. `said`: the server's words, if any."""
+
+    number: int
+    url: str
+    why: Why
+    said: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class JobSeen:
+    """A job as a server tells it. `moves`: the states that owners have given it, each with the owner's epoch."""
+
+    id: str
+    status: str
+    result: Any = None
+    moves: Sequence[tuple[str, int]] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """Where a context runs. `driver`: its pid; None while the context sleeps. `how`: the kind of its last failover."""
+
+    epoch: int
+    owner: str
+    driver: int | None
+    how: str = ""
+
+    def __str__(self) -> str:
+        driver = "asleep" if self.driver is None else f"driver {self.driver}"
+        return f"epoch {self.epoch} ({self.owner}, {driver})"
+
+
+def judged(name: str, good: str, failed: Sequence[str] = (), unknown: Sequence[str] = ()) -> Check:
+    """The check with these findings. `good` is its evidence if there are none."""
+    findings = failed or unknown
+    if not findings:
+        return Check(name, Verdict.OK, good)
+    shown = [one if len(one) <= LONGEST else f"{one[:LONGEST]}…" for one in findings[:SHOWN]]
+    more = [f"and {len(findings) - SHOWN} more"] if len(findings) > SHOWN else []
+    return Check(name, Verdict.FAILED if failed else Verdict.UNKNOWN, "; ".join([*shown, *more]))
+
+
+def answers(history: Sequence[Operation], excused: str = NO_ERROR) -> Check:
+    """Every client got its answer, and the right one. `excused`: a pattern of the errors that this fault may cause."""
+    errors = [one for one in history if one.error is not None]
+    failed = [f"{one} was answered {one.error}" for one in errors if not re.search(excused, one.error or "")]
+    failed += [
+        f"{one} was answered {one.result!r}, not {one.expected!r}"
+        for one in history
+        if one.sync and one.acknowledged and not _fits(one.result, one.expected)
+    ]
+    unknown = [
+        f"{one} had no answer after {one.ended - one.begun:.0f} s" for one in history if not one.answered
+    ]
+    good = f"{len(history) - len(errors)} answers were right"
+    good += f", {len(errors)} named the fault as their error" if errors else ""
+    return judged("answers", good, failed, unknown if history else ["no request was made"])
+
+
+def _fits(result: Any, expected: Any) -> bool:
+    """Of an object only the expected keys count."""
+    if isinstance(expected, dict) and isinstance(result, dict):
+        return all(result.get(key) == value for key, value in expected.items())
+    return bool(result == expected)
+
+
+def undisturbed(repeated: Sequence[Repeat], forbidden: Collection[Why]) -> Check:
+    """No request had to be repeated for one of these reasons."""
+    found = [
+        f"request {r.number} at {r.url}: {r.why} {r.said}".strip() for r in repeated if r.why in forbidden
+    ]
+    return judged("requests", "no server failed a request", found)
+
+
+def jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen], excused: str = NO_ERROR) -> Check:
+    """Each acknowledged job is final and right, and there once. `seen`: all jobs of the workload on record, by id."""
+    failed = [*_wrong_jobs(history, seen, excused), *_doubled_jobs(history, seen)]
+    unknown = [f"job {job.id} is still {job.status}" for job in seen.values() if job.status not in FINAL]
+    return judged("jobs", f"{len(seen)} jobs are final, one for each key", failed, unknown)
+
+
+def _wrong_jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen], excused: str) -> Iterator[str]:
+    for one in history:
+        job = seen.get(one.job_id or "")
+        if job is None:
+            if one.job_id is not None:
+                yield f"{one} was acknowledged as job {one.job_id} and is lost"
+        elif one.error is not None:
+            if job.status == "FINISHED":
+                yield f"{one} was answered with an error, and its job {job.id} is FINISHED"
+        elif job.status != "FINISHED" or not _fits(job.result, one.expected):
+            may_be = job.status not in FINAL or (
+                job.status == "ERROR" and re.search(excused, str(job.result))
+            )
+            if one.sync or not may_be:
+                yield f"{one} should give {one.expected!r}, and its job {job.id} is {job.status} with {job.result!r}"
+
+
+def _doubled_jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen]) -> Iterator[str]:
+    given = Counter(one.job_id for one in history)
+    without_id = given.pop(None, 0)
+    yield from (f"{count} keys were given the same job {job}" for job, count in given.items() if count > 1)
+    strangers = sorted(job for job in seen if job not in given)
+    if len(strangers) > without_id:
+        yield f"a key has made two jobs: no client knows of {strangers}, and {without_id} requests were told no id"
+    for job in seen.values():
+        if (ends := sum(state in FINAL for state, _ in job.moves)) > 1:
+            yield f"job {job.id} has ended {ends} times"
+
+
+def updates(history: Sequence[Operation], found: Sequence[int]) -> Check:
+    """Each acknowledged update is in the list, once. `history`: all updates that the context was ever sent."""
+    there, sent = Counter(found), {one.number for one in history}
+    acknowledged = [one for one in history if one.acknowledged]
+    failed = [f"{one} was acknowledged and is lost" for one in acknowledged if one.number not in there]
+    failed += [f"update {number} is there {count} times" for number, count in there.items() if count > 1]
+    failed += [f"update {number} is there and was never sent" for number in there if number not in sent]
+    return judged("updates", f"all {len(acknowledged)} acknowledged updates are there, once", failed)
+
+
+def rewrites(history: Sequence[Operation], found: int | None) -> Check:
+    """The DataFrame is the one that was acknowledged last, or one whose outcome is unknown."""
+    last = max((one.number for one in history if one.acknowledged), default=None)
+    may_be = last is None or found in {last, *(one.number for one in history if not one.acknowledged)}
+    failed = [] if may_be else [f"rewrite {last} was acknowledged and is lost: the DataFrame holds {found}"]
+    return judged("rewrites", f"the DataFrame is that of rewrite {found}, the last one", failed)
+
+
+def progress(job: JobSeen, output: str) -> Check:
+    """Each step that the long job was told is saved is in its result, as saved by that attempt."""
+    if job.status != "FINISHED":
+        return judged("progress", "", [f"the long job {job.id} is {job.status}: {job.result}"])
+    told = [(int(step), int(by)) for step, by in re.findall(r"step (\d+) saved by attempt (\d+)\.", output)]
+    failed = [
+        f"step {step} was acknowledged to attempt {attempt} and is lost"
+        for step, attempt in told
+        if job.result[step - 1 : step] != [attempt]
+    ]
+    good = (
+        f"the long job kept all its {len(job.result)} steps, the last by attempt {max(job.result, default=1)}"
+    )
+    return judged("progress", good, failed, [] if told else ["the output of the long job names no step"])
+
+
+def superseded(history: Sequence[Operation], seen: Mapping[str, JobSeen]) -> Check:
+    """No owner wrote for a job after a higher epoch had begun. That follows from the order of events, not from clocks."""
+    failed = []
+    for one in history:
+        moves = seen[one.job_id].moves if one.job_id and one.job_id in seen else ()
+        for state, epoch in moves:
+            begun = max(one.epoch, *(other for _, other in moves)) if state in FINAL else one.epoch
+            if epoch < begun:
+                failed.append(f"epoch {epoch} made job {one.job_id} {state} after epoch {begun} had begun")
+    writes = sum(len(job.moves) for job in seen.values())
+    return judged("superseded", f"none of {writes} writes came from a superseded owner", failed)
+
+
+def epochs(seen: Sequence[Place]) -> Check:
+    """Epochs only grow, and each has one owner and one driver, which may fall asleep. `seen`: one after the other."""
+    failed = [
+        f"{new} came after {old}"
+        for old, new in pairwise(seen)
+        if new.epoch < old.epoch
+        or (new.epoch == old.epoch and (new.owner != old.owner or new.driver not in (old.driver, None)))
+    ]
+    return judged("epochs", " → ".join(dict.fromkeys(map(str, seen))), failed)
+
+
+def owner(owning: Sequence[str], named: Mapping[str, str | None]) -> Check:
+    """One server owns the context, and all know which. `owning`: those that say they do. `named`: whom each server names."""
+    failed = [f"{' and '.join(owning)} each own the context"] if len(owning) > 1 else []
+    agreed = bool(owning) and set(named.values()) == set(owning)
+    unknown = (
+        [] if agreed else [f"{''.join(owning) or 'nobody'} owns the context; the servers name {dict(named)}"]
+    )
+    return judged("owner", f"{''.join(owning)} alone, as all {len(named)} servers say", failed, unknown)
+
+
+def leftovers(traces: Mapping[str, Mapping[str, Any]], replaced: Collection[str], *, ended: bool) -> Check:
+    """Nothing is left of the drivers `replaced`, nor of the context if it has `ended`. `traces`: what each server sees."""
+    failed = []
+    for server, found in traces.items():
+        for driver, left in found["drivers"].items():
+            if driver in replaced:
+                what = f"processes {left['processes']}" if left["processes"] else "Spark's files"
+                failed.append(f"{what} of driver {driver} are left on {server}")
+        of_context = {
+            "owns": f"{server} still owns the context",
+            "standby": f"a hot standby is left on {server}",
+            "node": "the context's node is left in ZooKeeper",
+            "checkpoint": "the context's checkpoint is left in the store",
+        }
+        failed += [words for key, words in of_context.items() if ended and found[key]]
+    good = f"no process or file of an earlier driver ({len(replaced)} so far)"
+    return judged("leftovers", good + ", no node, no checkpoint" * ended, list(dict.fromkeys(failed)))

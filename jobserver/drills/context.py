@@ -1,0 +1,152 @@
+"""A context that comes and goes with the drills: its data, what clients ask of it, and where it runs."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import uuid
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import quote
+
+from jobserver.client.core import FINAL, JSON
+from jobserver.drills import checker, jobs
+from jobserver.drills.checker import JobSeen, Operation, Place
+from jobserver.drills.cluster import Cluster, with_query
+from jobserver.drills.workload import Task
+from jobserver.model.errors import ContextInitFailed
+
+BINARY = "jobserver_drill"
+ATTEMPTS = "20"
+"""Of each job: the drill must not end its own jobs by breaking too many drivers."""
+
+
+class Context:
+    """Methods raise what `Cluster` raises.
+
+    What is known of it grows from drill to drill. `updates`: all that it was sent. `drivers`: ids of all that it was seen with.
+    `accounted`: ids of jobs that were judged already, or that the drill itself has started.
+    """
+
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        self.cluster = cluster
+        self.name = name
+        self.id = ""
+        self.full_name = name
+        """Its name in GET /cluster, which may have the caller's in front."""
+        self.numbers = itertools.count(1)
+        self.updates: list[Operation] = []
+        self.drivers: set[str] = set()
+        self.accounted: set[str] = set()
+
+    def create(self, settings: Mapping[str, Any]) -> None:
+        """Starts it with its named rows. Raises ContextInitFailed, too."""
+        cluster = self.cluster
+        cluster.send(cluster.anybody(), "POST", with_query(f"/contexts/{self.name}", **settings))
+        self.id = cluster.read(f"/contexts/{self.name}")["id"]
+        self.full_name = cluster.until("the context", lambda: self.shown(cluster.anybody()))["name"]
+        built = self.run("build")
+        if built.status != "FINISHED":
+            raise ContextInitFailed(f"the data of the drill could not be made: {built.result}")
+
+    def delete(self) -> None:
+        """Stops it, if it runs."""
+
+        def ended() -> bool:
+            found = self.cluster.find(f"/contexts/{self.name}")
+            if found is not None and found["state"] not in (*FINAL, "STOPPING"):
+                self.cluster.send(self.cluster.anybody(), "DELETE", f"/contexts/{self.name}")
+            return found is None or found["state"] in FINAL
+
+        self.cluster.until(f"the end of context {self.name}", ended)
+
+    def switchover(self, grace: str) -> None:
+        """Moves it to another server."""
+        path = with_query(f"/contexts/{quote(self.full_name)}/switchover", grace=grace)
+        self.cluster.send(self.cluster.anybody(), "POST", path)
+
+    # its jobs
+
+    def task(self, kind: str) -> Task:
+        """What a client of this kind submits: `query`, or a function of `jobs.py` that returns its number."""
+        if kind != "query":
+            return Task(kind, self._query(kind), lambda n: {"number": n}, lambda n: n, sync=kind != "echo")
+        sql = "select count(*), sum(amount) from drill_rows where part = :part"
+        rows = [[[jobs.ROWS // jobs.PARTS, jobs.amounts(part)]] for part in range(jobs.PARTS)]
+        return Task(
+            kind,
+            {"context": self.name, "maxAttempts": ATTEMPTS, "reuse": "false"},
+            lambda number: {"sql": sql, "args": {"part": number % jobs.PARTS}},
+            lambda number: {"rows": rows[number % jobs.PARTS]},
+        )
+
+    def start(self, function: str, config: Mapping[str, Any] | None = None, **query: str) -> str:
+        """Submits a function of `jobs.py`, and returns the job's id."""
+        path = with_query("/jobs", **self._query(function), **query)
+        headers = {"Idempotency-Key": uuid.uuid4().hex, "Content-Type": JSON}
+        job_id: str = self.cluster.ask("POST", path, json.dumps(config or {}).encode(), headers).json()[
+            "jobId"
+        ]
+        self.accounted.add(job_id)
+        return job_id
+
+    def run(self, function: str, config: Mapping[str, Any] | None = None, **query: str) -> JobSeen:
+        """The same, and waits for its end."""
+        return self.ended(self.start(function, config, **query))
+
+    def ended(self, job_id: str) -> JobSeen:
+        """Waits for the end of a job. One that the servers do not know has the status LOST."""
+
+        def look() -> JobSeen | None:
+            job = self.cluster.find(f"/jobs/{job_id}", wait="2s") or {"status": checker.LOST}
+            over = job["status"] in (*FINAL, checker.LOST)
+            return JobSeen(job_id, job["status"], job.get("result")) if over else None
+
+        return self.cluster.until(f"the end of job {job_id}", look)
+
+    def _query(self, function: str) -> dict[str, str]:
+        return {
+            "context": self.name,
+            "cp": BINARY,
+            "mainClass": f"{BINARY}:{function}",
+            "maxAttempts": ATTEMPTS,
+        }
+
+    # where it is
+
+    def shown(self, server: str) -> dict[str, Any]:
+        """Its entry in one server's GET /cluster; empty if there is none."""
+        contexts = self.cluster.send(server, "GET", "/cluster").json()["contexts"]
+        return next((one for one in contexts if one["id"] == self.id), {})
+
+    def traces(self) -> dict[str, Any]:
+        """What each server sees of it."""
+        found = {server: self.cluster.faults(server, self.id)["context"] for server in self.cluster.urls}
+        self.drivers |= in_use(found)
+        return found
+
+    def place(self) -> Place:
+        """Where it runs, as soon as its owner serves it and nothing changes."""
+        return self.cluster.until("the context to run", self._place)
+
+    def _place(self) -> Place | None:
+        """Owner, epoch and driver change one after the other. They belong together if they are the same around the question."""
+        owner = self.shown(self.cluster.anybody()).get("owner")
+        if owner not in self.cluster.urls:
+            return None
+        before = _place_in(self.shown(owner))
+        traces = self.cluster.faults(owner, self.id)["context"]
+        steady = before is not None and (before.owner, before.epoch) == (owner, traces["serves"])
+        return before if steady and before == _place_in(self.shown(owner)) else None
+
+
+def _place_in(shown: Mapping[str, Any]) -> Place | None:
+    if shown.get("state") != "RUNNING":
+        return None
+    driver, failover = shown["driver"] or {}, shown["last_failover"] or {}
+    return Place(shown["epoch"], shown["owner"], driver.get("pid"), failover.get("kind", "started"))
+
+
+def in_use(traces: Mapping[str, Mapping[str, Any]]) -> set[str]:
+    """Ids of the context's driver and of its hot standby."""
+    return {found[key] for found in traces.values() for key in ("driver", "standby") if found[key]}

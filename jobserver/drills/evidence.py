@@ -1,0 +1,99 @@
+"""Collects what the checker needs, after everything has healed. What may still come right is waited for."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Callable, Sequence
+
+from jobserver.client.core import FINAL
+from jobserver.drills import checker
+from jobserver.drills.checker import JobSeen, Operation
+from jobserver.drills.context import Context, in_use
+from jobserver.model.drills import Check, Verdict
+from jobserver.model.errors import TimedOut
+
+PAGE = 200
+"""Jobs that are listed at a time."""
+CHORES = 60.0
+"""Seconds more for what servers remove only from time to time."""
+
+
+def of_jobs(context: Context, history: Sequence[Operation], excused: str) -> list[Check]:
+    """Reads every job that a client was told of, and every other one that has come on record, through all servers."""
+    cluster, seen = context.cluster, dict[str, JobSeen]()
+    ids = _new_jobs(context) | {one.job_id for one in history if one.job_id is not None}
+
+    def all_final() -> bool:
+        for job_id in ids - {job.id for job in seen.values() if job.status in FINAL}:
+            if (job := cluster.find(f"/jobs/{job_id}")) is not None:
+                moves = [
+                    (m["state"], m["epoch"]) for m in cluster.read(f"/jobs/{job_id}/history") if m["epoch"]
+                ]
+                seen[job_id] = JobSeen(job_id, job["status"], job.get("result"), moves)
+        return all(job.status in FINAL for job in seen.values())
+
+    # The first reading must be whole: a job that could not be read would count as lost.
+    if not all_final():
+        with contextlib.suppress(TimedOut):
+            cluster.until("the end of all jobs", all_final)
+    context.accounted |= ids
+    return [checker.jobs(history, seen, excused), checker.superseded(history, seen)]
+
+
+def _new_jobs(context: Context) -> set[str]:
+    """The newest come first, so the first page without a new one is the last that is needed."""
+    found: set[str] = set()
+    for offset in itertools.count(0, PAGE):
+        page = context.cluster.read("/jobs", context=context.full_name, limit=PAGE, offset=offset)
+        new = {job["jobId"] for job in page if job["contextId"] == context.id} - context.accounted
+        if not new:
+            break
+        found |= new
+    return found
+
+
+def of_data(context: Context, history: Sequence[Operation]) -> list[Check]:
+    """Reads what the updates of this drill and of all before it have left."""
+    rewrites = [one for one in history if one.kind == "rewrite"]
+    job = context.run("read", {"latest": bool(rewrites)})
+    if job.status != "FINISHED":
+        return [checker.judged("updates", "", [f"the named data cannot be read: {job.result}"])]
+    of_frame = [checker.rewrites(rewrites, job.result["latest"])] if rewrites else []
+    return [checker.updates(context.updates, job.result["updates"]), *of_frame]
+
+
+def of_long_job(context: Context, job_id: str) -> list[Check]:
+    """Ends the long job, and reads its result and its output."""
+    context.run("end_count", {"job": job_id})
+    job = context.ended(job_id)
+    output = context.cluster.ask("GET", f"/jobs/{job_id}/log").body if job.status == "FINISHED" else b""
+    return [checker.progress(job, output.decode(errors="replace"))]
+
+
+def of_owner(context: Context) -> list[Check]:
+    """Asks each server whether it owns the context, and who does."""
+
+    def look() -> Check:
+        owning = [server for server, found in context.traces().items() if found["owns"]]
+        return checker.owner(owning, {one: context.shown(one).get("owner") for one in context.cluster.urls})
+
+    return [_settled(context, look)]
+
+
+def of_leftovers(context: Context, *, ended: bool = False) -> list[Check]:
+    """Asks each server what is left of the context's earlier drivers and, if it has `ended`, of itself."""
+
+    def look() -> Check:
+        traces = context.traces()
+        return checker.leftovers(traces, context.drivers - in_use(traces), ended=ended)
+
+    return [_settled(context, look, CHORES)]
+
+
+def _settled(context: Context, look: Callable[[], Check], longer: float = 0.0) -> Check:
+    """The first good check, or else one that is made when the time is over."""
+    try:
+        return context.cluster.until("", lambda: c if (c := look()).verdict is Verdict.OK else None, longer)
+    except TimedOut:
+        return look()

@@ -1,0 +1,132 @@
+"""Plays one drill: load, fault, healing, more load, and then the checks."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator, Sequence
+from random import Random
+
+from jobserver.drills import checker, evidence
+from jobserver.drills.catalog import Drill
+from jobserver.drills.context import Context
+from jobserver.drills.nemesis import Nemesis
+from jobserver.drills.workload import Workload
+from jobserver.model.drills import Check, Score, worst
+from jobserver.model.errors import JobServerError
+
+ATTEMPT = 5.0
+"""Seconds that a client waits for one server before it asks the next."""
+ANSWERS = 2
+"""Each client has so many answers before the fault, and again after it has healed."""
+HEALING = "healing"
+"""The name of the check that is there if the cluster did not become whole again."""
+_OF_DATA = ("updates", "rewrites", "progress")
+
+
+class Play:
+    """`interval`: seconds between two requests of a client. `outage`: seconds that a freeze or a cut lasts."""
+
+    def __init__(
+        self, drill: Drill, context: Context, random: Random, interval: float, outage: float
+    ) -> None:
+        self._drill = drill
+        self._context = context
+        self._cluster = cluster = context.cluster
+        self._load = Workload(
+            lambda: list(cluster.urls.values()),
+            [context.task(kind) for kind in drill.clients],
+            pause=interval,
+            attempt=ATTEMPT,
+            patience=cluster.patience + outage,
+            exchange=cluster.exchange,
+            numbers=context.numbers,
+        )
+        self._nemesis = Nemesis(cluster, context, self._load, random, outage)
+        self._checks = self._nemesis.checks
+        self._long_job: str | None = None
+        self._struck = 0.0
+
+    def score(self, number: int) -> Score:
+        """Plays it, as a drill of the round with this number."""
+        begun = time.monotonic()
+        self._break()
+        self._judge()
+        history, repeated = self._load.history, self._load.repeated
+        failed = {one.number for one in history if not one.acknowledged}
+        failed |= {one.number for one in repeated if one.why in self._drill.forbidden}
+        waits = (one.ended - one.begun for one in history if one.ended >= self._struck)
+        return Score(
+            name=self._drill.name,
+            round=number,
+            promise=self._drill.promise,
+            broken=", ".join(self._nemesis.broken) or "nothing",
+            seconds=round(time.monotonic() - begun, 1),
+            requests=len(history),
+            failed_requests=len(failed),
+            repeated_requests=len({one.number for one in repeated}),
+            longest_wait=round(max(waits, default=0.0), 3),
+            data=worst(check.verdict for check in self._checks if check.name in _OF_DATA),
+            verdict=worst(check.verdict for check in self._checks),
+            checks=tuple(self._checks),
+        )
+
+    def _break(self) -> None:
+        nemesis = self._nemesis
+        with self._load:
+            with unknown_on_error("fault", self._checks):
+                self._begin_long_job()
+                self._answered(since=0.0)
+                nemesis.look()
+                time.sleep(
+                    nemesis.random.uniform(0.0, self._load.pause)
+                )  # so that it meets requests at any stage
+                self._struck = time.monotonic()
+                self._drill.strike(nemesis)
+            with unknown_on_error(HEALING, self._checks):
+                nemesis.heal()
+                self._answered(since=time.monotonic())
+                nemesis.look()
+
+    def _begin_long_job(self) -> None:
+        """It has a time limit, so that it ends also if the drill dies."""
+        if self._drill.clients:
+            seconds = 10 * self._cluster.patience + self._nemesis.outage
+            config = {"pause": self._load.pause / self._drill.steps, "seconds": seconds}
+            self._long_job = self._context.start("count", config)
+
+    def _answered(self, since: float) -> None:
+        self._cluster.until(
+            "answers to all clients",
+            lambda: all(self._load.answered(since, kind) >= ANSWERS for kind in self._drill.clients),
+            ANSWERS * self._load.pause,
+        )
+
+    def _judge(self) -> None:
+        drill, context, history, long_job = self._drill, self._context, self._load.history, self._long_job
+        context.updates += [one for one in history if one.kind == "update"]
+        self._checks.append(checker.answers(history, drill.excused))
+        if drill.forbidden:
+            self._checks.append(checker.undisturbed(self._load.repeated, drill.forbidden))
+        if places := self._nemesis.places:
+            self._checks.append(checker.epochs(places))
+        self._check("jobs", lambda: evidence.of_jobs(context, history, drill.excused))
+        self._check("updates", lambda: evidence.of_data(context, history))
+        if not any(check.name == HEALING for check in self._checks):  # these two ask every server
+            self._check("owner", lambda: evidence.of_owner(context))
+            self._check("leftovers", lambda: evidence.of_leftovers(context))
+        if long_job is not None:  # last: a replaced driver has ended by now, and has stored its output
+            self._check("progress", lambda: evidence.of_long_job(context, long_job))
+
+    def _check(self, name: str, collect: Callable[[], Sequence[Check]]) -> None:
+        with unknown_on_error(name, self._checks):
+            self._checks += collect()
+
+
+@contextlib.contextmanager
+def unknown_on_error(name: str, checks: list[Check]) -> Iterator[None]:
+    """If the block cannot be finished, a check with this name says why."""
+    try:
+        yield
+    except JobServerError as error:
+        checks.append(checker.judged(name, "", unknown=[error.message]))

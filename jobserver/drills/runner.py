@@ -1,0 +1,179 @@
+"""Runs drills one after the other, makes and removes their contexts, and writes the scorecard."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import secrets
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from random import Random
+
+from jobserver.client.core import JSON, TYPES, Refused
+from jobserver.drills import catalog, evidence, jobs
+from jobserver.drills.catalog import Drill
+from jobserver.drills.cluster import Cluster
+from jobserver.drills.context import BINARY, Context
+from jobserver.drills.play import HEALING, Play, unknown_on_error
+from jobserver.model.drills import CONTEXT, Check, Score, Scorecard, Verdict, worst
+from jobserver.model.errors import ContextExists, FaultRefused, JobServerError
+
+NEEDED = {"max-jobs": "8", "stop-context-on-job-error": "false"}
+"""Settings of the drills' contexts, whatever the servers' defaults are."""
+HASTE = 20.0
+"""The patience, in seconds, with which contexts are removed if nobody checks it, as after Ctrl-C."""
+
+
+@dataclass(frozen=True, slots=True)
+class Programme:
+    """What to run. Times are seconds."""
+
+    drills: Sequence[Drill] = ()
+    """Without any: all that the cluster can have."""
+    rounds: int | None = 1
+    seconds: float | None = None
+    """After so long no further drill begins."""
+    shuffled: bool = False
+    seed: int = 0
+    pause: float = 0.0
+    """Before each drill."""
+    interval: float = 0.25
+    """Between two requests of a client."""
+    outage: float | None = None
+    """Of a freeze or a cut; None: what the servers need for a takeover."""
+    settings: Mapping[str, str] = field(default_factory=dict)
+    clean_up: bool = True
+    """Whether to check that the deleted contexts leave nothing. The leader removes checkpoints only twice a minute."""
+
+
+class Runner:
+    """`tell` is called with each score. Raises a JobServerError if the cluster cannot have these drills."""
+
+    def __init__(self, cluster: Cluster, programme: Programme, tell: Callable[[Score], None]) -> None:
+        self._cluster = cluster
+        self._programme = programme
+        self._tell = tell
+        self._begun = time.monotonic()
+        self._scores: list[Score] = []
+        self._contexts: list[Context] = []
+        self._shared: Context | None = None
+        self._said = [cluster.faults(server) for server in cluster.urls]
+        self._outage = programme.outage or max(said["seconds"] for said in self._said)
+        wanted = programme.drills or catalog.DRILLS
+        self._drills = [one for one in wanted if all(one.needs in (None, *s["faults"]) for s in self._said)]
+        why = "it breaks only what `jobserver up` has made"
+        self._skipped = {one.name: why for one in wanted if one not in self._drills}
+        if programme.drills and self._skipped:
+            raise FaultRefused(f"This cluster cannot have the drill {next(iter(self._skipped))}: {why}.")
+        for context in cluster.read("/cluster")["contexts"]:
+            if context["name"].rpartition("~")[2].startswith(CONTEXT):
+                raise ContextExists(
+                    f"Another drill runs, or one has died. If none runs: jobserver delete {context['name']}"
+                )
+
+    def run(self) -> Scorecard:
+        """Runs the programme. It ends early when a promise has failed, or the cluster is not whole again."""
+        code = Path(jobs.__file__).read_bytes()
+        self._cluster.ask("POST", f"/binaries/{BINARY}", code, {"Content-Type": TYPES[".py"]})
+        try:
+            self._play_all()
+        except BaseException:
+            self._remove_in_haste()
+            raise
+        if self._programme.clean_up:
+            self._note(self._cleaned_up())
+        else:
+            self._remove_in_haste()
+        began = self._said[0]["now"]
+        return Scorecard(
+            id=f"{re.sub('[-:]', '', began[:19])}Z-{secrets.token_hex(2)}",
+            began=began,
+            seconds=round(time.monotonic() - self._begun, 1),
+            seed=self._programme.seed,
+            version=", ".join(sorted({said["version"] for said in self._said})),
+            verdict=worst(score.verdict for score in self._scores),
+            skipped=self._skipped,
+            drills=tuple(self._scores),
+        )
+
+    def _play_all(self) -> None:
+        programme = self._programme
+        order = Random(programme.seed) if programme.shuffled else None
+        for number, drill in catalog.schedule(self._drills, programme.rounds, order):
+            score = self._played(number, drill)
+            self._note(score)
+            if score.verdict is Verdict.FAILED or any(
+                check.name in (HEALING, "context") for check in score.checks
+            ):
+                return
+            if programme.seconds is not None and time.monotonic() - self._begun >= programme.seconds:
+                return
+
+    def _played(self, number: int, drill: Drill) -> Score:
+        programme, begun, checks = self._programme, time.monotonic(), list[Check]()
+        with unknown_on_error("context", checks):
+            context = self._context_for(drill)
+        if checks:
+            return _unplayed(drill.name, number, drill.promise, begun, checks)
+        time.sleep(programme.pause)
+        random = Random(f"{programme.seed} {number} {drill.name}")
+        score = Play(drill, context, random, programme.interval, self._outage).score(number)
+        if context is not self._shared:
+            with contextlib.suppress(JobServerError):  # the clean-up tries again, and says why it cannot
+                context.delete()
+        return score
+
+    def _context_for(self, drill: Drill) -> Context:
+        if drill.settings:
+            return self._created(f"{CONTEXT}-{len(self._scores) + 1}", drill.settings)
+        self._shared = self._shared or self._created(CONTEXT, {})
+        return self._shared
+
+    def _created(self, name: str, settings: Mapping[str, str]) -> Context:
+        self._contexts.append(Context(self._cluster, name))
+        try:
+            self._contexts[-1].create({**NEEDED, **self._programme.settings, **settings})
+        except Refused:
+            if not self._contexts[-1].id:  # if there is one with this name, it is another drill's
+                self._contexts.pop()
+            raise
+        return self._contexts[-1]
+
+    def _cleaned_up(self) -> Score:
+        begun, checks = time.monotonic(), list[Check]()
+        with unknown_on_error("leftovers", checks):
+            self._remove()
+            for context in self._contexts:
+                checks += evidence.of_leftovers(context, ended=True) if context.id else []
+        return _unplayed(
+            "clean-up", self._scores[-1].round, "a deleted context leaves nothing", begun, checks
+        )
+
+    def _remove(self) -> None:
+        for context in self._contexts:
+            context.delete()
+        self._cluster.ask("DELETE", f"/binaries/{BINARY}")
+
+    def _remove_in_haste(self) -> None:
+        """If a context stays, the next drill says so."""
+        self._cluster.patience = HASTE
+        with contextlib.suppress(JobServerError):
+            self._remove()
+
+    def _note(self, score: Score) -> None:
+        self._scores.append(score)
+        self._tell(score)
+
+
+def _unplayed(name: str, number: int, promise: str, begun: float, checks: Sequence[Check]) -> Score:
+    """A score without workload and fault."""
+    verdict, seconds = worst(check.verdict for check in checks), round(time.monotonic() - begun, 1)
+    return Score(name, number, promise, "nothing", seconds, 0, 0, 0, 0.0, verdict, verdict, tuple(checks))
+
+
+def keep(cluster: Cluster, card: Scorecard) -> None:
+    """Has the cluster keep a scorecard. Raises Refused, TimedOut."""
+    cluster.ask("POST", "/drills", json.dumps(asdict(card)).encode(), {"Content-Type": JSON})

@@ -1,0 +1,166 @@
+"""Clients at work while things fail. Each submits jobs with keys, through one server after another, until it has an answer.
+
+What they saw is the history, which `checker.py` judges.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import threading
+import time
+import uuid
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Self
+from urllib.parse import urlencode
+
+from jobserver.client import sync
+from jobserver.client.core import JSON, LATER, UNSENT, Response, Send
+from jobserver.drills.checker import Operation, Repeat, Why
+
+Exchange = Callable[[Send], Response | None]
+"""Sends one request, as `jobserver.client.sync.exchange` does."""
+ATTEMPT = 8.0
+"""Seconds that a client waits for one server before it asks the next."""
+PATIENCE = 120.0
+"""Seconds after which it gives up. The outcome is unknown then."""
+AGAIN = 0.05
+"""Seconds before a request is repeated."""
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """What one client submits: the `query` of POST /jobs and, for each number, the body and the right result."""
+
+    kind: str
+    query: Mapping[str, str]
+    config: Callable[[int], Mapping[str, Any]]
+    expected: Callable[[int], Any]
+    sync: bool = True
+
+
+class Workload:
+    """A client for each task, at work while the block lasts. `urls` gives the servers.
+
+    These may be changed meanwhile. `pause`: seconds between two submissions of a client. `through`: the only servers to ask;
+    clients wait for them as long as it takes. `epoch`: one that the context is known to have reached.
+    """
+
+    def __init__(
+        self,
+        urls: Callable[[], Sequence[str]],
+        tasks: Sequence[Task],
+        *,
+        pause: float,
+        attempt: float = ATTEMPT,
+        patience: float = PATIENCE,
+        exchange: Exchange = sync.exchange,
+        numbers: Iterator[int] | None = None,
+    ) -> None:
+        self.pause = pause
+        self.through: Sequence[str] | None = None
+        self.epoch = 0
+        self.history: list[Operation] = []
+        self.repeated: list[Repeat] = []
+        self._urls = urls
+        self._tasks = tasks
+        self._attempt = attempt
+        self._patience = patience
+        self._exchange = exchange
+        self._numbers = numbers or itertools.count(1)
+        self._name = uuid.uuid4().hex[:12]
+        self._ends = threading.Event()
+        self._threads: list[threading.Thread] = []
+
+    def __enter__(self) -> Self:
+        for first, task in enumerate(self._tasks):
+            self._beside(self._client, task, first)
+        return self
+
+    def __exit__(self, error: object = None, *_: object) -> None:
+        """Waits for the answers that are still due. After an error nothing is repeated any more."""
+        self._ends.set()
+        if error is not None:
+            self._patience = 0.0
+        for thread in self._threads:
+            thread.join(None if error is None else self._attempt)
+
+    def once(self, task: Task, url: str) -> threading.Thread:
+        """One more submission, in the thread that is returned. It waits for this server, and asks others only if that fails."""
+        return self._beside(self._submit, task, itertools.chain([(url, self._patience)], self._turns(0)))
+
+    def answered(self, since: float = 0.0, kind: str | None = None) -> int:
+        """How many submissions that were begun after a moment of the monotonic clock have their answers."""
+        begun = (one for one in list(self.history) if one.begun > since and kind in (None, one.kind))
+        return sum(one.answered for one in begun)
+
+    def _beside(self, work: Callable[..., None], *arguments: Any) -> threading.Thread:
+        thread = threading.Thread(target=work, args=arguments, name=f"workload-{self._name}", daemon=True)
+        thread.start()
+        self._threads.append(thread)
+        return thread
+
+    def _client(self, task: Task, first: int) -> None:
+        turns = self._turns(first)
+        while not self._ends.is_set():
+            self._submit(task, turns)
+            self._ends.wait(self.pause)
+
+    def _turns(self, first: int) -> Iterator[tuple[str | None, float]]:
+        """The server to ask next, if there is any, and the seconds to wait for it."""
+        for turn in itertools.count(first):
+            urls = self.through or self._urls()
+            yield urls[turn % len(urls)] if urls else None, self._patience if self.through else self._attempt
+
+    def _submit(self, task: Task, turns: Iterator[tuple[str | None, float]]) -> None:
+        number, begun = next(self._numbers), time.monotonic()
+        asked = Operation(number, task.kind, task.sync, task.expected(number), begun, begun, epoch=self.epoch)
+        path = "/jobs?" + urlencode({**task.query, "sync": str(task.sync).lower(), "timeout": 60})
+        body = json.dumps(task.config(number)).encode()
+        headers = {"Idempotency-Key": f"{self._name}-{number}", "Content-Type": JSON}
+        while (sent := time.monotonic()) < begun + self._patience:
+            url, seconds = next(turns)
+            response = self._exchange(Send(url, "POST", path, body, headers, seconds)) if url else UNSENT
+            why = why_again(response, waited=time.monotonic() - sent >= seconds)
+            if why is None:
+                assert response is not None
+                asked = with_answer(asked, response)
+                break
+            self.repeated.append(Repeat(number, url or "", why, _text(response) if response else ""))
+            time.sleep(AGAIN)
+        self.history.append(replace(asked, ended=time.monotonic()))
+
+
+def why_again(response: Response | None, *, waited: bool) -> Why | None:
+    """Why a request is sent again; None if this is its answer. `waited`: the client's time for this server is over."""
+    if response is None:
+        return Why.SLOW if waited else Why.BROKEN
+    if response.status == UNSENT.status:
+        return Why.UNSENT
+    if response.status == 500 and "jobId" in _fields(
+        response
+    ):  # the server's wait is over, and the job goes on
+        return Why.SLOW
+    return Why.LATER if response.status in LATER else None
+
+
+def with_answer(asked: Operation, response: Response) -> Operation:
+    """The operation with what its answer says."""
+    fields = _fields(response)
+    good = (200, None) if asked.sync else (202, "STARTED")
+    if (response.status, fields.get("status")) == good and "jobId" in fields:
+        return replace(asked, job_id=fields["jobId"], result=fields.get("result"))
+    return replace(asked, job_id=fields.get("jobId"), error=f"{response.status} {_text(response)}")
+
+
+def _fields(response: Response) -> dict[str, Any]:
+    try:
+        found = json.loads(response.body)
+    except ValueError:
+        return {}
+    return found if isinstance(found, dict) else {}
+
+
+def _text(response: Response) -> str:
+    return response.body.decode(errors="replace")

@@ -1,0 +1,155 @@
+"""Breaks this server, a drill's driver on its machine, or a part of its local cluster.
+
+A request names a fault and never a process: what is signalled comes from the server's own records.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+import subprocess
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from ha.coordination import ServerInfo
+from jobserver.faults.cut import Cut
+from jobserver.faults.outage import Outage, prepare
+from jobserver.local.layout import Layout, LocalParts, read_parts
+from jobserver.local.processes import ProcessId, send, session_of
+from jobserver.model import DriverRecord
+from jobserver.model.drills import CONTEXT, Fault
+from jobserver.model.errors import FaultRefused
+from jobserver.model.history import Operation
+from jobserver.store.metadata import Metadata
+
+log = logging.getLogger(__name__)
+
+DELAY = 0.1
+"""Seconds from the order to the fault, in which the answer leaves."""
+_OF_DRIVERS = (Fault.KILL_DRIVER, Fault.KILL_BOTH, Fault.FREEZE_DRIVER, Fault.FREEZE_BOTH, Fault.KILL_STANDBY)
+
+
+@dataclass(frozen=True, slots=True)
+class Ending:
+    """Processes that get a signal, in this order. Whoever keeps them running starts them again."""
+
+    processes: Sequence[ProcessId]
+    number: signal.Signals = signal.SIGKILL
+
+
+@dataclass(slots=True)
+class Breaker:
+    """Belongs to the event loop. `local`: the folder of `jobserver up`, if that runs the cluster.
+
+    `outage`: seconds that a fault lasts unless the order says otherwise; enough for a takeover.
+    """
+
+    me: ServerInfo
+    store: Metadata
+    cut: Cut
+    runs_here: Callable[[DriverRecord], bool]
+    standby_of: Callable[[str], DriverRecord | None]
+    local: Layout | None
+    outage: float
+    _process: subprocess.Popen[bytes] | None = None
+    _ordered: bool = False
+
+    @property
+    def broken(self) -> bool:
+        """Whether a fault is about to begin, or lasts."""
+        return self._ordered or self.cut.lasts or (self._process is not None and self._process.poll() is None)
+
+    @property
+    def miscarried(self) -> bool:
+        """Whether the last outage ended with an error, so that maybe nothing was broken."""
+        return self._process is not None and bool(self._process.poll())
+
+    def offered(self) -> list[Fault]:
+        """The faults that can be had here. ZooKeeper and the stores are broken only if `jobserver up` has made them."""
+        parts = self._parts()
+        there = {
+            Fault.KILL_ZOOKEEPER: parts.zookeeper,
+            Fault.FREEZE_ZOOKEEPER: parts.zookeeper,
+            Fault.FREEZE_DATABASE: parts.database or parts.database_file,
+            Fault.STOP_STORE: parts.store or parts.store_folder,
+        }
+        return [fault for fault in Fault if there.get(fault, True)]
+
+    async def order(self, fault: Fault, context_id: str | None, seconds: float, principal: str) -> None:
+        """Notes the fault in the audit, and lets it begin in a moment. Raises FaultRefused, StoreUnavailable."""
+        if fault not in self.offered():
+            raise FaultRefused(f"{fault} is only for parts that `jobserver up` has made")
+        if self.broken:
+            raise FaultRefused(f"another fault lasts on server {self.me.id}; ask again when it is over")
+        self._ordered, self._process = True, None
+        try:
+            driver = await self._driver(fault, context_id) if fault in _OF_DRIVERS else []
+            effect = self._effect(fault, driver, seconds)
+            detail = {"context": context_id, "driver": str(driver[0].pid)} if driver else {}
+            detail |= {} if isinstance(effect, Ending) else {"seconds": f"{seconds:g}"}
+            noted = Operation(self.store.now(), principal, f"drill: {fault}", self.me.id, detail)
+            await self.store.audit.add(noted)
+            begin = await self._ready(effect, seconds)
+        except BaseException:
+            self._ordered = False
+            raise
+        log.warning("a drill of %s asks for the fault %s %s", principal, fault, detail or "")
+        asyncio.get_running_loop().call_later(DELAY, self._begin, begin)
+
+    def _begin(self, begin: Callable[[], None]) -> None:
+        self._ordered = False
+        begin()
+
+    async def _ready(self, effect: Ending | Outage | Cut, seconds: float) -> Callable[[], None]:
+        """What lets the fault begin."""
+        if isinstance(effect, Ending):
+            return partial(_end, effect)
+        if isinstance(effect, Cut):
+            return partial(effect.begin, seconds)
+        self._process = await asyncio.to_thread(prepare, effect)
+        assert self._process.stdin is not None
+        return self._process.stdin.close
+
+    def _effect(self, fault: Fault, driver: Sequence[ProcessId], seconds: float) -> Ending | Outage | Cut:
+        server, parts = [ProcessId(self.me.pid, self.me.pid_started)], self._parts()
+        effects: dict[Fault, Ending | Outage | Cut] = {
+            Fault.KILL_SERVER: Ending(server),
+            # the driver's first process only: that the others end with it is one of the promises
+            Fault.KILL_DRIVER: Ending(driver[:1]),
+            Fault.KILL_STANDBY: Ending(driver[:1]),
+            Fault.KILL_BOTH: Ending([*driver[:1], *server]),
+            Fault.STOP_SERVER: Ending(server, signal.SIGTERM),
+            Fault.FREEZE_SERVER: Outage(seconds, server),
+            Fault.FREEZE_DRIVER: Outage(seconds, frozen_longer=driver),
+            Fault.FREEZE_BOTH: Outage(seconds, server, frozen_longer=driver),
+            Fault.CUT_SERVER: self.cut,
+            Fault.KILL_ZOOKEEPER: Ending(parts.zookeeper),
+            Fault.FREEZE_ZOOKEEPER: Outage(seconds, parts.zookeeper),
+            Fault.FREEZE_DATABASE: Outage(seconds, parts.database, locked=parts.database_file),
+            Fault.STOP_STORE: Outage(seconds, parts.store, hidden=parts.store_folder),
+        }
+        return effects[fault]
+
+    async def _driver(self, fault: Fault, context_id: str | None) -> list[ProcessId]:
+        """The processes of the driver that the fault is meant for, its own first. Raises FaultRefused."""
+        context = None if context_id is None else await self.store.context(context_id)
+        # where contexts belong to their callers, the caller's name stands in front
+        if context is None or not context.name.rpartition("~")[2].startswith(CONTEXT):
+            raise FaultRefused(
+                f"{fault} needs `context`: the id of a context whose name begins with {CONTEXT}"
+            )
+        driver = self.standby_of(context.id) if fault is Fault.KILL_STANDBY else context.driver
+        if driver is None or not self.runs_here(driver):
+            raise FaultRefused(f"no such driver of {context.name} runs on the machine of server {self.me.id}")
+        first = ProcessId(driver.pid, driver.pid_started)
+        return [first, *(one for one in await asyncio.to_thread(session_of, first) if one != first)]
+
+    def _parts(self) -> LocalParts:
+        return LocalParts() if self.local is None else read_parts(self.local)
+
+
+def _end(ending: Ending) -> None:
+    for process in ending.processes:
+        send(process, ending.number)

@@ -1,0 +1,119 @@
+"""The process that takes something away for a while and brings it back: `python -m jobserver.faults.outage`.
+
+One process does both, in a session of its own. So what it froze wakes on time, also when the server that asked is frozen or
+dead, and when the drill is gone. SIGTERM brings everything back at once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import json
+import os
+import signal
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from jobserver.local.processes import ProcessId, send
+from jobserver.model.errors import FaultRefused
+
+LATER = 2.0
+"""Seconds by which a driver wakes after its server. Each must find out by its own fence that it was superseded."""
+_ENDING = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP}
+_AT_FDCWD, _RENAME_EXCHANGE = -100, 2
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    """What is away for `seconds`. `frozen_longer` wakes LATER. `locked`: a file of SQLite. `hidden`: a folder."""
+
+    seconds: float
+    frozen: Sequence[ProcessId] = ()
+    frozen_longer: Sequence[ProcessId] = ()
+    locked: str | None = None
+    hidden: str | None = None
+
+
+def prepare(outage: Outage) -> subprocess.Popen[bytes]:
+    """Starts the process, and returns when it is ready. The outage begins when its input is closed. Raises FaultRefused."""
+    command = [sys.executable, "-m", __name__, json.dumps(asdict(outage))]
+    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+    assert process.stdout is not None
+    with process.stdout:
+        if process.stdout.readline():
+            return process
+    process.wait()
+    raise FaultRefused("the process that would end the outage did not start; the server's log says why")
+
+
+def carry_out(outage: Outage) -> None:
+    """Breaks, waits and heals. The signals that end a process must be blocked."""
+    with _frozen(outage.frozen_longer):
+        with _frozen(outage.frozen), _locked(outage.locked), _hidden(outage.hidden):
+            told_to_end = signal.sigtimedwait(_ENDING, outage.seconds)
+        if outage.frozen_longer and not told_to_end:
+            signal.sigtimedwait(_ENDING, LATER)
+
+
+@contextlib.contextmanager
+def _frozen(processes: Sequence[ProcessId]) -> Iterator[None]:
+    with contextlib.ExitStack() as waking:
+        for process in processes:
+            waking.callback(send, process, signal.SIGCONT)
+            send(process, signal.SIGSTOP)
+        yield
+
+
+@contextlib.contextmanager
+def _locked(file: str | None) -> Iterator[None]:
+    """SQLite has no process to freeze, so its write lock is held."""
+    if file is None:
+        yield
+        return
+    with contextlib.closing(sqlite3.connect(file, timeout=60, isolation_level=None)) as database:
+        database.execute("BEGIN IMMEDIATE")
+        yield
+
+
+@contextlib.contextmanager
+def _hidden(folder: str | None) -> Iterator[None]:
+    """A file takes the folder's place. If the name were free even for a moment, a writer could make an empty folder there."""
+    if folder is None:
+        yield
+        return
+    aside = Path(f"{folder}.away")
+    with aside.open("x") as note:
+        note.write(f"A drill has moved this folder to {aside}. If none runs, move it back.\n")
+    try:
+        _exchange(Path(folder), aside)
+        try:
+            yield
+        finally:
+            _exchange(Path(folder), aside)
+    finally:
+        aside.unlink()
+
+
+def _exchange(one: Path, other: Path) -> None:
+    """Swaps two names in one step; see renameat2(2)."""
+    system = ctypes.CDLL(None, use_errno=True)
+    if system.renameat2(_AT_FDCWD, bytes(one), _AT_FDCWD, bytes(other), _RENAME_EXCHANGE):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(one))
+
+
+def main() -> None:
+    """Says that it is ready, waits for the end of its input, and carries out the outage in its argument."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, _ENDING)
+    plain = json.loads(sys.argv[1])
+    processes = {key: [ProcessId(**one) for one in plain[key]] for key in ("frozen", "frozen_longer")}
+    print("ready", flush=True)
+    sys.stdin.read()
+    carry_out(Outage(**plain | processes))
+
+
+if __name__ == "__main__":
+    main()

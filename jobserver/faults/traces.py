@@ -1,0 +1,67 @@
+"""What there is of a context on this server, in ZooKeeper and in the checkpoint store. By it a drill finds what was left."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from checkpoint import catalog
+from checkpoint.errors import CheckpointError
+from checkpoint.files import FileStore
+from ha.errors import HaError
+from jobserver.local.layout import read_driver
+from jobserver.local.processes import session_of
+from jobserver.model import DriverRecord
+from jobserver.model.errors import Unavailable
+from jobserver.model.launch_spec import LOCAL
+from jobserver.owner.registry import ContextRegistry
+from jobserver.store.metadata import Metadata
+
+
+@dataclass(frozen=True, slots=True)
+class Traces:
+    """Only reads. `drivers`: the folder of this server's drivers. The functions take the id of a context."""
+
+    store: Metadata
+    files: FileStore
+    drivers: Path
+    registry: ContextRegistry
+    has_node: Callable[[str], Awaitable[bool]]
+    standby_of: Callable[[str], DriverRecord | None]
+    runs_here: Callable[[DriverRecord], bool]
+
+    async def of(self, context_id: str) -> dict[str, Any]:
+        """Drivers are named by their ids; `serves` is an epoch with an open gate. Raises Unavailable."""
+        context, standby = await self.store.context(context_id), self.standby_of(context_id)
+        driver = None if context is None or context.state.final else context.driver
+        try:
+            node = await self.has_node(context_id)
+            checkpoint = context_id in await asyncio.to_thread(catalog.contexts, self.files)
+        except (HaError, CheckpointError) as error:
+            raise Unavailable(f"what is left of the context cannot be seen now: {error}") from error
+        return {
+            "owns": self.registry.is_mine(context_id),
+            "serves": next(
+                (one.epoch for one in self.registry.owned() if one.context_id == context_id), None
+            ),
+            "driver": driver.driver_id if driver and self.runs_here(driver) else None,
+            "standby": standby.driver_id if standby else None,
+            "node": node,
+            "checkpoint": checkpoint,
+            "drivers": await asyncio.to_thread(of_drivers, self.drivers),
+        }
+
+
+def of_drivers(folder: Path) -> dict[str, dict[str, Any]]:
+    """Of all drivers in the folder that have any: their living `processes`, and whether Spark's `files` are there."""
+    found = {}
+    for file in folder.glob("*/driver.json"):
+        first = read_driver(file)
+        processes = [] if first is None else [one.pid for one in session_of(first)]
+        files = (file.parent / LOCAL).exists()
+        if processes or files:
+            found[file.parent.name] = {"processes": processes, "files": files}
+    return found

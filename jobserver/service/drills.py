@@ -1,0 +1,80 @@
+"""What servers do for drills: they keep the scorecards in the checkpoint store and, if drills are enabled, break things."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from pydantic import TypeAdapter, ValidationError
+
+from checkpoint import layout
+from checkpoint.errors import AlreadyExists, CheckpointError, Missing
+from checkpoint.files import FileStore
+from checkpoint.sealing import seal
+from jobserver.faults.breaker import Breaker
+from jobserver.faults.traces import Traces
+from jobserver.model.drills import Scorecard
+from jobserver.model.errors import BadRequest, NotFound, StoreUnavailable
+
+T = TypeVar("T")
+_ID = re.compile(r"[0-9]{8}T[0-9]{6}Z-[0-9a-f]{4}")
+
+
+@dataclass(frozen=True, slots=True)
+class Faults:
+    """The parts that only a server with `drills.enabled` has."""
+
+    breaker: Breaker
+    traces: Traces
+
+
+class Scorecards:
+    """One file for each, written once. All methods raise StoreUnavailable."""
+
+    def __init__(self, files: FileStore) -> None:
+        self._files = files
+
+    async def newest(self, most: int) -> list[Any]:
+        """So many scorecards, newest first."""
+        ids = [name for name in await _asked(self._files.names, layout.DRILLS) if _ID.fullmatch(name)]
+        return [await self.find(one) for one in ids[::-1][:most]]
+
+    async def find(self, card_id: str) -> Any:
+        """One scorecard. Raises NotFound."""
+        try:
+            return json.loads(await _asked(self._files.read, _path(card_id)))
+        except Missing:
+            raise NotFound(f"scorecard {card_id} not found") from None
+
+    async def keep(self, text: bytes) -> None:
+        """Keeps the scorecard in a JSON text. The same one may be sent again. Raises BadRequest."""
+        form = TypeAdapter(Scorecard)
+        try:
+            card = form.validate_json(text)
+        except ValidationError as error:
+            first = error.errors()[0]
+            place = ".".join(map(str, first["loc"])) or "the body"
+            raise BadRequest(f"this is no scorecard: {place}: {first['msg']}") from error
+        if not _ID.fullmatch(card.id):
+            raise BadRequest("the id of a scorecard must be like 20260131T120000Z-1a2b")
+        try:
+            await _asked(seal, self._files, _path(card.id), form.dump_json(card))
+        except AlreadyExists:
+            raise BadRequest(f"another scorecard has the id {card.id}, and none is ever replaced") from None
+
+
+def _path(card_id: str) -> str:
+    return f"{layout.DRILLS}/{layout.component(card_id)}"
+
+
+async def _asked(call: Callable[..., T], *arguments: Any) -> T:
+    try:
+        return await asyncio.to_thread(call, *arguments)
+    except (Missing, AlreadyExists):
+        raise
+    except CheckpointError as error:
+        raise StoreUnavailable(f"the store of scorecards does not answer: {error}") from error

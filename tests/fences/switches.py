@@ -1,0 +1,47 @@
+"""Switches of the simulation (`tests/sim/aims.py`) for real processes, which call `switch_off` before anything else."""
+
+from __future__ import annotations
+
+import sys
+
+
+def sql_compares_no_epoch():
+    from sqlalchemy import bindparam
+
+    from jobserver.store import guards
+
+    guards.fenced = lambda context_id: context_id == bindparam("fence_context")
+
+    from jobserver.owner.writes import FencedWrites  # only now: statements are made when they are imported
+
+    async def never(self):
+        return False
+
+    FencedWrites.is_superseded = FencedWrites.check_fence = never  # the owner's reads of the epoch
+
+
+def markers_are_not_read():
+    from checkpoint import writer
+
+    writer.standing = lambda files, context_id, mine: None
+    writer.CheckpointWriter.replaced_by = lambda self: None  # the look by which a driver ends when it wakes
+
+
+def the_sweep_takes_what_is_new():
+    from checkpoint.writer import CheckpointWriter
+
+    CheckpointWriter._keep = lambda self, issued: None
+
+
+SWITCHES = {
+    "SQL compares no epoch": ("serve", sql_compares_no_epoch),
+    "markers are not read": ("jobserver.driver", markers_are_not_read),
+    "the sweep takes what is new": ("jobserver.driver", the_sweep_takes_what_is_new),
+}
+"""Each with a word in the command of the processes that have this fence."""
+
+
+def switch_off(fence):
+    word, switch = SWITCHES[fence]
+    if word in sys.orig_argv:
+        switch()

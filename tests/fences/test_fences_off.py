@@ -1,0 +1,68 @@
+"""Drills can fail: in a real cluster with one fence switched off, the drill that is aimed at it reports the loss."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+import yaml
+
+from jobserver.cli import drill
+from jobserver.cli.db import upgrade_url
+from jobserver.cli.demo import sections
+from jobserver.cli.up import supervised
+from jobserver.drills.catalog import named
+from jobserver.drills.runner import Programme
+from jobserver.local.ports import free_row
+from jobserver.local.up import LocalCluster, Plan
+
+ROUNDS = 5
+"""A fault has to meet a write at the right moment. Drills end with the first round that fails."""
+AIMS = {
+    "SQL compares no epoch": ("freeze-both", "superseded", r"made job \S+ RUNNING after epoch \d+ had begun"),
+    "markers are not read": ("freeze-both", "progress", "was acknowledged to attempt 1 and is lost"),
+    "the sweep takes what is new": ("kill-writer", "answers", r"rewrite \d+ was answered"),
+}
+
+
+class ThreeMachines(LocalCluster):
+    """No server can kill the driver of another, so only the fences hold a replaced one off."""
+
+    def _launch(self, server_id):
+        file = self.layout.settings_file(server_id)
+        settings = yaml.safe_load(file.read_text())
+        settings["server"]["machine"] = server_id
+        settings["driver"] |= {
+            "host": f"127.0.0.1{server_id[1:]}",
+            "driver_timeout": "30s",
+            "orphan_timeout": "35s",
+        }
+        file.write_text(yaml.safe_dump(settings))
+        super()._launch(server_id)
+
+
+def drilled(folder, names, rounds):
+    """The exit code, and the evidence of the checks that failed."""
+    plan = Plan(folder / "cluster", 3, free_row(3), sections("cold"))
+    order = drill.Order(Programme(named(names), rounds, clean_up=False), 60.0, json_file=folder / "card.json")
+    with ThreeMachines(plan, prepare_database=upgrade_url) as cluster, supervised(cluster):
+        code = drill.run(drill.reached([cluster.url("s1")], order.patience), order)
+    checks = json.loads(order.json_file.read_text())["drills"][-1]["checks"]
+    return code, {check["name"]: check["evidence"] for check in checks if check["verdict"] == "failed"}
+
+
+@pytest.mark.parametrize("fence", AIMS)
+def test_the_drill_that_is_aimed_at_a_fence_notices_that_it_is_off(fence, tmp_path, monkeypatch):
+    name, check, loss = AIMS[fence]
+    (tmp_path / "sitecustomize.py").write_text(
+        f"from tests.fences.switches import switch_off\nswitch_off({fence!r})\n"
+    )
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    code, failed = drilled(tmp_path, [name], ROUNDS)
+    assert code == 1
+    assert re.search(loss, failed.get(check, "")), failed
+
+
+def test_with_all_fences_the_same_drills_find_nothing(tmp_path):
+    assert drilled(tmp_path, sorted({name for name, _, _ in AIMS.values()}), 1) == (0, {})
