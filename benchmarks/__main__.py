@@ -34,6 +34,8 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "failover_size": ("failover_size", {}),
     "failover_count": ("failover_size", {"run": "run_counts"}),
     "switchover": ("switchover", {}),
+    "waking": ("sleep", {}),
+    "sleepers": ("sleep", {"run": "run_many"}),
     "metadata": ("metadata", {}),
     "submissions": ("submissions", {}),
     "job_list": ("job_list", {}),

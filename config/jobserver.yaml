@@ -149,6 +149,9 @@ contexts:
   max_jobs: 8
   # Number of jobs that may wait in one context; further submissions are answered 503.
   queue_limit: 256
+  # A context that was not used for this long sleeps: its driver ends until it is needed again; null: never.
+  # Its own `idle-timeout` wins. Safe: 1m to `null`.
+  idle_timeout: null
   # Longest time that the creation of a context may take. Safe: 30s to 10m.
   creation_timeout: 1m
   # Longest time that a request to delete a context waits for its end; then it is answered 202, and the

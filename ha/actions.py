@@ -89,8 +89,18 @@ class Resume:
 
 
 @dataclass(frozen=True, slots=True)
+class FallAsleep:
+    """Take the driver off the record, by a guarded write. Then look for jobs that were accepted meanwhile."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sleep:
+    """Own the context without a driver from now on, and tell those who wait for it to have an owner."""
+
+
+@dataclass(frozen=True, slots=True)
 class EndDriver:
-    """End our driver: the next owner has its own, and everything is sealed."""
+    """End our driver: everything is sealed, and the next owner has its own, or the context sleeps."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +134,8 @@ Action = (
     | Quiesce
     | HandOver
     | Resume
+    | FallAsleep
+    | Sleep
     | EndDriver
     | StepDown
     | Release

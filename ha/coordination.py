@@ -29,6 +29,7 @@ class ServerInfo:
     * `hot_limit`: most hot drivers that it takes. `hot_memory`: most bytes of heap of all of them together; None: no limit.
     * `leaving`, while it drains: ids of contexts that it owns, or whose driver must still leave its machine.
     * `kept`, while it drains: ids of contexts whose driver stays on its machine, because that was asked for.
+    * `awake`: ids of its contexts that do not sleep. None: none of its contexts sleeps.
     """
 
     id: str
@@ -46,6 +47,11 @@ class ServerInfo:
     hot_memory: int | None = None
     leaving: tuple[str, ...] = ()
     kept: tuple[str, ...] = ()
+    awake: tuple[str, ...] | None = None
+
+    def lets_sleep(self, context_id: str) -> bool:
+        """Whether this context, which the server owns, sleeps. A hint for what to do first: only SQL knows."""
+        return self.awake is not None and context_id not in self.awake
 
 
 @dataclass(frozen=True, slots=True)

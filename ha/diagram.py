@@ -14,7 +14,8 @@ from dataclasses import dataclass, fields
 
 from ha.coordination import OwnerNode
 from ha.events import Event
-from ha.ownership import ADOPT_TRIES, START_TRIES, TABLE, Ownership, Phase
+from ha.ownership import ADOPT_TRIES, START_TRIES, TABLE
+from ha.phases import HOLDING, TAKING_OVER, Ownership, Phase
 
 _SAMPLES: dict[object, tuple[object, ...]] = {
     bool: (False, True),
@@ -24,22 +25,8 @@ _SAMPLES: dict[object, tuple[object, ...]] = {
     OwnerNode: (OwnerNode("c", "s1", "i", 1),),
 }
 
-_TAKING_OVER: tuple[Phase, ...] = (
-    Phase.GRANTING,
-    Phase.ADOPTING,
-    Phase.BASING,
-    Phase.STARTING,
-    Phase.PLANNING,
-)
-_HOLDING: tuple[Phase, ...] = (
-    *_TAKING_OVER,
-    Phase.OWNING,
-    Phase.QUIESCING,
-    Phase.HANDING,
-    Phase.RECLAIMING,
-)
 _LIVING: tuple[Phase, ...] = tuple(phase for phase in Phase if phase is not Phase.ENDED)
-_GROUPS: dict[str, tuple[Phase, ...]] = {"living": _LIVING, "holding": _HOLDING, "takingover": _TAKING_OVER}
+_GROUPS: dict[str, tuple[Phase, ...]] = {"living": _LIVING, "holding": HOLDING, "takingover": TAKING_OVER}
 """The boxes of the picture, largest first. An arrow that all phases of a box share starts at the box."""
 
 
@@ -77,7 +64,9 @@ def arrows() -> Iterator[Arrow]:
 def _states(phase: Phase) -> Iterator[Ownership]:
     """One state of each kind that a rule may treat differently."""
     for adopt, tries, starts in itertools.product((True, False), (0, ADOPT_TRIES), (0, START_TRIES - 1)):
-        yield Ownership(phase, 1, adopt, tries, starts)
+        yield Ownership(phase, 1, adopt, tries, starts, asleep=phase is Phase.SLEEPING)
+    if phase in (Phase.HANDING, Phase.RECLAIMING):
+        yield Ownership(phase, 1, asleep=True)
 
 
 def _events(kind: type) -> Iterator[Event]:
@@ -102,15 +91,15 @@ def _grouped(plain: set[Arrow]) -> list[Arrow]:
 def _boxes() -> Iterator[str]:
     yield '  subgraph living["the context lives"]'
     for phase in _LIVING:
-        if phase not in _HOLDING:
+        if phase not in HOLDING:
             yield f"    {phase.value}"
     yield '    subgraph holding["this server holds it"]'
     yield '      subgraph takingover["takeover"]'
-    for phase in _TAKING_OVER:
+    for phase in TAKING_OVER:
         yield f"        {phase.value}"
     yield "      end"
-    for phase in _HOLDING:
-        if phase not in _TAKING_OVER:
+    for phase in HOLDING:
+        if phase not in TAKING_OVER:
             yield f"      {phase.value}"
     yield "    end"
     yield "  end"

@@ -72,10 +72,14 @@ class CoordinationSilent:
 
 @dataclass(frozen=True, slots=True)
 class Granted:
-    """SQL granted the epoch. `driver`: whether it has a driver of an earlier epoch on record."""
+    """SQL granted the epoch. `driver`: whether it has a driver of an earlier epoch on record.
+
+    `asleep`: the context sleeps, and no job waits for it.
+    """
 
     epoch: int
     driver: bool
+    asleep: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +102,12 @@ class AdoptFailed:
 
 @dataclass(frozen=True, slots=True)
 class BaseReady:
-    """The base of the new epoch is made: its marker, and the pinned manifest, are durable."""
+    """The base of the new epoch is made: its marker, and the pinned manifest, are durable.
+
+    `asleep`: the context is new, and is to get no driver before it is needed.
+    """
+
+    asleep: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +158,7 @@ class MoveAsked:
     """An operator wants to move the context to the server `to`.
 
     `keep_driver`: that server adopts our driver. Otherwise running jobs have `grace` seconds to end, and a driver of the new
-    owner continues from the checkpoint.
+    owner continues from the checkpoint. So a context that sleeps wakes there, unless `keep_driver` is set.
     """
 
     to: str
@@ -177,6 +186,27 @@ class TakeOverAsked:
 
     node: OwnerNode
     adopt: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Idle:
+    """Nothing was asked of the context for so many seconds, all is sealed, and nothing keeps it awake."""
+
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class FellAsleep:
+    """SQL has the context without a driver. `jobs`: some were accepted meanwhile, and wait."""
+
+    jobs: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Needed:
+    """Something waits for the context's driver."""
+
+    why: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,5 +240,8 @@ Event = (
     | Quiet
     | MoveFailed
     | TakeOverAsked
+    | Idle
+    | FellAsleep
+    | Needed
     | ContextEnded
 )

@@ -35,4 +35,6 @@ def server_of(data: bytes) -> ServerInfo:
     known = {field.name for field in fields(ServerInfo)}
     values = {key: value for key, value in json.loads(data).items() if key in known}
     lists = {key: tuple(values.get(key, ())) for key in ("hot", "readying", "leaving", "kept")}
+    if values.get("awake") is not None:
+        lists["awake"] = tuple(values["awake"])
     return ServerInfo(**{**values, **lists})

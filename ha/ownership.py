@@ -11,15 +11,15 @@ The steps of a takeover:
 3. Plan the jobs, and open the gate.
 
 An epoch is spent when a driver may have heard it and has not confirmed it. Then the next one is granted before another driver
-is tried.
+is tried. The rules of contexts that sleep are in `sleeping.py`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
-from enum import StrEnum
+from dataclasses import replace
 
+from ha import sleeping
 from ha.actions import (
     Action,
     Adopt,
@@ -40,7 +40,6 @@ from ha.actions import (
     StepDown,
     Wait,
 )
-from ha.coordination import OwnerNode
 from ha.events import (
     Adopted,
     AdoptFailed,
@@ -52,13 +51,16 @@ from ha.events import (
     ElectionLost,
     ElectionWon,
     Event,
+    FellAsleep,
     Granted,
     GrantRefused,
+    Idle,
     IncumbentAnswered,
     IncumbentSilent,
     JobsPlanned,
     MoveAsked,
     MoveFailed,
+    Needed,
     OwnerDead,
     OwnerSeen,
     OwnerVanished,
@@ -70,6 +72,7 @@ from ha.events import (
     Wanted,
     WorkFailed,
 )
+from ha.phases import HOLDING, MOVING, TAKING_OVER, Decision, Ownership, Phase
 
 START_TRIES = 3
 """After so many drivers that failed to start in one takeover, the server gives the context back."""
@@ -77,57 +80,6 @@ ADOPT_TRIES = 2
 """How often a living driver is asked before it is replaced."""
 BACK_OFF = 2.0
 """Seconds until a server that gave a context back, or had no result of an election, tries again."""
-
-
-class Phase(StrEnum):
-    """What this server is doing about the context."""
-
-    WATCHING = "watching"  # another server owns the context, or nobody is to own it yet
-    WAITING = "waiting"  # nobody owns it; standbys with a better rank may go first
-    # this server did not see the owner node disappear: it asks whether the recorded owner is alive
-    ASKING = "asking"
-    ELECTING = "electing"
-    GRANTING = "granting"
-    ADOPTING = "adopting"
-    BASING = "basing"
-    STARTING = "starting"
-    PLANNING = "planning"
-    OWNING = "owning"  # the gate is open
-    QUIESCING = "quiescing"  # owning; a planned move: jobs end, everything is sealed
-    HANDING = "handing"  # owning; the next owner was asked to take over
-    RECLAIMING = "reclaiming"  # owning; the owner node was lost with its session and must be made again
-    ENDED = "ended"  # the context is in a final state
-
-
-@dataclass(frozen=True, slots=True)
-class Ownership:
-    """The machine's state.
-
-    * `epoch`: our epoch, if it is above 0 and the phase is later than GRANTING.
-    * `adopt`: the next takeover may adopt the living driver. While HANDING: the next owner may.
-    * `dead`: the owner node of a dead owner, or of one that hands the context over; the election replaces it.
-    * `tired`: this server gave the context back, and has not opened its gate since. So it does not hurry when its own node
-      disappears.
-    * `handed`: a living owner hands the context over. It keeps the context if that fails.
-    """
-
-    phase: Phase = Phase.WATCHING
-    epoch: int = 0
-    adopt: bool = True
-    adopt_tries: int = 0
-    start_tries: int = 0
-    dead: OwnerNode | None = None
-    tired: bool = False
-    handed: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Decision:
-    """The answer to an event: the next state, the actions in order, and why, in one sentence."""
-
-    state: Ownership
-    actions: tuple[Action, ...]
-    because: str
 
 
 def step(state: Ownership, event: Event) -> Decision:
@@ -206,6 +158,8 @@ def _no_election(state: Ownership, event: CoordinationSilent | WorkFailed) -> De
 
 
 def _granted(state: Ownership, event: Granted) -> Decision:
+    if event.asleep and state.adopt:
+        return sleeping.sleep_on(state, event)
     owned = replace(state, epoch=event.epoch)
     if event.driver and state.adopt and state.adopt_tries < ADOPT_TRIES:
         adopting = replace(owned, phase=Phase.ADOPTING, adopt_tries=state.adopt_tries + 1)
@@ -236,7 +190,9 @@ def _not_adopted(state: Ownership, event: AdoptFailed) -> Decision:
     return Decision(basing, (MakeBase(),), f"no driver to adopt ({event.why}): make the base")
 
 
-def _based(state: Ownership, event: Event) -> Decision:
+def _based(state: Ownership, event: BaseReady) -> Decision:
+    if event.asleep:
+        return sleeping.start_asleep(state, event)
     return Decision(
         replace(state, phase=Phase.STARTING), (StartDriver(),), "the base is pinned: activate a driver"
     )
@@ -302,11 +258,15 @@ def _displaced(state: Ownership, event: OwnerSeen) -> Decision:
 
 def _asked_to_take_over(state: Ownership, event: TakeOverAsked) -> Decision:
     electing = Ownership(Phase.ELECTING, adopt=event.adopt, dead=event.node, handed=True)
-    how = "with its driver" if event.adopt else "from its checkpoint"
+    how = "as it is" if event.adopt else "from its checkpoint"
     return Decision(electing, (Elect(event.node),), f"{event.node.server} hands the context over, {how}")
 
 
 def _move(state: Ownership, event: MoveAsked) -> Decision:
+    if state.asleep:
+        handing = replace(state, phase=Phase.HANDING, adopt=True)
+        why = f"asked to move to {event.to}, where it {'sleeps on' if event.keep_driver else 'wakes'}"
+        return Decision(handing, (HandOver(event.to, adopt=event.keep_driver),), why)
     if event.keep_driver:
         handing = replace(state, phase=Phase.HANDING, adopt=True)
         return Decision(
@@ -329,11 +289,7 @@ def _quiet(state: Ownership, event: Quiet) -> Decision:
 
 
 def _not_moved(state: Ownership, event: MoveFailed | WorkFailed) -> Decision:
-    return Decision(
-        Ownership(Phase.OWNING, state.epoch),
-        (Resume(),),
-        f"the context is not moved ({event.why}): go on here",
-    )
+    return Decision(state.settled, (Resume(),), f"the context is not moved ({event.why}): go on here")
 
 
 def _handed_over(state: Ownership, event: OwnerSeen) -> Decision:
@@ -342,7 +298,7 @@ def _handed_over(state: Ownership, event: OwnerSeen) -> Decision:
 
 
 def _move_interrupted(state: Ownership, event: Event) -> Decision:
-    reclaiming = Ownership(Phase.RECLAIMING, state.epoch)
+    reclaiming = Ownership(Phase.RECLAIMING, state.epoch, asleep=state.asleep)
     return Decision(
         reclaiming,
         (Resume(), Elect(None)),
@@ -358,9 +314,7 @@ def _reclaim(state: Ownership, event: Event) -> Decision:
 
 
 def _reclaimed(state: Ownership, event: Event) -> Decision:
-    return Decision(
-        replace(state, phase=Phase.OWNING), (), "our owner node stands again; nothing else changed"
-    )
+    return Decision(state.settled, (), "our owner node stands again; nothing else changed")
 
 
 def _reclaim_later(state: Ownership, event: CoordinationSilent | WorkFailed) -> Decision:
@@ -380,10 +334,6 @@ def _ended(state: Ownership, event: Event) -> Decision:
 
 
 Rule = Callable[[Ownership, "Event"], Decision]
-
-_TAKING_OVER = (Phase.GRANTING, Phase.ADOPTING, Phase.BASING, Phase.STARTING, Phase.PLANNING)
-_MOVING = (Phase.QUIESCING, Phase.HANDING)
-_HOLDING = (*_TAKING_OVER, Phase.OWNING, *_MOVING, Phase.RECLAIMING)
 
 
 def _table() -> dict[tuple[Phase, type], Rule]:
@@ -411,23 +361,26 @@ def _table() -> dict[tuple[Phase, type], Rule]:
         ((Phase.STARTING,), StartFailed, _not_started),
         ((Phase.PLANNING,), JobsPlanned, _planned),
         ((Phase.PLANNING,), DriverLost, _driver_lost_in_plan),
-        ((Phase.OWNING, *_MOVING, Phase.RECLAIMING), DriverLost, _driver_lost),
+        ((Phase.OWNING, *MOVING, Phase.RECLAIMING), DriverLost, _driver_lost),
         ((Phase.WATCHING, Phase.WAITING), TakeOverAsked, _asked_to_take_over),
-        ((Phase.OWNING,), MoveAsked, _move),
+        ((Phase.OWNING,), Idle, sleeping.doze),
+        ((Phase.DOZING,), FellAsleep, sleeping.fell_asleep),
+        ((Phase.SLEEPING, Phase.RECLAIMING), Needed, sleeping.wake),
+        ((Phase.OWNING, Phase.SLEEPING), MoveAsked, _move),
         ((Phase.QUIESCING,), Quiet, _quiet),
-        (_MOVING, MoveFailed, _not_moved),
-        (_MOVING, WorkFailed, _not_moved),
-        (_MOVING, OwnerVanished, _move_interrupted),
-        ((Phase.OWNING,), OwnerVanished, _reclaim),
+        (MOVING, MoveFailed, _not_moved),
+        (MOVING, WorkFailed, _not_moved),
+        (MOVING, OwnerVanished, _move_interrupted),
+        ((Phase.OWNING, Phase.SLEEPING), OwnerVanished, _reclaim),
         ((Phase.RECLAIMING,), ElectionWon, _reclaimed),
         ((Phase.RECLAIMING,), ElectionLost, _reclaim_lost),
         ((Phase.RECLAIMING,), CoordinationSilent, _reclaim_later),
         ((Phase.RECLAIMING,), WorkFailed, _reclaim_later),
         ((Phase.RECLAIMING,), WaitOver, _reclaim_again),
-        (_TAKING_OVER, WorkFailed, _failed),
-        (tuple(phase for phase in _HOLDING if phase is not Phase.HANDING), OwnerSeen, _displaced),
+        ((*TAKING_OVER, Phase.DOZING), WorkFailed, _failed),
+        (tuple(phase for phase in HOLDING if phase is not Phase.HANDING), OwnerSeen, _displaced),
         ((Phase.HANDING,), OwnerSeen, _handed_over),
-        (_HOLDING, Superseded, _superseded),
+        (HOLDING, Superseded, _superseded),
         (tuple(phase for phase in Phase if phase is not Phase.ENDED), ContextEnded, _ended),
     ]
     return {(phase, event): rule for phases, event, rule in rules for phase in phases}

@@ -57,7 +57,7 @@ def hot_standbys(
     ordered = sorted(wishes, key=lambda wish: wish.context_id)
     rooms = {name: _Room(info) for name, info in servers.items() if not info.draining}
     for owner in owners:
-        if owner.server in rooms:
+        if owner.server in rooms and not servers[owner.server].lets_sleep(owner.context_id):
             rooms[owner.server].load += 1
     chosen: dict[str, str] = {}
     for wish in ordered:
@@ -114,10 +114,10 @@ def move_targets(
 
 
 def rebalancing(servers: Mapping[str, ServerInfo], owners: Iterable[OwnerNode]) -> tuple[str, str] | None:
-    """The context to move and its new server, if two servers differ by two contexts or more; otherwise None."""
+    """The context to move and its new server, if two servers differ by two or more contexts that are awake; otherwise None."""
     held: dict[str, list[str]] = {name: [] for name, info in servers.items() if not info.draining}
     for node in owners:
-        if node.server in held:
+        if node.server in held and not servers[node.server].lets_sleep(node.context_id):
             held[node.server].append(node.context_id)
     if not held:
         return None

@@ -42,6 +42,8 @@ async def cluster(call: Call) -> Answer:
     names = {view.record.id: view.record.name for view in contexts}
     owned = Counter(node.server for node in coordination.owners.values())
     servers = [_server(info, owned[name], names) for name, info in sorted(coordination.servers.items())]
+    asleep = Counter(view.owner for view in contexts if view.record.asleep)
+    servers = [server | {"asleep": asleep[server["id"]]} for server in servers]
     shown = [_context(view) for view in contexts]
     return json_answer(
         {"servers": servers, "leader": coordination.leader, "contexts": shown, "gone": await _gone(call)}
@@ -79,6 +81,7 @@ def _context(view: ContextView) -> dict[str, Any]:
         "name": context.name,
         "id": context.id,
         "state": context.state.value,
+        "asleep": context.asleep,
         "epoch": view.epoch,
         "owner": view.owner,
         "driver": {"host": driver.host, "pid": driver.pid, "jvm_pid": driver.jvm_pid} if driver else None,

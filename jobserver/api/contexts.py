@@ -21,6 +21,7 @@ from jobserver.api.requests.parameters import Flag, Word
 from jobserver.api.requests.queries import METHOD
 from jobserver.model import Failover
 from jobserver.model.proxy_users import asked_in, proxy_user, shown_name, stored_name, with_proxy_user
+from jobserver.peers.questions import KEPT_AWAKE_BY
 from jobserver.service.contexts import ContextView
 
 KEEP = Flag(
@@ -135,7 +136,9 @@ def shown(view: ContextView, name: str, data: Mapping[str, Any] | None) -> dict[
         value["applicationId"] = driver.application_id
         if driver.ui_url is not None:
             value["url"] = driver.ui_url
-    return value | {**_ours(view), "data": data}
+    objects = dict(data or {})
+    sleep = {"asleep": record.asleep, "keptAwakeBy": objects.pop(KEPT_AWAKE_BY, [])}
+    return value | {**_ours(view), "data": objects or None, **sleep}
 
 
 def _ours(view: ContextView) -> dict[str, Any]:

@@ -46,7 +46,7 @@ def contexts_table(picture: Picture) -> Table:
             context["name"],
             context["state"],
             _text(context["owner"]),
-            driver_text(context["driver"]),
+            "asleep" if context.get("asleep") else driver_text(context["driver"]),
             ", ".join(f"{each['server']} ({each['mode']})" for each in context["standbys"]) or "-",
         )
         for context in picture["contexts"]

@@ -128,6 +128,7 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
             takeover=_takeover(settings, secret, ports, pool, standbys, silent_drivers),
             peers=ports.peers,
             times=_times(settings),
+            sleepers=registry.sleepers,
             url_of=registry.url_of,
             ended=registry.ended,
             to_timeline=timeline.add,
@@ -140,6 +141,7 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
     owners = Owners(ports.me, registry, answers, ports.peers)
     service = _service(settings, secret, ports, registry, owners, pool, kept, writes)
     announcer = Announcer(ports.me, ports.coordination, pool, standbys)
+    registry.sleepers.announce = announcer.awake
     answers.drains = drainer = Drainer(
         ports.me,
         ports.coordination,
@@ -250,6 +252,7 @@ def _takeover(
         launcher=ports.launcher,
         spec_of=lambda context: from_settings.spec(settings, context.settings),
         jobs_of=lambda context: from_settings.jobs_settings(settings, context),
+        sleep_of=lambda context: from_settings.sleep_of(settings, context),
         binary_path=binary_path,
         checkpoint_root=from_settings.checkpoint_root(settings),
         cluster=settings.cluster.name,

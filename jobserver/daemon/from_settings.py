@@ -18,6 +18,7 @@ from jobserver.model import ContextRecord
 from jobserver.model.context_factories import check_factory
 from jobserver.model.errors import BadRequest
 from jobserver.model.launch_spec import LaunchSpec, flatten, launch_spec, whole_number
+from jobserver.model.sleep_settings import START_ASLEEP, SleepSettings, sleep_settings
 from jobserver.owner.jobs.context_jobs import JobsSettings
 from jobserver.settings import Settings, secret_of
 from jobserver.settings.checks import ANY_ADDRESS
@@ -154,7 +155,12 @@ def check_context(settings: Settings, chosen: Mapping[str, Any]) -> None:
     """Refuses settings with which no driver could start, before the context is made. Raises BadRequest, ContextInitFailed."""
     flat = dict(flatten(chosen))
     check_factory(flat)
-    spec(settings, chosen)
+    usual = spec(settings, chosen) == spec(settings, settings.contexts.defaults)
+    if sleep_settings(flat, None).from_start and not usual:
+        raise BadRequest(
+            f"context setting {START_ASLEEP} needs the Spark settings, heap and Python of contexts.defaults: with others, a "
+            f"driver has to show that it can start. Leave it out, and set a short idle-timeout"
+        )
     max_jobs(settings, chosen)
     mode = flat.get("standby", "cold")
     if mode not in MODES:
@@ -172,3 +178,13 @@ def jobs_settings(settings: Settings, context: ContextRecord) -> JobsSettings:
         return JobsSettings(1 if context.adhoc else max_jobs(settings, context.settings))
     except BadRequest:  # an older release accepted this value: the server's limit applies
         return JobsSettings(settings.contexts.max_jobs)
+
+
+def sleep_of(settings: Settings, context: ContextRecord) -> SleepSettings:
+    """An ad-hoc context ends with its job, so it never sleeps."""
+    if context.adhoc:
+        return SleepSettings()
+    try:
+        return sleep_settings(dict(flatten(context.settings)), settings.contexts.idle_timeout)
+    except BadRequest:  # an older release accepted this value, and it meant something else
+        return SleepSettings()

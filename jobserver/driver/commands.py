@@ -24,7 +24,9 @@ log = logging.getLogger(__name__)
 Answer = dict[str, Any] | None
 """The fields of a good reply; None if the reply was already sent, or if the request gets none."""
 
-_SLOW = frozenset({Request.ACTIVATE, Request.WARM, Request.BIND, Request.FILL, Request.OBJECT, Request.FLUSH})
+_SLOW = frozenset(
+    {Request.ACTIVATE, Request.WARM, Request.BIND, Request.FILL, Request.OBJECT, Request.FLUSH, Request.REST}
+)
 """Requests that are handled in a thread of their own."""
 
 
@@ -55,6 +57,7 @@ class Commands:
             Request.TAILS: self._tails,
             Request.OBJECT: self._object,
             Request.FLUSH: self._flush,
+            Request.REST: self._rest,
             Request.PING: self._ping,
             Request.SHUTDOWN: self._shutdown,
             Request.ACTIVATE: self._activate,
@@ -209,6 +212,10 @@ class Commands:
     def _flush(self, connection: Connection, message: Message) -> Answer:
         self._owner_only(connection)
         return {"sealed": self._driver.flush(float(message["seconds"]))}
+
+    def _rest(self, connection: Connection, message: Message) -> Answer:
+        self._owner_only(connection)
+        return self._driver.rest(float(message["seconds"]))
 
     def _ping(self, connection: Connection, message: Message) -> Answer:
         return {

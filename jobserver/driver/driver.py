@@ -41,6 +41,7 @@ from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.driver.objects.late_writes import AsyncLimits
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.orders import absent, carry_out
+from jobserver.driver.spark import unsaved
 from jobserver.driver.spark.root import Spark, spark_ended, warm_up_parquet
 from jobserver.driver.spark.session_pool import SessionPool
 from jobserver.driver.standby.following import Standby
@@ -389,6 +390,17 @@ class Driver:
     def flush(self, limit: float) -> bool:
         """Wait until async objects are sealed, for at most `limit` seconds; whether they are."""
         return self._registry.flush(limit) if self._registry else True
+
+    def rest(self, limit: float) -> dict[str, list[str]]:
+        """Flush, and tell what speaks against ending this driver: see `rest` in `protocol.py`."""
+        # before the flush: a build that ends after it may leave an update that is not sealed
+        going_on = {
+            "named objects that are being built": self._jobs.served.registry.being_built(),
+            "streaming queries": unsaved.streams(self.spark),
+            "jobs whose output is not stored yet": self.logs.unstored(),
+        }
+        unsealed = [] if self.flush(limit) else ["updates of named objects that could not be sealed yet"]
+        return {"busy": unsaved.phrases(going_on) + unsealed, "unsaved": self._jobs.unsaved()}
 
     @property
     def streams(self) -> bool:

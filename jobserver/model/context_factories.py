@@ -68,8 +68,14 @@ def check_factory(settings: Mapping[str, str]) -> None:
             f"session of its own"
         )
     for key in (HIVE, STOPS_ON_ERROR):
-        if key in settings and settings[key].lower() not in _SWITCH:
-            raise BadRequest(f"context setting {key} is {settings[key][:100]!r}; it must be true or false")
+        checked_switch(settings, key)
+
+
+def checked_switch(settings: Mapping[str, str], key: str) -> bool:
+    """A setting that is true or false, and false where it is absent. Raises BadRequest."""
+    if key in settings and settings[key].lower() not in _SWITCH:
+        raise BadRequest(f"context setting {key} is {settings[key][:100]!r}; it must be true or false")
+    return _switched(settings, key, default=False)
 
 
 def has_hive(settings: Mapping[str, str]) -> bool:

@@ -44,6 +44,8 @@ object     ``name``, ``do`` (a value of `ObjectDeed`), ``seconds`` (longest wait
            to). Answer: ``object``, or null if it was destroyed. Refused: ``no-object``, ``cannot``
 fill       nothing; a hot standby caches what the context's driver has cached. Answered when it is done
 flush      ``seconds``: wait so long, at most, until every update is sealed. Answer: ``sealed``: whether all are
+rest       ``seconds``, as for flush. Answer: what speaks against ending the driver, as lists of phrases: ``busy`` (work that
+           goes on) and ``unsaved`` (what the next driver would not have)
 ping       nothing. Answer: ``epoch`` it is bound to, ``owner_lost`` (it had an owner, and that connection has ended),
            ``jvm_silence`` in seconds, number of ``running`` and ``abandoned`` jobs, ``store_trouble``: how
            often the checkpoint store had each `checkpoint.errors.Trouble`
@@ -82,6 +84,8 @@ time before there is a connection. A driver that does not know it ignores it."""
 
 MOVED = "the context has moved"
 """The reason of a shutdown after a planned move. The next driver answers already, so this one leaves it the processors."""
+ASLEEP = "the context sleeps"
+"""The reason of a shutdown after which the context has no driver until it is needed."""
 
 Message = dict[str, Any]
 _LENGTH = struct.Struct(">I")
@@ -106,6 +110,7 @@ class Request(StrEnum):
     TAILS = "tails"
     OBJECT = "object"
     FLUSH = "flush"
+    REST = "rest"
     PING = "ping"
     SHUTDOWN = "shutdown"
 

@@ -212,6 +212,11 @@ class ContextRecord:
     driver: DriverRecord | None = None
     last_failover: Failover | None = None
 
+    @property
+    def asleep(self) -> bool:
+        """Whether it runs without a driver. One that wakes counts as asleep until its next driver is on record."""
+        return self.state is ContextState.RUNNING and self.driver is None
+
 
 class Pool(StrEnum):
     """The pools of Spark's fair scheduler; each job runs in one of them."""

@@ -52,7 +52,7 @@ class Acquisition:
         mode = self._parts.standby_of(context)
         if kept is None and mode == "cold":
             return await self._parts.pool.start_new(spec)
-        if kept is None and mode == "hot":
+        if kept is None and mode == "hot" and not context.asleep:
             log.warning("context %s: no server has a hot standby of it", context.name)
         if kept is None and self._parts.pool.lacks(spec):
             kept = await self._parts.given.warm(spec)

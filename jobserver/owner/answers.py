@@ -17,6 +17,7 @@ from jobserver.owner.keeper import ContextKeeper
 from jobserver.owner.registry import ContextRegistry
 from jobserver.peers.questions import (
     ELECTION_TIMEOUT,
+    KEPT_AWAKE_BY,
     Accepted,
     Claim,
     Drain,
@@ -45,6 +46,8 @@ from jobserver.standby.hot import HotStandbys
 from jobserver.standby.link import RefusedByDriver
 from jobserver.standby.pool import DriverPool
 from jobserver.store.metadata import Metadata
+
+_A_JOB = "a job has come"
 
 
 class Drains(Protocol):
@@ -90,10 +93,10 @@ class Answers:
             case UnstoredOutput():
                 return await self._unstored_output(question)
             case ListObjects(context_id=context_id):
-                keeper = self._registry.owned_keeper(context_id)
+                keeper = await self._awake(context_id, question.needs)
                 return (await keeper.ask_driver(Request.OBJECTS, question.patience))["objects"]
             case SumUpObjects(context_id=context_id):
-                return self._registry.owned_keeper(context_id).watch.data
+                return _summed_up(self._registry.owned_keeper(context_id))
             case HandleObject():
                 return await self._handle_object(question)
             case Claim():
@@ -146,6 +149,7 @@ class Answers:
             job = await self._job(keeper, asked.job_id)
             if job is None or job.state.final:
                 return job
+            keeper.need(_A_JOB)
             if keeper.jobs is not None:
                 await keeper.jobs.arrive(job)
             return await within(news, max(0.0, asked.seconds))
@@ -187,9 +191,15 @@ class Answers:
 
     # Named objects
 
+    async def _awake(self, context_id: str, seconds: float) -> ContextKeeper:
+        """Waits for the driver here: after an error, who asks could not know that nothing was done."""
+        keeper = self._registry.owned_keeper(context_id)
+        await keeper.wake("its named data is asked for", seconds)
+        return keeper
+
     async def _handle_object(self, asked: HandleObject) -> NamedObject | None:
         """OwnerUnavailable: it may have been done."""
-        keeper = self._registry.owned_keeper(asked.context_id)
+        keeper = await self._awake(asked.context_id, asked.needs)
         order = {"name": asked.name, "do": asked.do.value, "seconds": asked.seconds, "version": asked.version}
         try:
             told = await keeper.ask_driver(Request.OBJECT, asked.patience, **order)
@@ -218,6 +228,7 @@ class Answers:
     async def _stop(self, asked: Stop) -> bool:
         """The context goes on stopping when the time is over."""
         keeper = self._registry.owned_keeper(asked.context_id)
+        keeper.need("it is to be stopped")  # one that sleeps ends in its next epoch, before a driver is taken
         stopping = asyncio.ensure_future(keeper.ending.stop(ContextState.FINISHED, force=asked.force))
         done, _ = await asyncio.wait([stopping], timeout=asked.seconds)
         if not done:
@@ -234,7 +245,13 @@ class Answers:
 
 
 def _open(keeper: ContextKeeper) -> ContextJobs:
-    """The context's jobs. Raises OwnerUnavailable until its gate is open."""
+    """The context's jobs; wakes it if it sleeps. Raises OwnerUnavailable until its gate is open."""
+    keeper.need(_A_JOB)
     if keeper.jobs is None:
         raise OwnerUnavailable("the context is being taken over")
     return keeper.jobs
+
+
+def _summed_up(keeper: ContextKeeper) -> dict[str, Any] | None:
+    data, reasons = keeper.watch.data, keeper.idleness.kept_awake_by
+    return {**(data or {}), KEPT_AWAKE_BY: list(reasons)} if reasons else data

@@ -22,7 +22,7 @@ EXIT_CODE = 86
 
 
 class Point(StrEnum):
-    """The steps of a takeover, each right after it was done."""
+    """The steps of a takeover and of falling asleep, each right after it was done."""
 
     ELECTED = "after elect"
     GRANTED = "after grant"
@@ -39,6 +39,8 @@ class Point(StrEnum):
     RECORDED = "after driver recorded"
     OPENED = "after gate"
     PUBLISHED = "after publish"
+    IDLE = "after gate closed for sleep"
+    ASLEEP = "after sleep recorded"
 
 
 Reach = Callable[[Point, str], None]

@@ -25,6 +25,7 @@ from ha.actions import (
     Quiesce,
     Release,
     Resume,
+    Sleep,
     StepDown,
     Wait,
 )
@@ -35,23 +36,27 @@ from ha.events import (
     ContextEnded,
     DriverLost,
     Event,
+    Idle,
     MoveAsked,
+    Needed,
     Superseded,
     TakeOverAsked,
     WaitOver,
     WorkFailed,
 )
-from ha.ownership import Ownership, Phase, step
-from jobserver.model import ContextState, ErrorInfo, Failover, JobRecord
+from ha.ownership import step
+from ha.phases import HOLDING, TAKING_OVER, Ownership, Phase
+from jobserver.model import ContextState, ErrorInfo, JobRecord
 from jobserver.model.errors import ContextInitFailed, MoveRefused, OwnerUnavailable
 from jobserver.model.errors import Superseded as SupersededError
-from jobserver.model.protocol import MOVED, Message, Request
+from jobserver.model.protocol import ASLEEP, MOVED, Message, Request
 from jobserver.model.timeline import cause_after, of_context
 from jobserver.owner.candidacy import Candidacy
 from jobserver.owner.driver_watch import DriverWatch
 from jobserver.owner.ending import ContextEnd
 from jobserver.owner.fail_points import Point
 from jobserver.owner.gate import GateNews
+from jobserver.owner.idleness import Idleness
 from jobserver.owner.jobs.context_jobs import ContextJobs
 from jobserver.owner.jobs.waiters import JobWaiters
 from jobserver.owner.moving import Mover, Moves
@@ -78,11 +83,13 @@ class ContextKeeper:
         self._takeover: Takeover | None = None
         self._jobs: ContextJobs | None = None
         self._gate = GateNews()
-        self._clock = StepClock(phase.value for phase in (Phase.ELECTING, *_TAKING_OVER))
+        self._clock = StepClock(phase.value for phase in (Phase.ELECTING, *TAKING_OVER))
         self._deadline: asyncio.TimerHandle | None = None
         self._background = Background(context_id)
         self._needless = False
         self.watch = DriverWatch(context_id, parts.times, self._give_up_driver)
+        self.idleness = Idleness(self._background, self.post)
+        self._needed: Needed | None = None
         self._moves = Moves()
         self._cause: str | None = None  # of the next takeover
         self._answered = False
@@ -115,12 +122,17 @@ class ContextKeeper:
     @property
     def jobs(self) -> ContextJobs | None:
         """The jobs while the gate is open."""
-        return self._jobs if self._state.phase in _OWNING else None
+        return self._jobs
 
     @property
     def holding(self) -> bool:
         """Whether this server owns the context or is taking it over."""
-        return self._state.phase in _HOLDING
+        return self._state.phase in HOLDING
+
+    @property
+    def asleep(self) -> bool:
+        """Whether this server owns the context, and it sleeps."""
+        return self._state.asleep
 
     @property
     def elections(self) -> set[asyncio.Task[None]]:
@@ -132,20 +144,41 @@ class ContextKeeper:
         self._events.put_nowait(event)
 
     async def ready(self) -> None:
-        """Returns when the gate is open. Raises ContextInitFailed or OwnerUnavailable when it will not be."""
+        """Returns when the gate is open, or the context sleeps here. Raises ContextInitFailed, OwnerUnavailable."""
+        if self.jobs is None and not self.asleep:
+            await self._gate.wait()
+
+    def need(self, why: str) -> None:
+        """Something needs the driver: the context stays awake, or wakes as soon as it can."""
         if self.jobs is not None:
-            return
-        await self._gate.wait()
+            self.idleness.used()
+        elif self.holding and self._needed is None:
+            self._needed = Needed(why)
+            self.post(self._needed)
+
+    async def wake(self, why: str, seconds: float) -> None:
+        """The same, and waits for the gate, at most so many seconds. Raises ContextInitFailed, OwnerUnavailable."""
+        self.need(why)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while self.jobs is None and self.holding:
+                    await self._gate.wait()
 
     async def move(self, order: Move) -> None:
         """Hands the context over on purpose; returns when the next owner was elected. Raises MoveRefused, OwnerUnavailable."""
         node = self._parts.coordination.owners.get(self.context_id)
-        jobs, takeover = self.jobs, self._takeover
-        if self._state.phase is not Phase.OWNING or jobs is None or takeover is None or self.ending.under_way:
+        takeover = self._takeover
+        if self.asleep and order.to is None:
+            return  # it has no driver to replace
+        if (
+            self._state.phase not in (Phase.OWNING, Phase.SLEEPING)
+            or takeover is None
+            or self.ending.under_way
+        ):
             raise MoveRefused(f"the context is {self._state.phase} at this moment: repeat in a while")
         if node is None or node.incarnation != self._parts.me.incarnation:
             raise MoveRefused("the context changes its owner at this moment: repeat in a while")
-        mover = Mover(order, node, jobs, takeover.link, self._parts.peers, self._parts.url_of)
+        mover = Mover(order, node, takeover, self._parts.peers, self._parts.url_of)
         moved = self._moves.begin(mover)
         self.post(MoveAsked(mover.to, order.grace, order.keep_driver))
         await asyncio.shield(moved)
@@ -208,6 +241,8 @@ class ContextKeeper:
             await self._step_down()
 
     async def _take(self, event: Event) -> None:
+        if isinstance(event, Idle) and (self.ending.under_way or not self.idleness.unbroken):
+            return  # outdated while it waited in the queue
         decision = step(self._state, event)
         if decision.state == self._state and not decision.actions:
             log.debug("context %s: %s", self.context_id, decision.because)
@@ -225,11 +260,14 @@ class ContextKeeper:
             self._clock.enter(decision.state.phase.value)
         self._state = decision.state
         self._cause = cause_after(self._cause, event)
+        self._parts.sleepers.follow(self.context_id, self._state)
         for action in decision.actions:
             await self._carry_out(action)
         if self._state.phase is Phase.WATCHING:
             self._gate.tell_closed(OwnerUnavailable("another server has the context"))
         self._moves.follow(self._state.phase, decision.because)
+        if self.asleep and self._needed is not None:  # it came in a phase in which the context could not wake
+            self.post(self._needed)
 
     async def _carry_out(self, action: Action) -> None:
         match action:
@@ -243,6 +281,8 @@ class ContextKeeper:
                 await self._release()
             case Resume():
                 self._resume()
+            case Sleep():
+                self._sleep()
             case EndDriver():
                 await self._end_driver()
             case EndContext(why=why):
@@ -295,6 +335,7 @@ class ContextKeeper:
             self.post(event)
 
     def _job_ended(self, takeover: Takeover, job: JobRecord) -> None:
+        self.idleness.used()
         if not self._answered:
             self._answered = True
             self._parts.takeover.pool.refill(AFTER_ANSWER)
@@ -320,21 +361,16 @@ class ContextKeeper:
         self._background.spawn(self._publish(takeover, self._clock.seconds), "publish")
         self._answered = False
         self._parts.takeover.pool.refill(REFILL_DELAY)
-        node = self._parts.coordination.owners.get(self.context_id)
-        if node is not None:
-            self.candidacy.see_owner(node)
+        self._needed = None
+        self.idleness.begin(self._jobs, takeover.link, self._parts.takeover.sleep_of(takeover.context))
+        self._mind_other_owner()
 
     async def _publish(self, takeover: Takeover, steps: dict[str, float]) -> None:
         """Records RUNNING and the failover; a context that was being stopped is stopped now."""
-        how = self._moves.told(takeover.how)
-        failover = (
-            Failover(
-                self._parts.takeover.store.now(), how, round(sum(steps.values()), 3), takeover.damage, steps
-            )
-            if takeover.is_failover
-            else None
-        )
         cause, self._cause = self._cause, None
+        if takeover.context.asleep:
+            self._parts.sleepers.woke(sum(steps.values()))
+        failover = takeover.failover(self._moves.told(takeover.how), steps)
         await takeover.publish(failover)
         if failover is not None:
             self._parts.to_timeline(of_context(takeover.context.name, failover, takeover.source, cause))
@@ -351,6 +387,7 @@ class ContextKeeper:
     async def _close_gate(self) -> None:
         self._end_deadline()
         if self._jobs is not None:
+            self.idleness.end()
             self._jobs.close()
             self._jobs = None
 
@@ -359,6 +396,7 @@ class ContextKeeper:
         takeover, self._takeover = self._takeover, None
         if takeover is not None:
             await takeover.drop()
+        self._needed = None
         self.waiters.fail_all("the context has moved to another server")
         self._gate.tell_closed(OwnerUnavailable("this server gave the context back"))
 
@@ -367,15 +405,26 @@ class ContextKeeper:
             self._jobs.open_gate()
 
     async def _end_driver(self) -> None:
-        """After a move without its driver: all data is sealed, and the next owner has a driver of its own."""
-        takeover, self._takeover = self._takeover, None
+        """All data is sealed. After a move the next owner has a driver of its own; an owner that stays keeps its fence."""
+        takeover, reason = self._takeover, ASLEEP if self.holding else MOVED
+        if not self.holding:
+            self._takeover = None
         await self._close_gate()
         if takeover is not None and takeover.jobs is not None:
             takeover.jobs.close()
             takeover.link.on_closed = lambda why: None
-            self._background.spawn(
-                takeover.shut_down(self._parts.times.stop_timeout, MOVED), "end-moved-driver"
-            )
+            self._background.spawn(takeover.shut_down(self._parts.times.stop_timeout, reason), "end-driver")
+
+    def _sleep(self) -> None:
+        self._cause = None
+        self._end_deadline()
+        self._gate.tell_open()
+        self._mind_other_owner()
+
+    def _mind_other_owner(self) -> None:
+        node = self._parts.coordination.owners.get(self.context_id)
+        if node is not None:
+            self.candidacy.see_owner(node)
 
     async def _release(self) -> None:
         with contextlib.suppress(CoordinationLost):  # then the session's end releases it
@@ -412,8 +461,3 @@ class ContextKeeper:
         takeover.kill_driver()
         if not self.ending.under_way:  # the driver of a context that is being stopped is not replaced
             self._hear(takeover, DriverLost(why))
-
-
-_OWNING = (Phase.OWNING, Phase.QUIESCING, Phase.HANDING, Phase.RECLAIMING)
-_TAKING_OVER = (Phase.GRANTING, Phase.ADOPTING, Phase.BASING, Phase.STARTING, Phase.PLANNING)
-_HOLDING = (*_TAKING_OVER, *_OWNING)

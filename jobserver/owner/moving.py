@@ -16,12 +16,11 @@ from dataclasses import dataclass
 from ha.actions import HandOver, Quiesce
 from ha.coordination import OwnerNode
 from ha.events import DriverLost, Event, MoveAsked, MoveFailed, OwnerSeen, Quiet, TakeOverAsked
-from ha.ownership import Phase
+from ha.phases import Phase
 from jobserver.model.errors import JobServerError, MoveRefused
 from jobserver.model.protocol import MOVED, Request
-from jobserver.owner.jobs.context_jobs import ContextJobs
+from jobserver.owner.takeover import Takeover
 from jobserver.peers.questions import FLUSH_TIMEOUT, MakeReady, Move, Peers, TakeOver
-from jobserver.standby.link import DriverLink
 
 YOUNG_LIMIT = 2.0
 """Seconds that jobs which started during the move have to end with the gate closed, at most the grace."""
@@ -31,12 +30,14 @@ END_TIMEOUT = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Mover:
-    """One move of one context, at its old owner. `node`: our owner node, which the next owner replaces."""
+    """One move of one context, at its old owner. `node`: our owner node, which the next owner replaces.
+
+    A context that sleeps is only handed over: its `takeover` has neither jobs nor a driver.
+    """
 
     order: Move
     node: OwnerNode
-    jobs: ContextJobs
-    link: DriverLink
+    takeover: Takeover
     peers: Peers
     url_of: Callable[[str], str | None]
 
@@ -69,20 +70,25 @@ class Mover:
 
         Long jobs had their time before the gate closed, so they hold up no short one.
         """
-        old = self.jobs.running
-        await self.jobs.table.ended(old, grace)
-        self.jobs.pause()
-        await self.jobs.table.ended(self.jobs.running - old, min(grace, YOUNG_LIMIT))
-        stuck = self.jobs.table.not_again()
+        jobs = self.takeover.jobs
+        if jobs is None:
+            raise RuntimeError("only a context that is awake has jobs to end")
+        old = jobs.running
+        await jobs.table.ended(old, grace)
+        jobs.pause()
+        await jobs.table.ended(jobs.running - old, min(grace, YOUNG_LIMIT))
+        stuck = jobs.table.not_again()
         if stuck:
             raise MoveRefused(
                 f"job {stuck[0].id} may not run a second time (onFailover: fail, or its last attempt) and did not end within "
                 f"{grace:g} s: repeat with a longer grace, or with the driver kept"
             )
-        await self.jobs.put_back(f"The context moved to server {self.to}")
+        await jobs.put_back(f"The context moved to server {self.to}")
 
     async def _seal(self) -> None:
-        reply = await self.link.request(Request.FLUSH, timeout=FLUSH_TIMEOUT + 5.0, seconds=FLUSH_TIMEOUT)
+        reply = await self.takeover.link.request(
+            Request.FLUSH, timeout=FLUSH_TIMEOUT + 5.0, seconds=FLUSH_TIMEOUT
+        )
         if not reply["sealed"]:
             raise MoveRefused(
                 f"updates of named objects could not be sealed within {FLUSH_TIMEOUT:g} s: "
@@ -97,7 +103,7 @@ class Mover:
 
     async def _end_driver(self) -> Event:
         """Ends the old driver of an owner that stays: nothing runs in it, all data is sealed, and the next driver is ready."""
-        await self.link.request(Request.SHUTDOWN, timeout=END_TIMEOUT, reason=MOVED)
+        await self.takeover.link.request(Request.SHUTDOWN, timeout=END_TIMEOUT, reason=MOVED)
         return DriverLost("it was asked to end, as its machine is being emptied")
 
     def _url(self) -> str:
@@ -163,6 +169,8 @@ class Moves:
             self._end_election(because)
         elif phase is not Phase.ELECTING:
             self._end_election(None)
+        if phase is Phase.SLEEPING:
+            self._planned = False
 
     def _end_move(self, refused: str | None) -> None:
         moved, self._moved = self._moved, None

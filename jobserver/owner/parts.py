@@ -13,9 +13,11 @@ from ha.coordination import Coordination, ServerInfo
 from jobserver.model import ContextRecord, DriverRecord
 from jobserver.model.history import Operation
 from jobserver.model.launch_spec import LaunchSpec
+from jobserver.model.sleep_settings import SleepSettings
 from jobserver.owner.fail_points import Reach, nowhere
 from jobserver.owner.jobs.context_jobs import JobsSettings
 from jobserver.owner.jobs.delivery import BinaryPath
+from jobserver.owner.sleepers import Sleepers
 from jobserver.peers.questions import Peers
 from jobserver.standby.given_drivers import GivenDrivers
 from jobserver.standby.launcher import Launcher
@@ -49,6 +51,7 @@ class TakeoverParts:
     launcher: Launcher
     spec_of: Callable[[ContextRecord], LaunchSpec]
     jobs_of: Callable[[ContextRecord], JobsSettings]
+    sleep_of: Callable[[ContextRecord], SleepSettings]
     binary_path: BinaryPath
     checkpoint_root: str
     cluster: str
@@ -84,6 +87,7 @@ class KeeperParts:
     takeover: TakeoverParts
     peers: Peers
     times: KeeperTimes
+    sleepers: Sleepers
     url_of: Callable[[str], str | None]
     ended: Callable[[str], None]
     to_timeline: Callable[[Operation], None]

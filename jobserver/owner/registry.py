@@ -22,17 +22,21 @@ from ha.coordination import (
 )
 from ha.deaths import Deaths, LocalDeaths, WatchDeaths
 from ha.errors import CoordinationLost
-from ha.events import ContextEnded, OwnerDead, OwnerVanished, Wanted
-from ha.ownership import Phase
+from ha.events import ContextEnded, OwnerDead, OwnerVanished, WaitOver, Wanted
+from ha.phases import Phase
 from ha.placement import standby_rank
 from jobserver.model.errors import OwnerUnavailable
 from jobserver.owner.keeper import ContextKeeper
 from jobserver.owner.parts import KeeperParts
+from jobserver.owner.sleepers import Sleepers
 from jobserver.peers.questions import ELECTION_TIMEOUT
 from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
+
+SLEEPERS_APART = 0.002
+"""Seconds between the elections for sleeping contexts of a server that is gone, so that requests are served in between."""
 
 
 class OwnerMoved(OwnerUnavailable):
@@ -62,7 +66,9 @@ class ContextRegistry:
         self._parts: KeeperParts | None = None
         self._keepers: dict[str, ContextKeeper] = {}
         self._lives: dict[str, asyncio.Task[None]] = {}
-        self._urls: dict[str, str] = {}
+        self._seen: dict[str, ServerInfo] = {}
+        self._put_off: set[str] = set()
+        self.sleepers = Sleepers()
         self._last_owner: dict[str, str] = {}
         self._changed = asyncio.Event()
         self._asked: dict[asyncio.Future[Any], tuple[str, OwnerNode | None]] = {}
@@ -83,7 +89,7 @@ class ContextRegistry:
             case OwnerChanged():
                 self._owner_changed(event)
             case ServersChanged(servers=servers):
-                self._urls.update({info.id: info.url for info in servers.values()})
+                self._seen.update(servers)
                 self._deaths.watch(servers)
                 self._check_incarnations()
             case LeaderChanged():
@@ -100,7 +106,8 @@ class ContextRegistry:
 
     def url_of(self, server: str) -> str | None:
         """Where a server is reached; None if it was never seen. One that has gone keeps its URL."""
-        return self._urls.get(server)
+        info = self._seen.get(server)
+        return None if info is None else info.url
 
     async def change(self, timeout: float) -> None:
         """Returns after the next change of owners or servers, or when the time is over."""
@@ -142,6 +149,7 @@ class ContextRegistry:
             keeper.post(OwnerVanished(event.witnessed, self._delay(event.context_id, but=gone)))
             return
         self._last_owner[event.context_id] = owner.server
+        self._put_off.discard(event.context_id)
         if owner.incarnation != self._me.incarnation:
             keeper.candidacy.see_owner(owner)
             if owner.server == self._me.id:
@@ -174,11 +182,21 @@ class ContextRegistry:
             self.keeper(node.context_id).post(OwnerDead(node, self._delay(node.context_id, but=node.server)))
 
     def _delay(self, context_id: str, *, but: str | None = None) -> float:
-        if but == self._me.id:
-            but = None
-        return self._claim_stagger * standby_rank(
-            context_id, self._coordination.servers, self._me.id, but=but
+        """Seconds until this server may stand for election. Contexts that slept at `but` come after those that were awake."""
+        gone = None if but == self._me.id else but
+        turn = self._claim_stagger * standby_rank(
+            context_id, self._coordination.servers, self._me.id, but=gone
         )
+        if but not in self._seen or not self._seen[but].lets_sleep(context_id):
+            return turn
+        self._put_off.add(context_id)
+        return turn + self._claim_stagger + SLEEPERS_APART * len(self._put_off)
+
+    def hurry(self, context_id: str) -> None:
+        """Somebody needs the context's owner: if its election was put off because it sleeps, this server stands at once."""
+        if context_id in self._put_off and self.takes_contexts:
+            self._put_off.discard(context_id)
+            self.keeper(context_id).post(WaitOver())
 
     # Keepers
 
@@ -205,7 +223,7 @@ class ContextRegistry:
         """
         node, keeper = self.owner(context_id), self._keepers.get(context_id)
         mine = node is not None and node.incarnation == self._me.incarnation
-        return mine and (keeper is None or keeper.jobs is None)
+        return mine and (keeper is None or (keeper.jobs is None and not keeper.asleep))
 
     def held(self) -> list[str]:
         """Ids of contexts that this server owns or is taking over."""
@@ -216,6 +234,7 @@ class ContextRegistry:
         life = self._lives.pop(context_id, None)
         self._keepers.pop(context_id, None)
         self._last_owner.pop(context_id, None)
+        self._put_off.discard(context_id)
         if life is not None:
             life.cancel()
         self._tell_changed()
@@ -259,8 +278,23 @@ class ContextRegistry:
             node = self.owner(keeper.context_id)
             if node is None and keeper.phase is Phase.OWNING:
                 keeper.post(OwnerVanished(witnessed=True, delay=0.0))
+        await self._sweep_sleepers()
         self._mind_own_nodes()
         await self._forget_ended()
+
+    async def _sweep_sleepers(self) -> None:
+        """One query for all. Whatever has happened to one (a job, a stop, a higher epoch), its next grant finds out."""
+        epochs = {keeper: keeper.epoch for keeper in self._keepers.values() if keeper.asleep}
+        if not epochs:
+            return
+        undisturbed = await self._store.undisturbed_sleepers(self._me.incarnation)
+        for keeper, epoch in epochs.items():
+            if not keeper.asleep or keeper.epoch != epoch:
+                continue  # it has woken meanwhile
+            if keeper.context_id not in undisturbed:
+                keeper.need("SQL has news of it")
+            elif self.owner(keeper.context_id) is None:
+                keeper.post(OwnerVanished(witnessed=True, delay=0.0))
 
     def _mind_own_nodes(self) -> None:
         """Claims contexts that this server has given back although its owner node is still there: releasing it failed."""
@@ -295,6 +329,6 @@ class ContextRegistry:
             await asyncio.wait(elections, timeout=ELECTION_TIMEOUT)
         self._lives.clear()
         self._keepers.clear()
-        for context_id in owned:
+        for context_id in sorted(owned, key=lambda one: one in self.sleepers.asleep):
             with contextlib.suppress(CoordinationLost):  # then the session's end releases it
                 await self._coordination.release(context_id)

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 import checkpoint.errors as checkpoint_errors
-from ha.actions import Action, Adopt, MakeBase, PlanJobs, StartDriver
+from ha.actions import Action, Adopt, FallAsleep, MakeBase, PlanJobs, StartDriver
 from ha.coordination import ServerInfo
 from ha.events import (
     Adopted,
@@ -20,6 +20,7 @@ from ha.events import (
     ContextEnded,
     DriverReady,
     Event,
+    FellAsleep,
     Granted,
     JobsPlanned,
     StartFailed,
@@ -136,6 +137,12 @@ class Takeover:
         if failover is not None:
             self._context = replace(self.context, last_failover=failover)
 
+    def failover(self, how: str, steps: dict[str, float]) -> Failover | None:
+        """This takeover as it is recorded. The start of a context is no failover; nor is its waking, unless data was damaged."""
+        if not self.is_failover or (self.context.asleep and not self.damage):
+            return None
+        return Failover(self._parts.store.now(), how, round(sum(steps.values()), 3), self.damage, steps)
+
     async def is_superseded(self) -> bool:
         """Whether the fence is another owner's by now; not before it was granted. Raises StoreUnavailable."""
         return self._writes is not None and await self._writes.is_superseded()
@@ -153,6 +160,8 @@ class Takeover:
                 return self._start_driver()
             case PlanJobs():
                 return self._plan_jobs()
+            case FallAsleep():
+                return self._fall_asleep()
         raise RuntimeError(f"{action} is no step of a takeover")
 
     async def grant(self) -> Event:
@@ -169,7 +178,11 @@ class Takeover:
         self.source = granted.source
         self._writes = FencedWrites(self._parts.store, granted.fence, self._superseded)
         self.is_failover = granted.context.state is not ContextState.STARTED
-        return Granted(granted.fence.epoch, self._driver is not None)
+        asleep = held is None and granted.context.asleep and not await self._has_jobs()
+        return Granted(granted.fence.epoch, self._driver is not None, asleep)
+
+    async def _has_jobs(self) -> bool:
+        return bool(await self.writes.answered(lambda: self._parts.store.unfinished_jobs(self._context_id)))
 
     async def _adopt(self) -> Event:
         driver = _known(self._driver)
@@ -185,7 +198,8 @@ class Takeover:
 
         A context that was asked to stop is ended instead: nothing is restored only to be stopped.
         """
-        if self.context.state is not ContextState.STOPPING:
+        asleep = not self.is_failover and self._parts.sleep_of(self.context).from_start
+        if self.context.state is not ContextState.STOPPING and not asleep:
             self._acquisition.begin(self.context, is_failover=self.is_failover)
         if self._driver is not None:
             self._parts.launcher.kill(self._driver)
@@ -194,7 +208,7 @@ class Takeover:
             why = ErrorInfo(f"Context ({self.context.name}) for this job was terminated")
             await self.writes.end_context(ContextState.FINISHED, None, why)
             return ContextEnded()
-        if self.context.state is ContextState.RUNNING:
+        if self.context.state is ContextState.RUNNING and not self.context.asleep:
             await self.writes.restarting()
         try:
             base = await make_base(self.context, self.fence, self._parts)
@@ -207,7 +221,7 @@ class Takeover:
         self.damage = tuple(str(report) for report in base.damaged)
         self._base = base.name
         self._saved = {job: progress.attempt for job, progress in base.progress.items()}
-        return BaseReady()
+        return BaseReady(asleep)
 
     async def _start_driver(self) -> Event:
         self._acquisition.begin(self.context, is_failover=self.is_failover)
@@ -250,6 +264,13 @@ class Takeover:
         await self.writes.record_driver(_known(self._driver))
         self._parts.reached(Point.RECORDED, self._context_id)
         return JobsPlanned()
+
+    async def _fall_asleep(self) -> Event:
+        self._parts.reached(Point.IDLE, self._context_id)
+        await self.writes.record_driver(None)
+        await self.writes.publish(None)  # one that starts asleep is not RUNNING yet
+        self._parts.reached(Point.ASLEEP, self._context_id)
+        return FellAsleep(await self._has_jobs())
 
     # The end
 

@@ -56,8 +56,8 @@ class FencedWrites:
             )
         )
 
-    async def record_driver(self, driver: DriverRecord) -> bool:
-        """Raises Superseded."""
+    async def record_driver(self, driver: DriverRecord | None) -> bool:
+        """None: the context sleeps. Raises Superseded."""
         return await self._guarded(lambda: self._store.record_driver(self._fence, driver))
 
     async def publish(self, failover: Failover | None) -> None:

@@ -170,6 +170,10 @@ class ListObjects(OwnerQuestion[list[NamedObject]]):
     needs = 10.0
 
 
+KEPT_AWAKE_BY = "keptAwakeBy"
+"""A key in the answer to `SumUpObjects` while an idle context does not sleep: the reasons."""
+
+
 @dataclass(frozen=True, slots=True)
 class SumUpObjects(OwnerQuestion[dict[str, Any] | None]):
     """The named objects as a whole, as the driver told last; None before it did."""

@@ -72,7 +72,9 @@ class Drainer:
 
         The jobs of each context have `longest_grace` seconds to end, or less where many contexts share the time.
         """
-        grace = grace_of_each(len(self._registry.held()), within, longest_grace)
+        grace = grace_of_each(
+            len(set(self._registry.held()) - self._registry.sleepers.asleep), within, longest_grace
+        )
         try:
             async with asyncio.timeout(within):
                 await self.begin(grace=grace, keep_drivers=False)
@@ -110,6 +112,7 @@ class Drainer:
         except JobServerError as error:
             log.warning("what has to leave this server is not known: %s", error.message)
             return ()
+        contexts.sort(key=lambda context: context.asleep)  # these lose nothing if the time runs out
         duties = {context.id: self._duty(context, keep_drivers) for context in contexts}
         kept = tuple(context_id for context_id, duty in duties.items() if duty is Duty.KEEP)
         leaving = tuple(
@@ -139,7 +142,8 @@ class Drainer:
                 return
             match self._duty(context, keep_drivers):
                 case Duty.MOVE:
-                    moved = await self._switchover.run(context, None, grace, keep_driver=keep_drivers)
+                    as_it_is = keep_drivers or context.asleep
+                    moved = await self._switchover.run(context, None, grace, keep_driver=as_it_is)
                 case Duty.REPLACE:
                     moved = await self._replaced(context, grace)
                 case _:

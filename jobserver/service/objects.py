@@ -42,8 +42,8 @@ class Objects:
         return [_info(found) for found in await self._ask(context, ListObjects)]
 
     async def summary(self, context: ContextRecord) -> dict[str, Any] | None:
-        """Sums up the named objects of a context; None when its owner does not answer."""
-        if context.state.final:
+        """Sums up the named objects of a context; None while it sleeps, or when its owner does not answer."""
+        if context.state.final or context.asleep:
             return None
         try:
             return await self._owners.ask(SumUpObjects(context.id))

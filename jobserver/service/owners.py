@@ -26,6 +26,7 @@ class Owners:
         context_id = question.context_id
         if self.is_here(context_id):
             return await self._answer(question)
+        self._registry.hurry(context_id)
         answer = self._peers.ask(self._registry.owner_url(context_id), question)
         return await (self._registry.answer_of_owner(context_id, answer) if question.of_owner else answer)
 

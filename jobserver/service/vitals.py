@@ -116,7 +116,18 @@ class Vitals:
             ),
             Gauge("leader", "1 while this server leads.", float(leads)),
             Gauge("zookeeper_connected", "1 while ZooKeeper answers this server.", float(link)),
+            *self._sleep_gauges(),
             *self._store_gauges(),
+        ]
+
+    def _sleep_gauges(self) -> list[Gauge]:
+        sleepers = self._registry.sleepers
+        kept = sum(bool(keeper.idleness.kept_awake_by) for keeper in self._registry.owned())
+        return [
+            Gauge("contexts_asleep", "Further contexts of this server, which sleep.", len(sleepers.asleep)),
+            Gauge("contexts_kept_awake", "Idle contexts of this server that cannot sleep.", kept),
+            Gauge("wakings", "How often this server has woken a context.", sleepers.wakings),
+            Gauge("waking_seconds", "How long these wakings took together.", sleepers.waking_seconds),
         ]
 
     def _store_gauges(self) -> list[Gauge]:

@@ -225,6 +225,9 @@ class ContextsSettings(Section):
     """Number of jobs that run at the same time in one context; its own `max-jobs` wins."""
     queue_limit: Annotated[int, Field(ge=0)] = 256
     """Number of jobs that may wait in one context; further submissions are answered 503."""
+    idle_timeout: Annotated[Duration, Field(ge=1)] | None = None
+    """A context that was not used for this long sleeps: its driver ends until it is needed again; null: never. Its own
+    `idle-timeout` wins. Safe: 1m to `null`."""
     creation_timeout: Annotated[Duration, Positive] = 60.0
     """Longest time that the creation of a context may take. Safe: 30s to 10m."""
     deletion_timeout: Annotated[Duration, Positive] = 15.0

@@ -41,6 +41,7 @@ class Announcer:
         self._standbys = standbys
         self._changed = asyncio.Event()
         self._drain = NO_DRAIN
+        self._awake: tuple[str, ...] | None = None
         pool.on_change = standbys.on_change = self._changed.set
 
     def drain(self, drain: DrainState) -> None:
@@ -48,6 +49,11 @@ class Announcer:
         if drain != self._drain:
             self._drain = drain
             self._changed.set()
+
+    def awake(self, contexts: tuple[str, ...] | None) -> None:
+        """Announces `ServerInfo.awake`."""
+        self._awake = contexts
+        self._changed.set()
 
     async def run(self) -> None:
         """Announces until cancelled."""
@@ -59,6 +65,7 @@ class Announcer:
                 warm=self._pool.ready,
                 hot=self._standbys.hot,
                 readying=self._standbys.readying,
+                awake=self._awake,
                 draining=self._drain.under_way,
                 leaving=self._drain.leaving,
                 kept=self._drain.kept,

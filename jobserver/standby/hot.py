@@ -1,6 +1,7 @@
 """Hot standbys on this server: drivers that are bound to contexts of other servers and follow their checkpoints.
 
-Each server computes from ZooKeeper's picture, which all share, for which contexts it keeps one; no leader decides.
+Each server computes from ZooKeeper's picture, which all share, for which contexts it keeps one; no leader decides. A context
+that sleeps has none.
 """
 
 from __future__ import annotations
@@ -215,7 +216,8 @@ class HotStandbys:
         depend on what this server alone knows.
         """
         promised = {context_id for context_id in living if self._promised_here(context_id)}
-        hot = {one.id: one for one in living.values() if mode_of(one, self._settings.mode) == "hot"}
+        awake = [one for one in living.values() if not one.asleep]
+        hot = {one.id: one for one in awake if mode_of(one, self._settings.mode) == "hot"}
         if not hot:
             return set(), promised
         wishes = [wish for one in hot.values() if (wish := self._wish(one)) is not None]

@@ -50,7 +50,8 @@ class LostOwners:
         theirs = [
             node for node in nodes if (node.server, node.incarnation) == (server.id, server.incarnation)
         ]
-        await asyncio.gather(*(ask(node) for node in theirs))
+        announced = self._coordination.servers.get(server.id, server)
+        await asyncio.gather(*(ask(node) for node in theirs if not announced.lets_sleep(node.context_id)))
 
     async def _has_lost(self, node: OwnerNode) -> bool:
         """Only a driver of the epoch that SQL has counts: an owner that replaces its driver raises the epoch first."""

@@ -14,6 +14,7 @@ from jobserver.model.lifecycle import (
     ACCEPTING_CONTEXT_STATES,
     LISTED_CONTEXT_STATES,
     LIVING_CONTEXT_STATES,
+    UNFINISHED_JOB_STATES,
     context_sources,
 )
 from jobserver.store.engine.change import Change, Step, ignoring_duplicates, never, one
@@ -21,7 +22,7 @@ from jobserver.store.engine.statement import Statement
 from jobserver.store.engine.transaction import Work
 from jobserver.store.guards import among, fence_values, fenced
 from jobserver.store.rows import context_of, context_values, driver_text, error_text, failover_text, micros
-from jobserver.store.tables import context_binaries, contexts, fences
+from jobserver.store.tables import context_binaries, contexts, fences, jobs
 
 LIVING = select(contexts).where(among(contexts.c.state, LIVING_CONTEXT_STATES))
 
@@ -95,6 +96,25 @@ def living(connection: Connection) -> list[ContextRecord]:
 def listed(connection: Connection) -> list[ContextRecord]:
     """The contexts that GET /contexts shows, newest first."""
     return [record for record in reversed(living(connection)) if record.state in LISTED_CONTEXT_STATES]
+
+
+def undisturbed(incarnation: str) -> Work[set[str]]:
+    """Ids of the contexts that sleep under a fence of this life of a server, and for which no job waits."""
+    query = undisturbed_of(incarnation)
+    return lambda connection: set(connection.scalars(query))
+
+
+def undisturbed_of(incarnation: str) -> Select[Any]:
+    waiting = select(jobs.c.id).where(
+        jobs.c.context_id == contexts.c.id, among(jobs.c.state, UNFINISHED_JOB_STATES)
+    )
+    return select(contexts.c.id).where(
+        among(contexts.c.state, [ContextState.RUNNING]),
+        contexts.c.driver.is_(None),
+        fences.c.context_id == contexts.c.id,
+        fences.c.incarnation == incarnation,
+        ~waiting.exists(),
+    )
 
 
 def move(

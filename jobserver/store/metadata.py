@@ -183,6 +183,10 @@ class Metadata:
         """Contexts in RUNNING, RESTARTING or STOPPING, newest first."""
         return await self._database.read(contexts.listed)
 
+    async def undisturbed_sleepers(self, incarnation: str) -> set[str]:
+        """Ids of the contexts that sleep under a fence of this life of a server, and for which no job waits."""
+        return await self._database.read(contexts.undisturbed(incarnation))
+
     async def move_context(
         self,
         fence: Fence,

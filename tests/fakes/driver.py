@@ -46,6 +46,7 @@ class FakeDriver:
         self.objects: dict[str, dict[str, str]] = {}
         self.started: list[AttemptRef] = []
         self.seals = True
+        self.unsaved: list[str] = []
         self.begun: set[AttemptRef] = set()
         """Attempts that it refuses as begun before, whatever it holds."""
         self.alive = False
@@ -243,6 +244,11 @@ class FakeDriver:
 
     def _on_flush(self, message: Message, writer: asyncio.StreamWriter) -> Message:
         return {"sealed": self.seals}
+
+    def _on_rest(self, message: Message, writer: asyncio.StreamWriter) -> Message:
+        if self.of_older_release:
+            return {"refused": Refused.UNKNOWN, "message": "this driver knows no request 'rest'"}
+        return {"busy": [] if self.seals else ["updates that are not sealed"], "unsaved": self.unsaved}
 
     def _on_look(self, message: Message, writer: asyncio.StreamWriter) -> Message:
         return {"progress": None}

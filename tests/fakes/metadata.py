@@ -155,6 +155,15 @@ class FakeMetadata(FakeJobs):
 
         return await self._call("listed_contexts", listed)
 
+    async def undisturbed_sleepers(self, incarnation: str) -> set[str]:
+        def ids() -> set[str]:
+            store = self._store
+            ours = {one for one, row in store.fences.items() if row.incarnation == incarnation}
+            waited_for = {job.context_id for job in store.jobs.values() if not job.state.final}
+            return {one for one in ours - waited_for if store.contexts[one].asleep}
+
+        return await self._call("undisturbed_sleepers", ids)
+
     async def move_context(
         self,
         fence: Fence,

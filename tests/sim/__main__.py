@@ -30,6 +30,7 @@ class Shown:
     acknowledgements: int
     owned_after: float
     worked: float
+    wakings: int
 
 
 def main() -> int:
@@ -85,6 +86,7 @@ def _many(first: int, seeds: int, jobs: int, keep: Path | None) -> int:
         f"{seeds / took * 60:.0f} seeds a minute by the clock in {jobs} processes, "
         f"{seeds / worked * 60:.0f} a minute of processor time; "
         f"{steps:.0f} steps and {acknowledged:.1f} acknowledged updates each; "
+        f"{sum(one.wakings for one in shown)} wakings; "
         f"owned at most {max(one.owned_after for one in shown):.1f} s after healing\n"
     )
     return bool(failed)
@@ -101,6 +103,7 @@ def _one(seed: int) -> Shown:
         report.acknowledgements,
         report.owned_after,
         time.process_time() - began,
+        report.wakings,
     )
 
 

@@ -16,7 +16,7 @@ from jobserver.model.errors import (
     TimedOut,
 )
 from jobserver.service.jobs import Submission
-from tests.sim.scenario import SERVERS, Request
+from tests.sim.scenario import LOOK, SERVERS, Request
 from tests.sim.server import SimServer
 from tests.sim.world import CLIENT, World
 
@@ -42,13 +42,22 @@ class Clients:
         """Until it is there, by whichever server."""
         while True:
             try:
-                await self._ask(25.0, lambda server: server.contexts.create(name, {}))
+                await self._ask(
+                    25.0, lambda server: server.contexts.create(name, self._world.scenario.context_settings)
+                )
                 return
             except ContextExists:
                 return
             except JobServerError as error:
                 self._world.say(CLIENT, f"creating {name}: {error.message}")
                 await asyncio.sleep(PAUSE)
+
+    async def look(self, context: str) -> None:
+        """Asks once for the named objects of a context."""
+        try:
+            await self._ask(25.0, lambda server: server.core.service.objects.list(context))
+        except JobServerError as error:
+            self._world.say(CLIENT, f"looking at {context}: {error.message}")
 
     def begin(self) -> None:
         """Sends every request of the scenario at its time."""
@@ -58,6 +67,9 @@ class Clients:
 
     async def _client(self, start: float, number: int, request: Request) -> None:
         await asyncio.sleep(start + request.at - self._world.loop.time())
+        if request.main == LOOK:
+            await self.look(request.context or "none")
+            return
         submission = _submission(number, request)
         job_id = await self._submit(number, request, submission)
         if job_id is not None and request.kill_after:

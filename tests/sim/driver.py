@@ -19,7 +19,7 @@ from jobserver.driver.binding import Binding, BindingRefused, ContextRef, Role
 from jobserver.driver.jobs.attempts import AttemptRefused, Attempts
 from jobserver.driver.lifetime import Lifetime
 from jobserver.model import AttemptOutcome, AttemptRef, DriverRecord, ErrorInfo, OutcomeKind
-from jobserver.model.protocol import Event, Message, Refused, Request, outcome_message
+from jobserver.model.protocol import ASLEEP, Event, Message, Refused, Request, outcome_message
 from tests.sim import blocking
 from tests.sim.files import SimFiles
 from tests.sim.loop import Process, SimLoop
@@ -255,6 +255,9 @@ class SimDriver:
         if self.binding.role is Role.ACTIVE and self.has_owner and end is not self._owner:
             self._refuse(end, message, Refused.NOT_OWNER, "another connection is the owner's")
             return
+        lost = [*self._running, *self.named.unsealed, *self._programs.unsaved]
+        if message.get("reason") == ASLEEP and lost:
+            self._oracle.breach(f"{self.process.name} is ended for a sleep, and holds {lost}")
         self._reply(end, message, {})
         self._loop.call_later(0.05, self.die, "asked to shut down")
 
@@ -263,6 +266,13 @@ class SimDriver:
             self._reply(end, message, {"sealed": await self.named.seal_late_ones()})
 
         asyncio.create_task(flush())  # noqa: RUF006  the loop keeps it
+
+    def _on_rest(self, end: DriverEnd, message: Message) -> None:
+        async def rest() -> None:
+            busy = [] if await self.named.seal_late_ones() else ["updates that are not sealed"]
+            self._reply(end, message, {"busy": busy, "unsaved": list(self._programs.unsaved)})
+
+        asyncio.create_task(rest())  # noqa: RUF006  the loop keeps it
 
     # Jobs
 
@@ -285,5 +295,5 @@ class SimDriver:
         return outcome_message(outcome)
 
 
-_OWNERS_ONLY = (Request.RUN, Request.KILL, Request.ACK, Request.OBJECTS)
+_OWNERS_ONLY = (Request.RUN, Request.KILL, Request.ACK, Request.OBJECTS, Request.REST)
 _HANDLERS = {kind.value: f"_on_{kind.value}" for kind in Request}

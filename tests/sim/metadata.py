@@ -33,6 +33,7 @@ _READS = frozenset(
         "latest_context",
         "active_contexts",
         "listed_contexts",
+        "undisturbed_sleepers",
         "fence",
         "fences",
         "job",

@@ -184,6 +184,11 @@ class NamedValues:
 
     # durability: async
 
+    @property
+    def unsealed(self) -> list[str]:
+        """Names of which readers see more than is sealed."""
+        return sorted(self._late)
+
     async def update_late(self, name: str, entry: str) -> Any:
         """Seen by readers at once; not promised before it is sealed."""
         async with self._updating.setdefault(name, asyncio.Lock()):

@@ -1,7 +1,8 @@
 """The main classes of simulated jobs: small programs on one named value.
 
 "add <name>", "work <name>" (several in a row), "once <name> [<steps>]" (saves steps, then seals an update with its progress),
-"late <name>" (`durability: async`: sealed a second later), "read <name>", "sleep <seconds>", "fail", "die".
+"late <name>" (`durability: async`: sealed a second later), "read <name>", "sleep <seconds>", "fail", "die",
+"hold <seconds>" (ends at once, and leaves something in the driver for so long that is in no checkpoint).
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ class Programs:
         self._random = random
         self._oracle = oracle
         self._die = die
+        self.unsaved: list[str] = []
 
     def start(self, ref: AttemptRef, main: str) -> Awaitable[Any]:
         """The work of an attempt; it gives the job's value. Raises CheckpointError, RuntimeError."""
@@ -48,6 +50,10 @@ class Programs:
                 return self._named.read(argument)
             case "sleep":
                 return asyncio.sleep(float(argument), "slept")
+            case "hold":
+                self.unsaved.append(f"data of job {ref.job_id}")
+                asyncio.get_running_loop().call_later(float(argument), self.unsaved.pop, 0)
+                return asyncio.sleep(0, "held")
             case "die":
                 self._die("its job ended it")
         return self._fail()

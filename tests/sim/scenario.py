@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 from random import Random
@@ -155,7 +155,8 @@ class Request:
 class Scenario:
     """One run. `seed` decides all that is left: latencies, start times, which writes go wrong.
 
-    `one_host`: all servers are on one machine; `sharing` are those that share one otherwise.
+    `one_host`: all servers are on one machine; `sharing` are those that share one otherwise. `idle_timeout`: seconds after
+    which contexts sleep; 0: never.
     """
 
     seed: int
@@ -169,6 +170,14 @@ class Scenario:
     hot: bool = False
     crashes: tuple[Crash, ...] = ()
     sharing: tuple[str, ...] = ()
+    idle_timeout: float = 0.0
+    start_asleep: bool = False
+
+    @property
+    def context_settings(self) -> dict[str, Any]:
+        """With which its contexts are created."""
+        sleepy = {"idle-timeout": f"{self.idle_timeout:g}s", "start-asleep": self.start_asleep}
+        return sleepy if self.idle_timeout else {}
 
     @property
     def standby(self) -> str:
@@ -182,14 +191,18 @@ class Scenario:
         return max([request.at for request in self.requests] + ends, default=0.0) + 1.0
 
 
-_FAULTS, _POINTS, _HARMS = tuple(What), tuple(Point), (Harm.END_SERVER, *Harm)
+LOOK = "look"
+"""In place of a request's main class: no job, but a look at the named objects."""
+FALLING_ASLEEP = (Point.IDLE, Point.ASLEEP)
+_FAULTS, _HARMS = tuple(What), (Harm.END_SERVER, *Harm)
+_POINTS = tuple(point for point in Point if point not in FALLING_ASLEEP)
 
 
 def scenario_of(seed: int, often: tuple[What, ...] = TWO_OWNERS, share: float = 0.25) -> Scenario:
     """The scenario of a seed; every one of them is fair: what it breaks, healing repairs. `share` of its faults are `often`."""
     random = Random(f"scenario {seed}")
     contexts = CONTEXTS[: random.choice((1, 1, 2))]
-    return Scenario(
+    scenario = Scenario(
         seed=seed,
         contexts=contexts,
         one_host=random.random() < 0.4,
@@ -201,6 +214,29 @@ def scenario_of(seed: int, often: tuple[What, ...] = TWO_OWNERS, share: float = 
         hot=random.random() < 0.3,
         crashes=_crashes(random),
         sharing=random.choice(((), (), SERVERS[:2])),
+    )
+    return _sleepy(random, scenario) if random.random() < 0.33 else scenario
+
+
+def _sleepy(random: Random, scenario: Scenario) -> Scenario:
+    """Contexts fall asleep between the requests, and many requests come just then. Some runs restart the whole cluster."""
+    timeout, at, requests = random.choice((1.0, 1.0, 2.0)), 0.0, []
+    for request in scenario.requests:
+        main = random.choice((request.main, request.main, "add a", "late l", "hold 2", LOOK))
+        requests.append(replace(request, at=round(at, 3), main=main))
+        at += timeout + random.choice((random.uniform(0.0, 0.15), random.uniform(-1.0, 2.0)))
+    faults = [replace(fault, at=round(fault.at + timeout, 3)) for fault in scenario.faults]
+    if random.random() < 0.15:
+        together = round(random.uniform(0.0, at), 3)
+        faults += [Fault(together, What.KILL_SERVER, one, random.choice((1.0, 6.0))) for one in SERVERS]
+    crash = Crash(random.choice(FALLING_ASLEEP), random.choice(_HARMS), random.choice((1, 2, 3)), 6.0)
+    return replace(
+        scenario,
+        idle_timeout=timeout,
+        start_asleep=random.random() < 0.25,
+        requests=tuple(requests),
+        faults=tuple(faults),
+        crashes=(*scenario.crashes, crash) if random.random() < 0.4 else scenario.crashes,
     )
 
 

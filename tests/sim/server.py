@@ -119,6 +119,11 @@ class SimServer:
             for task in tasks:
                 task.cancel()
 
+    def serves(self, context_id: str) -> bool:
+        """Whether the context has an open gate here, or sleeps here."""
+        awake = any(keeper.context_id == context_id for keeper in self.registry.owned())
+        return awake or context_id in self.registry.sleepers.asleep
+
     def waiting(self) -> list[StartedDriver]:
         """Its warm and hot drivers."""
         return [*self.pool._warm, *self.standbys._bound.values()]

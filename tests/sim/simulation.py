@@ -48,6 +48,8 @@ ALL_ENDS_WITHIN = 10.0
 """Seconds after its contexts were stopped within which nothing of them is left."""
 STRAYS_END_WITHIN = 20.0
 """Seconds, after the time in which orphans end, for what is being started or ended at that moment."""
+ASLEEP_WITHIN = 90.0
+"""Seconds within which idle contexts sleep without any driver. One that was made ready for a move is kept for a minute."""
 MOST_STEPS = 600_000
 
 
@@ -55,7 +57,7 @@ MOST_STEPS = 600_000
 class Report:
     """What a run showed: the broken promises, and (if asked for) its story. Seconds are virtual.
 
-    `moves`: epochs that were granted for contexts that had one already.
+    `moves`: epochs that were granted for contexts that had one already. `wakings`: until healing.
     """
 
     scenario: Scenario
@@ -69,6 +71,7 @@ class Report:
     harmed: tuple[str, ...]
     failed_requests: tuple[str, ...]
     jobs: tuple[JobRecord, ...]
+    wakings: int
 
     @property
     def text(self) -> str:
@@ -106,6 +109,7 @@ def _reported(scenario: Scenario, fences: Fences, *, tell: bool) -> Report:
             tuple(world.harmed),
             tuple(judge.failed_requests),
             tuple(world.store.jobs.values()),
+            judge.wakings,
         )
         blocking.abandon()  # whatever that says means nothing any more
     return report
@@ -130,6 +134,7 @@ class _Run:
 
     def __init__(self, world: World) -> None:
         self.owned_after = 0.0
+        self.wakings = 0
         self.moves = 0
         """Epochs after the first that contexts needed, until the run's own drain at the end."""
         self._world = world
@@ -153,6 +158,7 @@ class _Run:
         self._clients.begin()
         await self._nemesis.run()
         self._nemesis.heal()
+        self.wakings = world.wakings
         healed = world.loop.time()
         await self._until(self._not_owned, OWNED_WITHIN)
         self.owned_after = world.loop.time() - healed
@@ -162,11 +168,16 @@ class _Run:
         await self._until(self._not_owned, OWNED_WITHIN)
         if world.scenario.hot:
             await self._hot_standbys()
+        await self._until(self._not_asleep, ASLEEP_WITHIN)
         await self._check_values()
+        await self._until(self._not_asleep, ASLEEP_WITHIN)
         await self._until(self._stray_driver, STRAYS_END_WITHIN)
         self.moves = sum(max(row.epoch - 1, 0) for row in world.store.fences.values())
+        wakings = world.wakings
         await self._drain_some_server()
         await self._end_contexts()
+        if world.wakings != wakings:
+            world.breach("a context was woken only to be drained or stopped")
 
     async def _until(self, fault: Callable[[], str | None], seconds: float) -> None:
         """Waits until there is no fault to tell; one that stays is a broken promise."""
@@ -184,7 +195,7 @@ class _Run:
     def _without_hot_standby(self) -> str | None:
         announced = {one for info, _ in self._world.ensemble.servers.values() for one in info.hot}
         for context in self._world.store.living():
-            if not context.adhoc and context.id not in announced:
+            if not context.adhoc and not context.asleep and context.id not in announced:
                 return f"context {context.name} has no hot standby"
         return None
 
@@ -200,7 +211,7 @@ class _Run:
             gates = [
                 server.me.incarnation
                 for server in self._world.lives.values()
-                if server.process.alive and any(k.context_id == context.id for k in server.registry.owned())
+                if server.process.alive and server.serves(context.id)
             ]
             if gates != [owner.me.incarnation]:
                 return (
@@ -223,9 +234,22 @@ class _Run:
                 return f"ad-hoc context {context.name} lives, and its job has ended or never was"
         return None
 
+    def _not_asleep(self) -> str | None:
+        if not self._world.scenario.idle_timeout:
+            return None
+        for context in self._world.store.living():
+            if not context.asleep:
+                return f"context {context.name} is idle and does not sleep"
+        for driver in self._world.living_drivers():
+            if driver.binding.context is not None:
+                return f"all contexts sleep, and {driver.process.name} is {driver.binding.role} for one"
+        return None
+
     async def _check_values(self) -> None:
         """Acknowledged data is in the driver and in the store."""
         for context in self._world.store.living():
+            if context.asleep:
+                await self._clients.look(context.name)
             driver = self._world.driver_of(context.name)
             if driver is None or not driver.process.alive:
                 self._world.breach(f"context {context.name} has no living driver on record")

@@ -18,7 +18,9 @@ def with_only(seed: int, *faults: Fault, **changes: object) -> Scenario:
     """The seed's cluster and clients, and no other fault; no job ends a driver."""
     scenario = scenario_of(seed)
     requests = tuple(one for one in scenario.requests if one.main != "die")
-    quiet = replace(scenario, faults=faults, requests=requests, crashes=(), broken_starts=0.0)
+    quiet = replace(
+        scenario, faults=faults, requests=requests, crashes=(), broken_starts=0.0, idle_timeout=0.0
+    )
     return replace(quiet, **changes)  # type: ignore[arg-type]
 
 

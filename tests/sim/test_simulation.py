@@ -91,4 +91,5 @@ def test_a_kept_scenario_is_the_same_one():
 def test_runs_use_what_they_are_meant_to_test():
     reports = [run(scenario_of(seed)) for seed in range(1, 31)]
     assert sum(report.acknowledgements for report in reports) > 150
+    assert sum(report.wakings for report in reports) > 10
     assert len({fault.what for report in reports for fault in report.scenario.faults}) > 20

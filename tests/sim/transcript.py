@@ -1,6 +1,7 @@
 """Failovers as texts: small verbs, and below each what the cluster did, in virtual time. `tests/transcripts/*.txt`.
 
     cluster [one host] [warm | hot]        three servers s1, s2, s3
+            [sleepy]                       contexts have an idle-timeout of 5 s
     context NAME                           creates it; the first is c1
     submit JOB CONTEXT [words] MAIN        a client's request through s1; MAIN as in `tests/sim/programs.py`;
                                            words: async, attempts=1, on_failover=fail, through s2
@@ -39,7 +40,7 @@ from tests.sim.world import CLIENT, Fences, World
 RULE = "----"
 MOST_STEPS = 400_000
 FOR_EVER = 1e9
-MAINS = ("add", "work", "once", "late", "read", "sleep", "fail", "die")
+MAINS = ("add", "work", "once", "late", "read", "sleep", "fail", "die", "hold")
 
 
 class Middle(Random):
@@ -103,6 +104,7 @@ class _Play:
             faults=(),
             requests=(),
             hot="hot" in head,
+            idle_timeout=5.0 if "sleepy" in head else 0.0,
         )
         self._world = world = World(scenario, self._loop, Fences(), tell=True, chance=Middle())
         self._nemesis = Nemesis(world)
@@ -239,7 +241,7 @@ class _Play:
         if context.state.final:
             return f"{context.name}: {context.state}"
         node = world.ensemble.owner(context.id)
-        driver = context.driver.driver_id if context.driver else "no driver"
+        driver = context.driver.driver_id if context.driver else "asleep" if context.asleep else "no driver"
         ready = ", ".join(f"{one['server']} {one['mode']}" for one in standbys) or "none"
         failover = context.last_failover
         took = (

@@ -141,6 +141,11 @@ class World:
         if not any(one.me.id == name and one.process.alive for one in self.lives.values()):
             self.start_server(name)
 
+    @property
+    def wakings(self) -> int:
+        """How often any server has woken a context."""
+        return sum(server.registry.sleepers.wakings for server in self.lives.values())
+
     def serving(self, server: SimServer) -> None:
         """It listens for requests now."""
         self.servers[server.me.url] = server

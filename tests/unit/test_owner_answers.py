@@ -33,7 +33,7 @@ async def test_who_asks_for_a_jobs_end_is_told_what_happens_while_the_job_is_rea
                 waiters.fail_all("the context has moved to another server")
             return running
 
-    keeper = SimpleNamespace(jobs=None, waiters=waiters)
+    keeper = SimpleNamespace(jobs=None, waiters=waiters, need=Mock())
     registry: Any = SimpleNamespace(owned_keeper=lambda _context_id: keeper)
     answers = Answers(None, registry, Store(), None, None)  # type: ignore[arg-type]
     asked = answers.answer(Follow("c1", "j1", 1.0, Until.ENDED))

@@ -13,6 +13,7 @@ from ha.actions import (
     Elect,
     EndContext,
     EndDriver,
+    FallAsleep,
     Grant,
     HandOver,
     MakeBase,
@@ -21,6 +22,7 @@ from ha.actions import (
     Quiesce,
     Release,
     Resume,
+    Sleep,
     StartDriver,
     StepDown,
     Wait,
@@ -36,13 +38,16 @@ from ha.events import (
     DriverReady,
     ElectionLost,
     ElectionWon,
+    FellAsleep,
     Granted,
     GrantRefused,
+    Idle,
     IncumbentAnswered,
     IncumbentSilent,
     JobsPlanned,
     MoveAsked,
     MoveFailed,
+    Needed,
     OwnerDead,
     OwnerSeen,
     OwnerVanished,
@@ -54,7 +59,8 @@ from ha.events import (
     Wanted,
     WorkFailed,
 )
-from ha.ownership import START_TRIES, TABLE, Ownership, Phase, step
+from ha.ownership import START_TRIES, TABLE, step
+from ha.phases import Ownership, Phase
 
 DEAD = OwnerNode("c", "s1", "i1", 3)
 EVENTS = [
@@ -90,6 +96,12 @@ EVENTS = [
     MoveFailed("why"),
     TakeOverAsked(DEAD, False),
     TakeOverAsked(DEAD, True),
+    Granted(7, False, asleep=True),
+    BaseReady(asleep=True),
+    Idle(60.0),
+    FellAsleep(jobs=False),
+    FellAsleep(jobs=True),
+    Needed("why"),
     ContextEnded(),
 ]
 
@@ -266,7 +278,7 @@ def test_no_order_of_events_opens_the_gate_without_a_grant_and_a_confirmed_drive
 
 @given(st.lists(st.sampled_from(EVENTS), max_size=40))
 def test_every_decision_says_why_and_asks_for_at_most_one_lasting_work(events):
-    lasting = (Wait, AskIncumbent, Elect, Grant, Adopt, MakeBase, StartDriver, PlanJobs)
+    lasting = (Wait, AskIncumbent, Elect, Grant, Adopt, MakeBase, StartDriver, PlanJobs, FallAsleep)
     state = Ownership()
     for event in events:
         decision = step(state, event)
@@ -313,3 +325,34 @@ def test_a_server_that_is_handed_a_context_replaces_the_node_and_adopts_only_if_
 def test_a_context_handed_over_in_vain_is_watched_on_and_may_be_adopted_later():
     state, _ = told([TakeOverAsked(DEAD, adopt=False), ElectionLost()])
     assert state == Ownership()
+
+
+SLEEPING = Ownership(Phase.SLEEPING, epoch=2, asleep=True)
+
+
+def test_an_idle_contexts_driver_is_ended_only_after_it_is_off_the_record():
+    dozing, actions = told([Idle(60.0)], Ownership(Phase.OWNING, epoch=2))
+    assert actions == [CloseGate(), FallAsleep()]
+    assert told([FellAsleep(jobs=False)], dozing) == (SLEEPING, [EndDriver(), Sleep()])
+    assert told([FellAsleep(jobs=True)], dozing)[1] == [EndDriver(), Grant()]
+    assert told([Superseded("epoch 3"), FellAsleep(jobs=False)], dozing)[1] == [StepDown(), Release()]
+
+
+def test_a_sleeper_is_taken_over_by_an_election_and_a_grant_alone():
+    state, actions = told([OwnerDead(DEAD, 0.3), WaitOver(), ElectionWon(), Granted(2, False, asleep=True)])
+    assert (state, actions) == (SLEEPING, [Wait(0.3), Elect(DEAD), Grant(), Sleep()])
+
+
+def test_no_order_of_events_lets_an_epoch_serve_again_in_which_the_context_began_to_fall_asleep():
+    reached, left = set(), [Ownership(Phase.DOZING, epoch=2)]
+    while left:
+        state = left.pop()
+        reached.add(state)
+        decisions = [step(state, event) for event in EVENTS]
+        left += {one.state for one in decisions if Grant() not in one.actions and one.state.epoch} - reached
+    assert {(one.phase, one.asleep) for one in reached} == {
+        (Phase.DOZING, False),
+        (Phase.SLEEPING, True),
+        (Phase.HANDING, True),
+        (Phase.RECLAIMING, True),
+    }

@@ -78,6 +78,7 @@ QUERIES: dict[str, tuple[Select, str]] = {
 }
 
 LOOKED_UP: dict[str, tuple[Select, str]] = {
+    "undisturbed sleepers": (contexts.undisturbed_of("life"), "ix_contexts_state"),
     "old jobs": (old_rows.old_jobs(THEN).limit(200), "ix_jobs_submitted"),
     "surplus jobs": (old_rows.jobs_up_to(PLACE).limit(200), "ix_jobs_submitted"),
     "unused bytes": (old_rows.unused_bytes(THEN).limit(200), "ix_binary_files_state"),

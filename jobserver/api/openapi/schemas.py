@@ -82,6 +82,8 @@ SCHEMAS: dict[str, Schema] = {
         },
         applicationId=TEXT,
         url=TEXT,
+        asleep={"type": "boolean", "description": "It is RUNNING without a driver; a job wakes it."},
+        keptAwakeBy={**array(TEXT), "description": "Why it is awake although its idle-timeout is over."},
         epoch=WHOLE,
         owner={**nullable(TEXT), "description": "Who owns it under this epoch; null while it changes hands."},
         standbys=array({"type": "object"}),

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from checkpoint.errors import Missing
+from checkpoint.manifest import Kind
 from jobserver.driver.code.uploads import Source, Uploads
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.job_process.channel import Channel
@@ -22,11 +23,12 @@ from jobserver.driver.jobs.rebuilding import ProcessRebuilder, Rebuilds
 from jobserver.driver.jobs.requests import Desk, Requests
 from jobserver.driver.jobs.sql_jobs import SqlJob
 from jobserver.driver.jobs.streaming import StreamingJobs
-from jobserver.driver.objects.exchange import SESSION, Exchange
+from jobserver.driver.objects.exchange import SESSION, Exchange, JavaRdd
 from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.progress import JobProgress
 from jobserver.driver.objects.shelf import SparkShelf, key_of
+from jobserver.driver.spark import unsaved
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.spark.session_pool import SessionPool
 from jobserver.driver.spark.sessions import JobSession, NamesInSql, SharedSession, shared_session
@@ -130,6 +132,20 @@ class ContextJobs:
         if served.shared is not None:
             self.exchange.share_session(served.shared.java)
         return self._python.begin(order, attempt, self._environment(attempt, order))
+
+    def unsaved(self) -> list[str]:
+        """What jobs have left here and the next driver would not have, in phrases. Waits for the JVM."""
+        registry, shared = self.served.registry, self.served.shared
+        held = [one for name in registry.names() if (one := registry.held(name))]
+        frames = [one.value for one in held if one.kind == Kind.DATAFRAME]
+        rdds = [one.value.java for one in held if isinstance(one.value, JavaRdd)]
+        unkept = [one.name for one in held if not one.options.kept]
+        return [
+            *unsaved.phrases({"named objects with strategy none": unkept}),
+            *(unsaved.in_session(self._spark, shared) if shared else ()),
+            *unsaved.in_catalog(self._spark, self._config.dir, self._jars.views),
+            *unsaved.in_caches(self._spark, frames, rdds),
+        ]
 
     def code_folder(self, source: Source) -> Path:
         """Where the code of an upload is. Raises LoadRefused, or RuntimeError if it is no longer stored."""

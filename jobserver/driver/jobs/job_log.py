@@ -198,6 +198,10 @@ class JobLogs:
         if job_log.used:
             self._stirred.put(None)
 
+    def unstored(self) -> set[str]:
+        """Ids of the jobs of whose output a part is not stored yet."""
+        return {ref.job_id for ref, known in list(self._open.items()) if known.held()}
+
     def tails(self, job_id: str) -> list[Tail]:
         """The output of all attempts of a job that is not stored yet."""
         return [known.tail() for ref, known in list(self._open.items()) if ref.job_id == job_id]

@@ -108,6 +108,11 @@ class Jars:
                 self._calls = self._sessions.using_scopes("JobCalls")
         return self._sessions.new(self._calls, session._jsparkSession, scope, call.config, call.result_limit)
 
+    @property
+    def views(self) -> list[str]:
+        """The global views that `share_views` has made."""
+        return list(self._views)
+
     def share_views(self, wanted: Iterable[str]) -> None:
         """Make named DataFrames global temporary views: ``global_temp.<name>``. `wanted`: names that the job asks for.
 

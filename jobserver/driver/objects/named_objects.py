@@ -295,6 +295,11 @@ class Registry:
         with self._versions.lock:
             return self._versions.held(name)
 
+    def being_built(self) -> list[str]:
+        """The names of which a version is being made."""
+        with self._versions.lock:
+            return self._versions.build_locks.names()
+
     def damaged(self) -> dict[str, str]:
         """By name: why an object's data is damaged, for objects where that is proven."""
         with self._versions.lock:

@@ -262,6 +262,10 @@ class BuildLocks:
         """The build lock of a name, even if its thread is dead; None if nobody holds it."""
         return self._taken.get(name)
 
+    def names(self) -> list[str]:
+        """The names that are being built."""
+        return [name for name, build_lock in self._taken.items() if build_lock.thread.is_alive()]
+
     def making_frames(self, lower_name: str) -> list[str]:
         """The names that equal this in lower case and are about to get their first DataFrame."""
         return [

@@ -18,6 +18,11 @@ class AddedFiles:
         self._folder = folder
         self._paths: dict[str, str] = {}
 
+    @property
+    def names(self) -> set[str]:
+        """Of all files that were added."""
+        return set(self._paths)
+
     def check(self, paths: Mapping[str, str]) -> None:
         """Raises ValueError if one of the names in `paths` is taken by another file, or by an older state of this one."""
         for name, path in paths.items():

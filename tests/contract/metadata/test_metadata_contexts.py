@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from store_records import ALL_LIVING, DRIVER, PROBLEM, Store, a_context, after, end, owned, state_of
+from store_records import ALL_LIVING, DRIVER, PROBLEM, Store, a_context, a_job, after, end, owned, state_of
 
-from jobserver.model import ContextState, Failover, FenceRow
+from jobserver.model import ContextState, Failover, FenceRow, JobState
 from jobserver.model.errors import ContextExists
 from jobserver.model.lifecycle import IllegalMove
 
@@ -132,6 +132,21 @@ async def test_the_driver_is_recorded_and_forgotten(store: Store) -> None:
     assert await store.context("c1") == a_context(driver=DRIVER)
     assert await store.record_driver(fence, None)
     assert await store.context("c1") == a_context()
+
+
+async def test_a_sleeper_is_undisturbed_until_a_job_a_stop_or_another_owner_comes(store: Store) -> None:
+    names = ("sleeps", "had-a-job", "awake", "has-a-job", "stopped", "taken")
+    fences = {name: await owned(store, a_context(name, name, state=ContextState.RUNNING)) for name in names}
+    await owned(store, a_context("new", "new"))
+    await store.insert_job(a_job("j1", "had-a-job"), queue_limit=1)
+    assert await store.end_waiting_job(fences["had-a-job"], "j1", JobState.KILLED, PROBLEM, after(1))
+    assert await store.record_driver(fences["awake"], DRIVER)
+    await store.insert_job(a_job("j2", "has-a-job"), queue_limit=1)
+    assert await store.request_stop("stopped")
+    assert await store.grant("taken", 1, "s9", "another life", "another token")
+    mine = await store.fence("sleeps")
+    assert await store.undisturbed_sleepers(mine.incarnation) == {"sleeps", "had-a-job"}
+    assert await store.undisturbed_sleepers("another life") == {"taken"}
 
 
 async def test_the_last_failover_is_recorded(store: Store) -> None:

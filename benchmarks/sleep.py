@@ -1,0 +1,155 @@
+"""Contexts that sleep: the first answer after waking, the death of a server that has many of them, and their memory.
+
+One context makes a named DataFrame of random rows, and is deleted with its checkpoint kept. Each of the many contexts starts
+asleep with a copy of its own of that checkpoint, so no JVM is started for it before it is asked.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import psutil
+
+from benchmarks.cluster import QUIET_LIMIT, BenchCluster, Refused, cluster
+from benchmarks.failover import GROUP_BY, asked_until_answered
+from benchmarks.measure import Against, Effort, Goal, Section, Series
+from jobserver.local.processes import wait_until
+
+CONTEXT = "bench"
+LOOK_EVERY = 0.02
+"""Seconds between two looks at how many sleepers have an owner."""
+
+
+def run(effort: Effort) -> Section:
+    """Lets a context fall asleep and wakes it, each time when the pool is full again."""
+    usual = Series("the group-by, awake")
+    first = Series(
+        "the group-by that wakes its context", goals=(Goal(0.5, 1.5, Against.DIFFERENCE),), baseline=usual
+    )
+    waking = Series("… of it the waking, until jobs may start")
+    with cluster(1) as bench:
+        bench.create_context(CONTEXT, {"idle-timeout": "2s"})
+        bench.run(CONTEXT, "build", {})
+        wanted = bench.run(CONTEXT, *GROUP_BY)
+        for _ in range(10):
+            with usual.timed():
+                _check(bench, CONTEXT, wanted)
+        for _ in range(effort.rounds_of(3)):
+            _until(lambda: bench.context(CONTEXT)["asleep"], "the context does not sleep")
+            bench.wait_warm(0)
+            bench.wait_rehearsed()
+            before = _gauge(bench, "s1", "waking-seconds")
+            with first.timed():
+                _check(bench, CONTEXT, wanted)
+            waking.values.append(_gauge(bench, "s1", "waking-seconds") - before)
+    about = "Seconds for a group-by over a named DataFrame of a million random rows. A warm driver of the pool wakes the context."
+    return Section("Waking a context", about, [usual, first, waking])
+
+
+def run_many(effort: Effort) -> Section:
+    """Kills a server as the sleepers grow; then wakes some, and adds up the memory of all processes."""
+    contexts, awake = effort.times(200, 20), effort.times(10, 2)
+    made = Series("a context with data, created asleep")
+    deaths: list[Series] = []
+    with cluster(3, "cold") as bench:
+        source, wanted = _kept_checkpoint(bench)
+        bench.create_context(CONTEXT, {"restore-from": source})
+        _check(bench, CONTEXT, wanted)
+        _until(lambda: _is_cached(bench), "the rows are not cached")
+        for sleepers in (0, contexts // 4, contexts - 1):
+            for number in range(len(made.values), sleepers):
+                with made.timed():
+                    bench.create_context(f"c{number}", {"restore-from": source, "start-asleep": "true"})
+            deaths += _deaths(bench, sleepers, effort.rounds_of(3), deaths[0] if deaths else None)
+        for number in range(awake - 1):
+            _check(bench, f"c{number * (contexts // awake)}", wanted)
+        if len(bench.drivers()) != awake:
+            raise Refused(f"{awake} contexts were asked, and {len(bench.drivers())} drivers run")
+        memory = _memory(bench, f"{contexts} contexts, {awake} awake")
+    about = (
+        "Three servers without pools. Each context has a million random rows of its own. The server that is killed owns a third "
+        "of the sleepers, and one context that is awake, which is asked for a job without Spark."
+    )
+    return Section("Many contexts that sleep", about, [made, *deaths, *memory])
+
+
+def _kept_checkpoint(bench: BenchCluster) -> tuple[str, Any]:
+    """The id of a deleted context that had the rows, and its answer to the group-by."""
+    bench.create_context("source")
+    bench.run("source", "build", {})
+    kept = bench.context("source")["id"], bench.run("source", *GROUP_BY)
+    bench.ask("DELETE", "/contexts/source?keep-checkpoint=true")
+    _until(lambda: not bench.context("source"), "the first context does not end")
+    return kept
+
+
+def _is_cached(bench: BenchCluster) -> bool:
+    data = bench.ask("GET", f"/contexts/{CONTEXT}")["data"]
+    return bool(data and data["warming"]["done"])
+
+
+def _deaths(bench: BenchCluster, sleepers: int, rounds: int, baseline: Series | None) -> list[Series]:
+    """Kills the owner of the context that is awake, starts it again, and gives it back what it had."""
+    answered = Series(f"server killed, {sleepers} sleepers: the awake context answers", baseline=baseline)
+    owned = Series(f"server killed, {sleepers} sleepers: all have an owner")
+    owner = bench.context(CONTEXT)["owner"]
+    others = [server for server in bench.server_ids if server != owner]
+    had = [one["name"] for one in bench.ask("GET", "/cluster")["contexts"] if one["owner"] == owner]
+    for _ in range(rounds):
+        deadline = time.monotonic() + QUIET_LIMIT
+        with owned.timed():
+            with answered.timed():
+                os.kill(bench.pid(owner), signal.SIGKILL)
+                asked_until_answered(bench, others[0], CONTEXT, "answer", {})
+            while sum(_gauge(bench, server, "contexts-asleep") for server in others) < sleepers:
+                if time.monotonic() > deadline:
+                    raise Refused("not all sleepers were taken over")
+                time.sleep(LOOK_EVERY)
+        bench.local.start_server(owner)
+        _until(
+            lambda: all(one["owner"] for one in bench.ask("GET", "/cluster", server=owner)["contexts"]),
+            "owners are missing",
+        )
+        for name in had:
+            bench.ask("POST", f"/contexts/{name}/switchover?to={owner}&keep-driver=true", server=owner)
+    return [answered, owned] if sleepers else [answered]
+
+
+def _memory(bench: BenchCluster, name: str) -> list[Series]:
+    """PSS, which counts a page that n processes share as 1/n."""
+    servers = [psutil.Process(bench.pid(server)) for server in bench.server_ids]
+    drivers = [psutil.Process(driver.pid) for driver in bench.drivers()]
+    total = 0
+    for process in (
+        *servers,
+        *drivers,
+        *(child for one in drivers for child in one.children(recursive=True)),
+    ):
+        with suppress(psutil.NoSuchProcess):
+            total += process.memory_full_info().pss
+    return [
+        Series(f"{name}: memory of all servers and drivers", "GB", (Goal(1.0, 24.0),), values=[total / 1e9]),
+        Series(
+            f"{name}: memory of a server", "MB", values=[one.memory_full_info().pss / 1e6 for one in servers]
+        ),
+    ]
+
+
+def _check(bench: BenchCluster, context: str, wanted: Any) -> None:
+    answer = bench.run(context, *GROUP_BY)
+    if answer != wanted:
+        raise Refused(f"the answer of {context}: {answer}, at first: {wanted}")
+
+
+def _gauge(bench: BenchCluster, server: str, name: str) -> float:
+    return float(bench.ask("GET", "/metricz", server=server)["jobserver"][name]["value"])
+
+
+def _until(condition: Callable[[], bool], otherwise: str) -> None:
+    if not wait_until(condition, QUIET_LIMIT):
+        raise Refused(f"{otherwise} after {QUIET_LIMIT:g} s")

@@ -1,0 +1,101 @@
+"""Finds what jobs have left in Spark that is in no checkpoint, and would be lost if the context fell asleep.
+
+Each kind is told as a phrase for operators. Nothing is changed, and no data is read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from pyspark import StorageLevel
+from pyspark.sql import DataFrame
+
+from jobserver.driver.spark.root import MAJOR, Spark
+from jobserver.driver.spark.sessions import SharedSession
+
+NAMED = 5
+"""Most names in a phrase."""
+
+
+def phrases(names_by_kind: Mapping[str, Iterable[str]]) -> list[str]:
+    """`tables: a, b, c, d, e and 3 more` for each kind of which there are some."""
+    found = []
+    for kind, some in names_by_kind.items():
+        if names := sorted(some):
+            more = f" and {len(names) - NAMED} more" if len(names) > NAMED else ""
+            found.append(f"{kind}: {', '.join(names[:NAMED])}{more}")
+    return found
+
+
+def streams(spark: Spark) -> list[str]:
+    """Names or ids of the streaming queries that run. Those of JVM jobs outlive their jobs."""
+    queries = spark.root._jsparkSession.sharedState().activeStreamingQueries().values()
+    return [query.name() or query.id().toString() for query in queries]
+
+
+def in_catalog(spark: Spark, folder: Path, our_views: Collection[str]) -> list[str]:
+    """What all sessions see. `folder`: the driver's; `our_views`: global views that show named objects."""
+    state = spark.root._jsparkSession.sharedState()
+    views = {name.lower() for name in _each(state.globalTempViewManager().listViewNames("*"))}
+    found = {"global views": views - {name.lower() for name in our_views}, "added files": spark.added.names}
+    hive = spark.root.conf.get("spark.sql.catalogImplementation") == "hive"
+    if not hive or (folder / "metastore_db").exists():  # a metastore elsewhere outlives the driver
+        catalog = state.externalCatalog()
+        databases = set(_each(catalog.listDatabases()))
+        found["databases"] = databases - {"default"}
+        found["tables"] = {f"{one}.{name}" for one in databases for name in _each(catalog.listTables(one))}
+        found["functions"] = {
+            f"{one}.{name}" for one in databases for name in _each(catalog.listFunctions(one, "*"))
+        }
+    return phrases(found)
+
+
+def in_session(spark: Spark, shared: SharedSession) -> list[str]:
+    """How the session that all jobs share differs from a new one."""
+    state = shared.java.sessionState()
+    catalog = state.catalog()
+    views = {view.table() for view in _each(catalog.listLocalTempViews("*"))}
+    settings = {key for key, _ in _settings(shared.java).items() ^ _settings(spark.new_session()).items()}
+    found = phrases(
+        {
+            "views of the shared session": views - set(shared.mirrored),
+            "functions of the shared session": [
+                one.funcName() for one in _each(catalog.listTemporaryFunctions())
+            ],
+            "settings of the shared session": settings,
+            "the database that the shared session uses": {catalog.getCurrentDatabase()} - {"default"},
+        }
+    )
+    if MAJOR >= 4 and not state.catalogManager().tempVariableManager().isEmpty():
+        found.append("variables of the shared session")
+    return found
+
+
+def in_caches(spark: Spark, named_frames: Sequence[DataFrame], named_rdds: Sequence[Any]) -> list[str]:
+    """Cached data that belongs to no named object."""
+    manager = spark.root._jsparkSession.sharedState().cacheManager()
+    entries = manager.getClass().getDeclaredField("cachedData")
+    entries.setAccessible(True)
+    frames = entries.get(manager).size() - sum(one.storageLevel != StorageLevel.NONE for one in named_frames)
+    named = {rdd.id() for rdd in named_rdds}
+    others = [rdd for key, rdd in spark.context._jsc.getPersistentRDDs().items() if key not in named]
+    # the cache of a DataFrame is an RDD, too
+    rdds = sum(not rdd.rdd().elementClassTag().toString().startswith(_OF_FRAMES) for rdd in others)
+    counts = {"DataFrames": frames, "RDDs": rdds}
+    return [f"cached {kind} without a name: {count}" for kind, count in counts.items() if count > 0]
+
+
+_OF_FRAMES = ("org.apache.spark.sql.columnar.", "org.apache.spark.sql.catalyst.")
+
+
+def _settings(session: Any) -> dict[str, str]:
+    return {pair._1(): pair._2() for pair in _each(session.conf().getAll())}
+
+
+def _each(scala_collection: Any) -> Iterator[Any]:
+    rest = scala_collection.toList()
+    while not rest.isEmpty():
+        yield rest.head()
+        rest = rest.tail()

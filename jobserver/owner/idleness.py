@@ -1,0 +1,95 @@
+"""Watches whether an owned context is used, and finds out whether it may fall asleep. `ha/sleeping.py` decides the rest."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from ha.clock import now
+from ha.events import Event, Idle
+from jobserver.model.errors import DriverFailed
+from jobserver.model.protocol import Refused, Request
+from jobserver.model.sleep_settings import SLEEP_ANYWAY, SleepSettings
+from jobserver.owner.jobs.context_jobs import ContextJobs
+from jobserver.owner.tasks import Background
+from jobserver.peers.questions import FLUSH_TIMEOUT
+from jobserver.standby.link import DriverLink, RefusedByDriver
+
+log = logging.getLogger(__name__)
+
+ASK_AGAIN = 60.0
+"""Most seconds between two questions to a driver that keeps its idle context awake."""
+
+
+class Idleness:
+    """`kept_awake_by`: why the context does not sleep although its time is over, in phrases. Belongs to the event loop."""
+
+    def __init__(self, background: Background, post: Callable[[Event], None]) -> None:
+        self._background = background
+        self._post = post
+        self._watching: asyncio.Task[None] | None = None
+        self._used_at = 0.0
+        self._asked: ContextJobs | None = None
+        self.kept_awake_by: tuple[str, ...] = ()
+
+    def begin(self, jobs: ContextJobs, link: DriverLink, settings: SleepSettings) -> None:
+        """The gate has opened: the time counts from now."""
+        self.end()
+        if settings.idle_timeout is not None:
+            watch = self._watch(jobs, link, settings.idle_timeout, anyway=settings.anyway)
+            self._watching = self._background.spawn(watch, "watch-idleness")
+
+    def end(self) -> None:
+        """The gate has closed."""
+        self.used()
+        if self._watching is not None:
+            self._watching.cancel()
+            self._watching = None
+
+    def used(self) -> None:
+        """Something was asked of the driver, or a job has ended."""
+        self._used_at, self._asked, self.kept_awake_by = now(), None, ()
+
+    @property
+    def unbroken(self) -> bool:
+        """Whether nothing has come since the driver was asked. The gate stays open meanwhile, so only then its answer holds."""
+        return self._asked is not None and not self._asked.table.rows
+
+    async def _watch(self, jobs: ContextJobs, link: DriverLink, timeout: float, *, anyway: bool) -> None:
+        while True:
+            since = self._used_at
+            await asyncio.sleep(since + timeout - now())
+            if jobs.table.rows:
+                self.used()
+            if self._used_at != since:
+                continue
+            self._asked = jobs
+            busy, unsaved = await _ask(link)
+            if self.unbroken:
+                self._judge(jobs.context.name, timeout, busy if anyway else busy + unsaved, unsaved)
+            await asyncio.sleep(min(timeout, ASK_AGAIN))
+
+    def _judge(self, name: str, timeout: float, reasons: tuple[str, ...], unsaved: tuple[str, ...]) -> None:
+        if not reasons:
+            if unsaved:
+                log.warning(
+                    "context %s has %s, and loses by its sleep: %s", name, SLEEP_ANYWAY, "; ".join(unsaved)
+                )
+            self._post(Idle(timeout))
+        elif reasons != self.kept_awake_by:
+            log.info("context %s is idle, and kept awake by: %s", name, "; ".join(reasons))
+        self.kept_awake_by = reasons
+
+
+async def _ask(link: DriverLink) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Has the driver seal all updates. Returns the work that goes on in it, and what would be lost with it."""
+    try:
+        told = await link.request(Request.REST, timeout=FLUSH_TIMEOUT + 5.0, seconds=FLUSH_TIMEOUT)
+    except DriverFailed as error:
+        if isinstance(error, RefusedByDriver) and error.code == Refused.UNKNOWN:
+            return (
+                "a driver of an earlier release, which cannot tell what it holds: a switchover replaces it",
+            ), ()
+        return (f"a driver that does not tell what it holds: {error.message}",), ()
+    return tuple(told["busy"]), tuple(told["unsaved"])
