@@ -113,11 +113,16 @@ def move_targets(
     return sorted(order, key=lambda server: context_id not in able[server].hot)
 
 
-def rebalancing(servers: Mapping[str, ServerInfo], owners: Iterable[OwnerNode]) -> tuple[str, str] | None:
-    """The context to move and its new server, if two servers differ by two or more contexts that are awake; otherwise None."""
+def rebalancing(
+    servers: Mapping[str, ServerInfo], owners: Iterable[OwnerNode], *, asleep: bool = False
+) -> tuple[str, str] | None:
+    """The context to move and its new server, if two servers differ by two contexts or more; otherwise None.
+
+    Counts either those that are `asleep` or those that are awake: one kind does not make up for the other.
+    """
     held: dict[str, list[str]] = {name: [] for name, info in servers.items() if not info.draining}
     for node in owners:
-        if node.server in held and not servers[node.server].lets_sleep(node.context_id):
+        if node.server in held and servers[node.server].lets_sleep(node.context_id) == asleep:
             held[node.server].append(node.context_id)
     if not held:
         return None

@@ -9,7 +9,6 @@ That a server drains is announced in ZooKeeper and not kept in SQL: so its resta
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Callable
 
@@ -29,6 +28,8 @@ log = logging.getLogger(__name__)
 
 AGAIN = 1.0
 """Seconds between two looks for contexts and drivers that are still here."""
+SLEEPERS_IN_A_ROW = 50
+"""Most sleeping contexts that one rebalancing moves. They wake where they are owned, so they are spread, too."""
 
 
 class Drainer:
@@ -176,11 +177,20 @@ class Rebalancer:
         self._grace = grace
 
     async def rebalance(self) -> None:
-        """Moves at most one context. If that fails, the next call tries again."""
-        wanted = rebalancing(self._coordination.servers, self._coordination.owners.values())
+        """Moves at most one context that is awake, and some that sleep. If that fails, the next call tries again."""
+        await self._move_one(asleep=False)
+        for _ in range(SLEEPERS_IN_A_ROW):
+            if not await self._move_one(asleep=True):
+                return
+
+    async def _move_one(self, *, asleep: bool) -> bool:
+        wanted = rebalancing(self._coordination.servers, self._coordination.owners.values(), asleep=asleep)
         context = await self._store.context(wanted[0]) if wanted else None
-        if wanted is None or context is None or context.state.final:
-            return
-        with contextlib.suppress(JobServerError):
-            moved = await self._switchover.run(context, wanted[1], self._grace, keep_driver=False)
-            log.info("rebalanced: context %s went from %s to %s", context.name, moved.source, moved.target)
+        if wanted is None or context is None or context.state.final or context.asleep != asleep:
+            return False
+        try:
+            moved = await self._switchover.run(context, wanted[1], self._grace, keep_driver=asleep)
+        except JobServerError:
+            return False
+        log.info("rebalanced: context %s went from %s to %s", context.name, moved.source, moved.target)
+        return True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from checkpoint import layout
 from jobserver.api.contexts import shown
 from jobserver.cli.status import contexts_table
 from jobserver.model import ObjectDeed, ObjectOrder
@@ -80,6 +81,13 @@ async def test_a_driver_of_an_earlier_release_is_never_ended_for_a_sleep(server,
     await until(lambda: gauge(server, "contexts_kept_awake"), "kept awake", 30.0)
     *_, (reason,) = await told(server)
     assert reason.startswith("a driver of an earlier release")
+
+
+async def test_damage_that_a_waking_finds_is_on_record(cluster, server):
+    context = await server.contexts.create("ctx", {"start-asleep": "true", "idle-timeout": "off"})
+    cluster.files.write_new(layout.manifest_path(context.id, layout.manifest_name(1, 1)), b"rotten")
+    await server.objects.list("ctx")
+    assert len(cluster.store.contexts[context.id].last_failover.damage) == 1
 
 
 async def test_to_destroy_an_object_that_a_sleeper_does_not_have_is_no_success(cluster, server):

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from ha.placement import rebalancing
 from jobserver.model import ContextState, JobState
+from jobserver.service.drain import Rebalancer
 from jobserver.service.jobs import Submission
 from tests.sim import blocking
 from tests.sim.loop import SimLoop
@@ -183,16 +183,16 @@ async def test_it_is_deleted_without_a_driver(cluster):
 
 
 @simulated
-async def test_sleepers_are_not_moved_for_balance(cluster):
+async def test_rebalancing_spreads_sleepers_and_wakes_none(cluster):
     for number in range(6):
         await cluster.create(f"c{number}", ASLEEP)
     start_again = cluster.suffer(What.KILL_SERVER, "s1")
     await asyncio.sleep(5.0)
     start_again()
     await asyncio.sleep(5.0)
-    seen = cluster.world.server("s1").coordination
     assert cluster.asleep()["s1"] == 0
-    assert rebalancing(seen.servers, seen.owners.values()) is None
+    await cluster.ask(lambda one: Rebalancer(one.coordination, one.store, one.switchover, 1.0).rebalance())
+    assert (cluster.asleep(), cluster.world.wakings) == (dict.fromkeys(SERVERS, 2), 0)
 
 
 @simulated
