@@ -17,7 +17,7 @@ demo: setup
 	@$(BIN)/python -m jobserver.cli.main demo
 
 # All drills on a local cluster of three, twice. Others: DRILL="--random --seconds 3600"
-DRILL ?= all --rounds 2
+DRILL ?= all --rounds 2 --interval 0.5
 drill: setup
 	@mkdir -p build
 	@$(BIN)/python -m jobserver.cli.main drill --local --json build/scorecard.json $(DRILL)

@@ -10,7 +10,7 @@ from functools import partial
 from random import Random
 
 from jobserver.drills.checker import NO_ERROR, Why
-from jobserver.drills.nemesis import Nemesis
+from jobserver.drills.nemesis import IDLE, Nemesis
 from jobserver.model.drills import Fault
 from jobserver.model.errors import BadRequest
 
@@ -70,6 +70,14 @@ DRILLS = (
         settings={"standby": "hot"},
     ),
     Drill("kill-leader", "kills the leader", "another server leads", Nemesis.kill_leader),
+    Drill(
+        "kill-sleeper",
+        "kills the owner while its context falls asleep, sleeps and wakes",
+        "it sleeps on, and wakes with its data",
+        Nemesis.kill_sleepers_owner,
+        clients=(),
+        settings={"idle-timeout": f"{IDLE:g}s"},
+    ),
     Drill("freeze-server", "freezes the owner, and wakes it", _FENCED, Nemesis.freeze_owner),
     Drill("freeze-both", "freezes owner and driver, and wakes them", _FENCED, Nemesis.freeze_both),
     Drill(

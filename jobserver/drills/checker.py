@@ -226,12 +226,12 @@ def superseded(history: Sequence[Operation], seen: Mapping[str, JobSeen]) -> Che
 
 
 def epochs(seen: Sequence[Place]) -> Check:
-    """Epochs only grow, and each has one owner and one driver, which may fall asleep. `seen`: one after the other."""
+    """Epochs only grow, and each has one owner and at most one driver. `seen`: one after the other."""
     failed = [
         f"{new} came after {old}"
         for old, new in pairwise(seen)
         if new.epoch < old.epoch
-        or (new.epoch == old.epoch and (new.owner != old.owner or new.driver not in (old.driver, None)))
+        or (new.epoch == old.epoch and (new.owner != old.owner or len({old.driver, new.driver} - {None}) > 1))
     ]
     return judged("epochs", " → ".join(dict.fromkeys(map(str, seen))), failed)
 

@@ -136,7 +136,9 @@ class Context:
             return None
         before = _place_in(self.shown(owner))
         traces = self.cluster.faults(owner, self.id)["context"]
-        steady = before is not None and (before.owner, before.epoch) == (owner, traces["serves"])
+        if before is None or before.owner != owner:
+            return None
+        steady = traces["owns"] if before.driver is None else traces["serves"] == before.epoch
         return before if steady and before == _place_in(self.shown(owner)) else None
 
 

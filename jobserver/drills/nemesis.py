@@ -6,9 +6,9 @@ Each way to break returns once the fault was seen to have its effect. Else it ra
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
+from threading import Thread
 
 from jobserver.drills.checker import Place, judged
 from jobserver.drills.cluster import Cluster, with_query
@@ -21,7 +21,7 @@ GRACE = "1s"
 """For jobs in a switchover: the long one never ends by itself."""
 LATE_REQUESTS = 3
 """Sent to a frozen owner after it was superseded."""
-IDLE = 1.0
+IDLE = 2.0
 """Seconds after which a context of a drill falls asleep, if it does."""
 
 
@@ -200,25 +200,27 @@ class Nemesis:
 
     def kill_sleepers_owner(self) -> None:
         """Kills the owner three times: when the context is about to fall asleep, while it sleeps, and while it wakes."""
-        self._wake("update")()
-        time.sleep(IDLE * self.random.uniform(0.8, 1.3))
-        self._kill_while("falling asleep")
-        self._kill_while("asleep")
-        answered = self._wake("update")
-        time.sleep(self.random.uniform(0.0, 0.5))
-        self._kill_while("waking", answered)
-        self._wake("query")()
-
-    def _wake(self, kind: str) -> Callable[[], None]:
-        """Submits a job; the function that is returned waits for its answer."""
-        return self.load.once(self.context.task(kind), self.cluster.urls[self.cluster.anybody()]).join
-
-    def _kill_while(self, state: str, answered: Callable[[], None] = lambda: None) -> None:
-        owner = self.places[-1].owner
-        self._end(owner, Fault.KILL_SERVER, f"{owner} killed ({state})")
-        answered()
+        self._submitted("update").join()
+        self.look()
+        self._kill_after(IDLE * self.random.uniform(0.8, 1.2), "falling asleep")
         self.heal()
         self.cluster.until("the context to sleep", lambda: self.look().driver is None)
+        self._kill_after(0.0, "asleep")
+        after = self.heal()
+        woken = [] if after.driver is None else [f"the drill asked nothing, and something woke it: {after}"]
+        self.checks.append(judged("sleep", f"it slept on under {after.owner}", unknown=woken))
+        waiting = [self._submitted("update"), self._submitted("query")]
+        self._kill_after(self.random.uniform(0.0, 1.0), "waking")
+        for client in waiting:
+            client.join()
+
+    def _submitted(self, kind: str) -> Thread:
+        return self.load.once(self.context.task(kind), self.cluster.urls[self.cluster.anybody()])
+
+    def _kill_after(self, seconds: float, state: str) -> None:
+        time.sleep(seconds)
+        owner = self.places[-1].owner
+        self._end(owner, Fault.KILL_SERVER, f"{owner} killed ({state})")
 
     # what they share
 

@@ -21,7 +21,7 @@ from jobserver.drills.play import HEALING, Play, unknown_on_error
 from jobserver.model.drills import CONTEXT, Check, Score, Scorecard, Verdict, worst
 from jobserver.model.errors import ContextExists, FaultRefused, JobServerError
 
-NEEDED = {"max-jobs": "8", "stop-context-on-job-error": "false"}
+NEEDED = {"max-jobs": "8", "stop-context-on-job-error": "false", "idle-timeout": "off"}
 """Settings of the drills' contexts, whatever the servers' defaults are."""
 HASTE = 20.0
 """The patience, in seconds, with which contexts are removed if nobody checks it, as after Ctrl-C."""
