@@ -16,7 +16,7 @@ from jobserver.drills.catalog import DRILLS
 from jobserver.drills.cluster import Cluster
 from jobserver.drills.runner import Programme, Runner, keep
 from jobserver.drills.workload import PATIENCE
-from jobserver.model.drills import Verdict
+from jobserver.model.drills import Scorecard, Verdict
 from jobserver.model.errors import JobServerError
 
 EXIT_CODES = {Verdict.OK: 0, Verdict.FAILED: 1, Verdict.UNKNOWN: 5}
@@ -71,7 +71,16 @@ def run(cluster: Cluster, order: Order) -> int:
         f"Drills on {', '.join(cluster.urls)} with seed {order.programme.seed}. Their context starts …\n",
         flush=True,
     )
-    card = runner.run()
+    try:
+        runner.run()
+    finally:  # Ctrl-C must not cost what an hour of drills has found
+        card = runner.scorecard()
+        code = _report(cluster, card, order) if card.drills else 1
+    return code
+
+
+def _report(cluster: Cluster, card: Scorecard, order: Order) -> int:
+    """Prints, writes and keeps the scorecard. Returns the exit code."""
     scorecards.show_card(card)
     if order.json_file is not None:
         order.json_file.write_text(json.dumps(asdict(card), indent=2) + "\n")

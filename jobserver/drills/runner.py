@@ -15,6 +15,7 @@ from random import Random
 from jobserver.client.core import JSON, TYPES, Refused
 from jobserver.drills import catalog, evidence, jobs
 from jobserver.drills.catalog import Drill
+from jobserver.drills.checker import judged
 from jobserver.drills.cluster import Cluster
 from jobserver.drills.context import BINARY, Context
 from jobserver.drills.play import HEALING, Play, unknown_on_error
@@ -74,19 +75,25 @@ class Runner:
                     f"Another drill runs, or one has died. If none runs: jobserver delete {context['name']}"
                 )
 
-    def run(self) -> Scorecard:
+    def run(self) -> None:
         """Runs the programme. It ends early when a promise has failed, or the cluster is not whole again."""
         code = Path(jobs.__file__).read_bytes()
         self._cluster.ask("POST", f"/binaries/{BINARY}", code, {"Content-Type": TYPES[".py"]})
         try:
             self._play_all()
+            if self._programme.clean_up:
+                self._note(self._cleaned_up())
         except BaseException:
+            cut_short = [judged("run", "", unknown=["the command was ended before its last drill was over"])]
+            number = max((score.round for score in self._scores), default=1)
+            self._scores.append(_unplayed("interrupted", number, "", time.monotonic(), cut_short))
             self._remove_in_haste()
             raise
-        if self._programme.clean_up:
-            self._note(self._cleaned_up())
-        else:
+        if not self._programme.clean_up:
             self._remove_in_haste()
+
+    def scorecard(self) -> Scorecard:
+        """How it went, also if `run` was interrupted."""
         began = self._said[0]["now"]
         return Scorecard(
             id=f"{re.sub('[-:]', '', began[:19])}Z-{secrets.token_hex(2)}",

@@ -9,7 +9,7 @@ import urllib.request
 
 import pytest
 
-from jobserver.local.layout import Layout, read_picture
+from jobserver.local.layout import Layout, read_parts, read_picture
 from jobserver.local.processes import identify, naming, session_of, wait_until
 from jobserver.local.up import healthy
 
@@ -22,9 +22,9 @@ def up(tmp_path, row_of_ports):
     """Starts `jobserver up` on a directory; `.picture` is cluster.json once all servers answer. Ends all of them."""
     running = []
 
-    def begin(folder=tmp_path / "c", servers=2):
+    def begin(folder=tmp_path / "c", servers=2, options=()):
         command = [sys.executable, "-m", "jobserver.cli.main", "up", "--dir", folder, "--standby", "cold"]
-        command += ["--servers", servers, "--port", row_of_ports(servers)]
+        command += ["--servers", servers, "--port", row_of_ports(servers), *options]
         with (tmp_path / "up.log").open("a") as log:
             process = subprocess.Popen(list(map(str, command)), stdout=log, stderr=log, text=True)
         process.layout = Layout(folder)
@@ -111,6 +111,18 @@ def test_a_server_that_dies_is_told_and_not_started_again(up):
     assert process.poll() is None
     assert healthy(process.picture.servers[1].url)
     assert not healthy(process.picture.servers[0].url)
+
+
+def test_with_drills_what_a_fault_has_ended_is_started_again(up):
+    process = up(servers=1, options=["--drills"])
+    [server], zookeeper = process.picture.servers, read_parts(process.layout).zookeeper
+    assert post(f"{server.url}/cluster/s1/faults?fault=kill-zookeeper") == 202
+    assert wait_until(lambda: read_parts(process.layout).zookeeper != zookeeper, STARTED)
+    assert post(f"{server.url}/cluster/s1/faults?fault=kill-server") == 202
+    assert wait_until(lambda: read_picture(process.layout).servers != (server,), 2 * STARTED)
+    assert get(f"{server.url}/audit")[0]["action"] == "drill: kill-server"
+    assert end(process) == 0
+    assert naming(process.layout.root) == []
 
 
 def test_up_ends_when_its_last_server_has_ended(up):

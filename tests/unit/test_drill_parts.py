@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 import pytest
 from typer.testing import CliRunner
 
+from jobserver.cli import drill as command
 from jobserver.cli import scorecards
 from jobserver.cli.main import app
 from jobserver.client.core import UNSENT, Response
@@ -129,10 +130,33 @@ def test_a_local_drill_that_is_named_is_refused_elsewhere():
 
 
 def test_drills_that_could_not_run_are_on_the_scorecard_and_nothing_is_guessed():
-    card = Runner(remote(), Programme(), print).run()
+    runner = Runner(remote(), Programme(), print)
+    runner.run()
+    card = runner.scorecard()
     assert set(card.skipped) == {drill.name for drill in DRILLS if drill.needs}
     assert card.verdict == "unknown"
     assert card.drills[0].checks == (Check("context", Verdict.UNKNOWN, "no such setting"),)
+
+
+def test_an_interrupted_run_removes_its_context_and_has_a_scorecard_that_says_so(tmp_path):
+    cluster, changes = remote(), []
+    usual = cluster.exchange
+
+    def exchange(send):
+        if send.method != "GET":
+            changes.append(f"{send.method} {send.path.split('/')[1]}")
+        if not send.path.startswith("/contexts"):
+            return usual(send)
+        if send.method == "POST":
+            raise KeyboardInterrupt
+        return answer(200, state="FINISHED" if "DELETE contexts" in changes else "RUNNING")
+
+    cluster.exchange = exchange
+    with pytest.raises(KeyboardInterrupt):
+        command.run(cluster, command.Order(Programme(), json_file=tmp_path / "card"))
+    card = json.loads((tmp_path / "card").read_text())
+    assert (card["verdict"], card["drills"][-1]["name"]) == ("unknown", "interrupted")
+    assert changes[2:] == ["DELETE contexts", "DELETE binaries", "POST drills"]
 
 
 def test_the_worst_verdict_counts():
