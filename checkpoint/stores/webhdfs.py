@@ -16,6 +16,7 @@ from __future__ import annotations
 import getpass
 import itertools
 import logging
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -276,8 +277,8 @@ _MEANING = {
 
 
 def _short(text: str) -> str:
-    """A Java exception's first line; DataNodes send the stack trace along."""
-    return text.strip().partition("\n")[0][:300]
+    """An error's first line, as DataNodes send the stack trace along; without the token that an address in it may have."""
+    return re.sub(r"(?<=delegation=)[^&\s]+", "…", text.strip().partition("\n")[0])[:300]
 
 
 def _entry(plain: Mapping[str, Any]) -> Entry:

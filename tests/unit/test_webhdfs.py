@@ -104,6 +104,17 @@ def test_a_token_that_was_written_anew_is_used_from_the_next_call_on(tmp_path: P
     assert server.tokens == ["first", "second"]
 
 
+def test_an_error_never_shows_the_token(tmp_path: Path) -> None:
+    """Errors of the store are in logs, and in `/healthz`, which asks nobody."""
+    file = tmp_path / "token"
+    file.write_text("hidden-token")
+    with NotesTokens().serving() as url:
+        web = WebHdfs(HdfsAccess((url,), auth="token", token_file=file))
+    with pytest.raises(StoreUnavailable, match="no answer from HDFS") as away:
+        web.remove("/a")
+    assert "hidden-token" not in str(away.value)
+
+
 @pytest.mark.parametrize("damage", [Path.unlink, lambda file: file.write_text("")], ids=["gone", "empty"])
 def test_without_its_token_a_call_says_which_file_lacks_it(
     tmp_path: Path, damage: Callable[[Path], object]
