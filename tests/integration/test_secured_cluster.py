@@ -15,10 +15,12 @@ from ha.coordination import Elected, ServerInfo
 from ha.errors import AccessRefused, CoordinationLost
 from ha.zookeeper import ZooKeeperCoordination
 from ha.zookeeper_access import Access, Sockets
+from jobserver.cli.up import running
 from jobserver.client import JobClient, Refused, Work
 from jobserver.local import zookeeper as zk
 from jobserver.local.certificates import make
 from jobserver.local.ports import free_ports
+from jobserver.local.up import Plan
 from jobserver.model.tls import accepting, connecting
 from jobserver.settings import settings_of
 from tests.integration.forked_servers import ForkedServers, until
@@ -222,3 +224,10 @@ def test_a_running_cluster_changes_over_as_the_manual_says_and_then_survives_a_d
         servers.kill(encrypted.cluster()["contexts"][0]["owner"])
         assert encrypted.run(JOB).value == 1
         assert servers.drivers() == drivers
+
+
+def test_a_local_cluster_starts_with_tls_and_later_without(tmp_path):
+    for tls in (True, False):
+        with running(Plan(tmp_path, 1, free_ports(1)[0], {"ha": {"standby": "cold"}}, tls=tls)) as cluster:
+            assert cluster.url("s1").startswith("https://") == tls
+            assert JobClient(cluster.url("s1"), ca=cluster.ca).read("/contexts") == []

@@ -98,6 +98,21 @@ async def test_a_database_whose_certificate_is_of_another_authority_is_not_spoke
         await ciphers(private.url(password=private.password, tls=True, tls_ca=str(private.other_ca)))
 
 
+async def test_a_changed_authority_counts_from_the_next_connection_on(
+    private: Private, tmp_path: Path
+) -> None:
+    ca = tmp_path / "ca.pem"
+    ca.write_bytes(private.other_ca.read_bytes())
+    database = Database.open(private.url(password=private.password, tls=True, tls_ca=str(ca)), timeout=5)
+    try:
+        with pytest.raises(StoreUnavailable, match=r"(?i)certificate verify failed"):
+            await database.read(lambda connection: None)
+        ca.write_bytes(ca.read_bytes() + private.ca.read_bytes())
+        assert await database.read(lambda connection: connection.exec_driver_sql(CIPHER).one()[1])
+    finally:
+        await database.close()
+
+
 async def test_a_database_whose_certificate_is_for_another_host_is_not_spoken_to(private: Private) -> None:
     url = private.url(password=private.password, tls=True, tls_ca=str(private.ca)).replace(
         LOOPBACK, "localhost"
