@@ -17,6 +17,7 @@ import getpass
 import itertools
 import logging
 import re
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -34,6 +35,8 @@ from checkpoint.stores.access import WEB_PORT, HdfsAccess
 logging.getLogger("hdfs").setLevel(logging.WARNING)  # below that it logs every call
 CONNECT_TIMEOUT = 3.0
 """Seconds to connect at most. A machine that is down and says nothing takes all of them before the next NameNode is asked."""
+KEPT = 20.0
+"""Seconds for which connections are used again. Hadoop closes one that was idle for 60, and a call that crosses that fails."""
 T = TypeVar("T")
 
 _TROUBLE = {
@@ -237,6 +240,20 @@ class _Client(hdfs.Client):  # type: ignore[misc]
     _get_file_block_locations = hdfs.client._Request("GET")
 
 
+class _YoungConnections(requests.adapters.HTTPAdapter):
+    """Sends nothing on a connection that is older than `KEPT`. To repeat a failed call would not do: it may have been done."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._since = time.monotonic()
+
+    def send(self, *args: Any, **kwargs: Any) -> requests.Response:
+        if time.monotonic() - self._since > KEPT:
+            self.close()  # calls under way keep theirs
+            self._since = time.monotonic()
+        return super().send(*args, **kwargs)
+
+
 def _refusal(answer: requests.Response) -> HdfsError:
     """The error that a DataNode answered."""
     try:
@@ -339,6 +356,8 @@ def _kerberos(access: HdfsAccess) -> Any:
 
 def _client(access: HdfsAccess, session: requests.Session) -> Any:
     timeout = (min(CONNECT_TIMEOUT, access.timeout), access.timeout)
+    for scheme in ("http://", "https://"):
+        session.mount(scheme, _YoungConnections())
     return _Client(_urls(access), session=session, timeout=timeout)
 
 

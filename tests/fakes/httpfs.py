@@ -34,6 +34,7 @@ class HttpFs:
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
         self.url = ""
+        self.connections = 0
 
     def create(self, call: Call) -> Answer:
         """A call without "data" is sent back to the same server, with it. `createflag` is not read."""
@@ -74,6 +75,12 @@ class HttpFs:
         fs = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+
+            def setup(self) -> None:
+                fs.connections += 1
+                super().setup()
+
             def _answer(self) -> None:
                 body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
                 parts = urlsplit(self.path)

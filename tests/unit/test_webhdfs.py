@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from checkpoint.errors import AlreadyExists, StoreUnavailable, Trouble
 from checkpoint.sealing import seal
+from checkpoint.stores import webhdfs
 from checkpoint.stores.access import HdfsAccess
 from checkpoint.stores.hdfs import HdfsFiles
 from checkpoint.stores.webhdfs import WebHdfs
@@ -128,3 +130,15 @@ def test_without_its_token_a_call_says_which_file_lacks_it(
             web.remove("/a")
     assert refused.value.trouble is Trouble.REFUSED
     assert server.tokens == []
+
+
+def test_no_call_is_sent_on_a_connection_that_hadoop_may_just_be_closing_as_idle(monkeypatch) -> None:
+    server, seconds, connections = HttpFs(), 0, []
+    monkeypatch.setattr(webhdfs, "time", SimpleNamespace(monotonic=lambda: seconds))
+    with server.serving() as url:
+        calls = WebHdfs(HdfsAccess((url,)))
+        for pause in (0, 1, 59, 1):
+            seconds += pause
+            calls.make_folder("/root")
+            connections.append(server.connections)
+    assert connections == [1, 1, 2, 2]
