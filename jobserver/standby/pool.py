@@ -13,7 +13,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from ha.clock import now
+from ha.clock import now, seconds_left
 from jobserver.model import DriverRecord
 from jobserver.model.errors import ContextInitFailed, DriverFailed
 from jobserver.model.launch_spec import LaunchSpec
@@ -32,6 +32,9 @@ HAND_OVER = 1.0
 """Seconds that another server has to connect to a driver which it was given: then this server's connection is closed."""
 CONNECT_TIMEOUT = 5.0
 """Seconds to connect to a driver that has just said it is ready."""
+FIRST_PAUSE, LONGEST_PAUSE = 10.0, 300.0
+"""Seconds without another try after a driver did not get ready; twice as many after each further failure. On a busy machine the
+tries themselves would keep it busy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +67,8 @@ class DriverPool:
         self._warm: list[StartedDriver] = []
         self._filling: asyncio.Task[None] | None = None
         self._due = -math.inf
+        self._pause = FIRST_PAUSE
+        self._paused_until = -math.inf
         self._starting: asyncio.Task[StartedDriver] | None = None
         self._starting_taken = False
         self._warming: StartedDriver | None = None
@@ -157,13 +162,15 @@ class DriverPool:
         """Fills the pool in the background after `delay` seconds, one driver at a time. Of two calls the sooner one counts."""
         if not self._size or (not delay and len(self._warm) >= self._size):
             return  # the usual case: nothing to fill
-        due = now() + delay
+        due = max(now() + delay, self._paused_until)
         if self._closed or (self._filling is not None and not self._filling.done() and self._due <= due):
             return
         if self._filling is not None:
             self._filling.cancel()  # it is still waiting for its delay, which is longer
         self._due = due
-        self._filling = asyncio.create_task(self._fill(delay), name="fill-driver-pool")
+        self._filling = asyncio.create_task(
+            self._fill(max(delay, seconds_left(self._paused_until))), name="fill-driver-pool"
+        )
 
     async def look(self, timeout: float) -> None:
         """Kills the warm drivers that do not answer: a frozen one would be announced, and help nobody."""
@@ -199,7 +206,11 @@ class DriverPool:
         try:
             await self._fill_now()
         except ContextInitFailed as error:
-            log.error("no warm driver could be started: %s", error.message)
+            log.error(
+                "no warm driver could be started, and none is tried for %g s: %s", self._pause, error.message
+            )
+            self._paused_until = now() + self._pause
+            self._pause = min(2 * self._pause, LONGEST_PAUSE)
 
     async def _fill_now(self) -> None:
         while len(self._warm) < self._size and not self.draining:
@@ -227,6 +238,7 @@ class DriverPool:
             raise failure
         driver.link.on_closed = self._leaver(driver)
         self._warm.append(driver)
+        self._pause = FIRST_PAUSE
         self.on_change()
         return False
 

@@ -2,13 +2,17 @@
 
 import asyncio
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
+from ha.clock import now
 from ha.ownership import Phase, Superseded
+from jobserver.model.errors import ContextInitFailed
 from jobserver.standby.pool import AFTER_ANSWER, REFILL_DELAY, DriverPool
 from tests.fakes.cluster import SPEC, FakeCluster, submission, until
 from tests.fakes.driver import FakeLauncher
+from tests.sim.loop import SimLoop
 
 
 class SlowLauncher(FakeLauncher):
@@ -240,3 +244,22 @@ async def test_the_pool_is_filled_soon_after_the_first_answer(tmp_path, monkeypa
         assert asked == [REFILL_DELAY, AFTER_ANSWER]
     finally:
         await cluster.close()
+
+
+def test_a_pool_whose_drivers_do_not_get_ready_waits_longer_after_each_try():
+    tries = []
+
+    class Overloaded(FakeLauncher):
+        async def start(self, spec, *, warm_up):
+            tries.append(now())
+            raise ContextInitFailed("the driver was not ready within 60 s")
+
+    async def asked_each_second():
+        pool = DriverPool(Overloaded(), SPEC, 1)
+        for _ in range(1000):
+            pool.refill()
+            await asyncio.sleep(1.0)
+        await pool.close()
+
+    SimLoop(100_000).run(asked_each_second())
+    assert [round(later - one) for one, later in pairwise(tries)] == [10, 20, 40, 80, 160, 300, 300]
