@@ -38,6 +38,7 @@ def launcher_settings(settings: Settings, secret: str) -> LauncherSettings:
         folder=folder,
         listen_host=listen_host,
         host=host,
+        ports=settings.driver.ports,
         java=str(find_java(settings.driver.java).command),
         archive_dir=archive_dir(settings),
         checkpoint_root=checkpoint_root(settings),

@@ -25,6 +25,7 @@ from jobserver.driver.jvm.jvm import HEAP_FULL, Jvm, JvmFailed, cause_of
 from jobserver.driver.jvm.yielding import Courtesy
 from jobserver.driver.lifetime import Lifetime
 from jobserver.driver.listener import Listener
+from jobserver.driver.spark.masters import wait_for_master
 from jobserver.driver.startup import read_config, start_spark_jvm, write_private
 from jobserver.model.protocol import HURRY, MOVED
 from jobserver.model.tls import accepting
@@ -112,7 +113,7 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
     """Start the JVM and Spark, and serve until the JVM has ended."""
     tls = accepting(config.tls_cert, config.tls_key) if config.tls_cert else None
     # listens early: servers may connect before the driver is ready, and wait
-    listener = Listener(config.bind_host, config.secret, tls=tls)
+    listener = Listener(config.bind_host, config.secret, config.port_range, tls=tls)
     courtesy = Courtesy()
     if config.warm_up:
         # in a thread of its own: the signal may interrupt the main thread in the middle of such a change
@@ -120,6 +121,7 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
         signal.signal(HURRY, lambda *_: hurry().start())
         courtesy.begin()
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {HURRY})  # the server starts drivers with this signal blocked
+    wait_for_master(config.spark_conf.get("spark.master", ""))
     jvm = start_spark_jvm(config)
     last_step = jvm.watch(lambda code: ending.jvm_ended(code, config.driver_memory))
     # import everything, Spark above all, while the JVM starts

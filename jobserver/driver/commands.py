@@ -143,9 +143,16 @@ class Commands:
             _reply(connection, message, self._facts())
 
         context, epoch, token = _context(message), int(message["epoch"]), str(message["token"])
-        fill_caches = bool(message.get("fill_caches", True))
+        fill_caches, replaces = bool(message.get("fill_caches", True)), message.get("replaces")
         self._driver.activate(
-            connection, context, epoch, token, message.get("base"), reply, fill_caches=fill_caches
+            connection,
+            context,
+            epoch,
+            token,
+            message.get("base"),
+            reply,
+            fill_caches=fill_caches,
+            replaces=replaces,
         )
         return None
 
@@ -225,6 +232,7 @@ class Commands:
             "running": len(self._driver.runner.running),
             "abandoned": self._driver.killer.abandoned,
             "standby": self._driver.standby_progress(),
+            "no_executors": self._driver.spark.executors.missed(),
             "store_trouble": self._driver.store_trouble.plain(),
             "data": self._driver.data(),
         }

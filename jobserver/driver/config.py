@@ -24,6 +24,7 @@ class DriverConfig:
     * `checkpoint_root`: a path or URL; empty: the driver has no checkpoint.
     * `bind_host`: where it listens. `host`: where servers and executors reach it; empty: at `bind_host`.
     * `tls_cert`, `tls_key`: the files with which it offers TLS to servers; empty: it offers none.
+    * `ports`: those that it and its Spark may listen on, as `first-last`; None: any.
     * `proxy_user`: the user for whom Spark works, if it is not the user of the process.
     """
 
@@ -38,6 +39,7 @@ class DriverConfig:
     host: str = ""
     tls_cert: str = ""
     tls_key: str = ""
+    ports: str | None = None
     spark_conf: Mapping[str, str] = field(default_factory=dict)
     java_executable: str = "java"
     java_options: tuple[str, ...] = ()
@@ -59,6 +61,14 @@ class DriverConfig:
     def reached_at(self) -> str:
         """The address at which servers and executors reach the driver."""
         return self.host or self.bind_host
+
+    @property
+    def port_range(self) -> range | None:
+        """`ports` as numbers."""
+        if self.ports is None:
+            return None
+        first, last = self.ports.split("-")
+        return range(int(first), int(last) + 1)
 
 
 class BrokenConfig(ValueError):
@@ -134,6 +144,9 @@ def spark_settings(config: DriverConfig, pools_file: Path) -> dict[str, str]:
         "spark.local.dir": str(config.dir / LOCAL),
         "spark.sql.warehouse.dir": (config.dir / "warehouse").as_uri(),
     }
+    if ports := config.port_range:  # Spark counts up until it finds a free one
+        settings["spark.driver.port"] = settings["spark.driver.blockManager.port"] = str(ports[0])
+        settings["spark.port.maxRetries"] = str(len(ports) - 1)
     return {**settings, **config.spark_conf, "spark.driver.memory": config.driver_memory}
 
 

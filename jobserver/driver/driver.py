@@ -191,7 +191,7 @@ class Driver:
 
         Returns when all are cached, or when the activation has come.
         """
-        if standby := self._standby:
+        if (standby := self._standby) and self.spark.executors.there:
             self.share()  # the processors: the old driver may be on this machine, and still answers clients
             try:
                 with self.rehearsal.held():
@@ -214,11 +214,11 @@ class Driver:
 
     def activate(
         self, connection: Connection, context: ContextRef, epoch: int, token: str, base: str | None,
-        reply: Callable[[], None], *, fill_caches: bool = True,
+        reply: Callable[[], None], *, fill_caches: bool = True, replaces: str | None = None,
     ) -> None:  # fmt: skip
         """Become the driver of a context, with the objects in the manifest `base`. Raises BindingRefused.
 
-        `fill_caches`: cache again what was cached before, in the background.
+        `fill_caches`: cache again what was cached before, in the background. `replaces`: the Spark application before this.
         """
         self.hurry()
         self.rehearsal.end()
@@ -233,15 +233,22 @@ class Driver:
                 most=self.config.object_limit,
                 rebuild=self._jobs.rebuilds(self._rebuilt) if journal else None,
                 fill_caches=fill_caches,
+                jobs_run=lambda: bool(self.runner.running),
             )  # fmt: skip
             served = Served(self._registry, journal, lambda: self.binding.epoch, self._progress)
             self._jobs.serve(served, context.settings)
             self.journal, self.binding = journal, new
             self._change_owner(connection, reply)
+        self.spark.executors.claim(replaces, self._later_epoch_began)
         if journal is not None:
             code = self._jobs.uploads.sources
             QueryNotes(self.spark, journal.folder, lambda: self.binding.epoch, self._secret, code).begin()
         log.info("active for context %s with epoch %d from manifest %s", context.id, epoch, base)
+
+    def _later_epoch_began(self) -> bool:
+        with contextlib.suppress(CheckpointError):  # a store in trouble proves nothing
+            return self.journal is not None and self.journal.check() is not None
+        return False
 
     def _open_journal(self, context: ContextRef, epoch: int, token: str, base: str | None) -> Journal | None:
         files = self._files()

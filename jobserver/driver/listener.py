@@ -7,6 +7,7 @@ connection whose peer does not read is closed after `SEND_TIMEOUT`, so that a fr
 from __future__ import annotations
 
 import contextlib
+import errno
 import secrets
 import socket
 import ssl
@@ -113,10 +114,12 @@ class Connection:
 class Listener:
     """Listens as soon as it is made, and accepts connections after `serve`. With `tls`, peers may ask for encryption."""
 
-    def __init__(self, host: str, secret: str, *, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self, host: str, secret: str, ports: range | None = None, *, tls: ssl.SSLContext | None = None
+    ) -> None:
         self._tls = tls
         self._secret = secret
-        self._socket = socket.create_server((host, 0))
+        self._socket = listening_socket(host, ports)
         self.port: int = self._socket.getsockname()[1]
         self._received: Callable[[Connection, Message], None] = lambda _connection, _message: None
         self._connections: set[Connection] = set()
@@ -172,6 +175,22 @@ class Listener:
             connection.close()
             with connection.lock:  # a write that has begun ends before its socket is closed
                 pass
+
+
+def listening_socket(host: str, ports: range | None) -> socket.socket:
+    """Listen on a free one of these ports, or on any. Raises OSError."""
+    if ports is None:
+        return socket.create_server((host, 0))
+    # by chance: whoever still looks for a driver that has just died should seldom meet another one at its port
+    for port in secrets.SystemRandom().sample(ports, len(ports)):
+        try:
+            return socket.create_server((host, port))
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+    raise OSError(
+        f"all of driver.ports {ports[0]}-{ports[-1]} are in use at {host}: allow three for each driver"
+    )
 
 
 def _prepare(sock: socket.socket) -> None:

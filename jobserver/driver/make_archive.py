@@ -36,7 +36,9 @@ def main() -> None:
 
 def _make(config: DriverConfig, path: Path) -> None:
     with tempfile.TemporaryDirectory(dir=config.dir) as folder:
-        own = replace(config, dir=Path(folder), archive_dir=None, spark_conf={"spark.master": "local[1]"})
+        own = replace(
+            config, dir=Path(folder), archive_dir=None, ports=None, spark_conf={"spark.master": "local[1]"}
+        )
         unfinished, options = archive.making(path, find_java(config))
         jvm = start_spark_jvm(own, options)
         try:

@@ -23,6 +23,7 @@ adopt      ``epoch``, ``token``, ``nonce`` of the last hello. Refused: ``stale-e
 activate   ``context`` (``id``, ``name``, ``settings``), ``epoch``, ``token``, ``base`` (name of the pinned manifest),
            ``cluster``, ``checkpoint_root`` and ``fill_caches`` (whether data that was cached before is cached again while
            jobs run; true if absent). Binds an unbound driver; this connection becomes its owner's.
+           ``replaces``: id of the Spark application of the driver before, which the cluster is told to end; may be absent.
            Answer: ``application_id``, ``ui_url``, ``jvm_pid``. Refused: ``bound``, ``stale-epoch``, ``failed``
 warm       nothing. Answer, at the end of the warm-up: ``warm``; false if an activation ended the warm-up, or if the
            driver has none
@@ -48,7 +49,7 @@ rest       ``seconds``, as for flush. Answer: what speaks against ending the dri
            goes on) and ``unsaved`` (what the next driver would not have)
 ping       nothing. Answer: ``epoch`` it is bound to, ``owner_lost`` (it had an owner, and that connection has ended),
            ``jvm_silence`` in seconds, number of ``running`` and ``abandoned`` jobs, ``store_trouble``: how
-           often the checkpoint store had each `checkpoint.errors.Trouble`
+           often the checkpoint store had each `checkpoint.errors.Trouble`; ``no_executors``: null, or why tasks wait
 shutdown   ``reason``; the driver answers, ends its JVM and itself
 =========  =====================================================================================================
 

@@ -66,6 +66,7 @@ class LauncherSettings:
     machine_named: bool = False
     tls_cert: Path | None = None
     tls_key: Path | None = None
+    ports: str | None = None
 
 
 class Launcher(Protocol):
@@ -160,6 +161,7 @@ class ProcessLauncher:
             "secret": secret,
             "bind_host": settings.listen_host,
             "host": settings.host,
+            **({"ports": settings.ports} if settings.ports else {}),
             "spark_conf": dict(spec.spark_conf),
             "java": {"executable": settings.java},
             "driver_memory": spec.driver_memory,
@@ -205,8 +207,10 @@ class ProcessLauncher:
         try:
             line = await asyncio.wait_for(reader.readline(), self._settings.start_timeout)
         except TimeoutError as error:
+            said = await asyncio.to_thread(_last_line, folder / "jvm.log")
             raise ContextInitFailed(
-                f"the driver was not ready within {self._settings.start_timeout:g} s; its output is in {folder}"
+                f"the driver was not ready within {self._settings.start_timeout:g} s; its output is in {folder}, "
+                f"where jvm.log ends with: {said}"
             ) from error
         finally:
             transport.close()
@@ -260,6 +264,11 @@ def _write_config(path: Path, config: Mapping[str, Any]) -> None:
 def _tail(path: Path, limit: int = 2000) -> str:
     text = path.read_bytes()[-limit:].decode(errors="replace") if path.exists() else ""
     return text.strip() or "(none)"
+
+
+def _last_line(path: Path) -> str:
+    """The last line of a log that is no frame of a stack."""
+    return [line for line in _tail(path, 20_000).splitlines() if line[:1].strip()][-1][:500]
 
 
 def _kill_group(pid: int) -> None:

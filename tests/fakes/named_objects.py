@@ -154,7 +154,7 @@ class PlainShelf:
     def try_out(self, held):
         self.tried.append(held.value)
 
-    def warm(self, held):
+    def warm(self, held, busy=None):
         self.warmed.append(held.value)
 
     def discard(self, held):

@@ -9,6 +9,7 @@ from jobserver.driver.commands import Commands
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.driver import Driver
 from jobserver.driver.lifetime import Lifetime
+from jobserver.driver.spark.executors import Executors
 from jobserver.model.protocol import Refused
 
 LIMIT = 20.0
@@ -58,6 +59,7 @@ def driver(tmp_path):
     java = SimpleNamespace(scala_context=SimpleNamespace(isStopped=lambda: False))
     context = SimpleNamespace(getConf=lambda: SimpleNamespace(getAll=list))
     spark = SimpleNamespace(application_id="app", ui_url=None, java=java, context=context, added=None)
+    spark.executors = Executors()
     config = DriverConfig("d", "s", tmp_path, "test", "secret")
     return Driver(config, spark, Lifetime(60, 5, 0, 0), pool_size=0)
 

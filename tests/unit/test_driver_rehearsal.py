@@ -318,3 +318,12 @@ def test_while_it_is_held_no_query_of_the_context_is_begun(spark, monkeypatch, l
     wait_for(lambda: made.done)
     assert context.runs == ["sums"] * ROUNDS
     made.end()
+
+
+def test_a_driver_that_gets_no_executors_is_ready_without_a_task(spark, asked):
+    """A planned move waits for it, and only that move frees the cores."""
+    spark.executors.there = spark.executors.wait.return_value = False
+    made = Rehearsal(spark, Path("/driver"), None)
+    made.begin().join(LIMIT)
+    assert (made.wait_warm(), made.done) == (True, True)
+    assert spark.root.mock_calls == spark.context.mock_calls == asked.runs == []

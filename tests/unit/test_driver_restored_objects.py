@@ -59,7 +59,9 @@ def test_what_was_cached_is_cached_again_most_used_first_and_shown_while_it_goes
     )
     going = threading.Event()
     plain = PlainShelf.warm
-    monkeypatch.setattr(PlainShelf, "warm", lambda shelf, held: going.wait(LIMIT) and plain(shelf, held))
+    monkeypatch.setattr(
+        PlainShelf, "warm", lambda shelf, held, busy: going.wait(LIMIT) and plain(shelf, held)
+    )
     following = Context(tmp_path, epoch=2)
     assert eventually(lambda: following.registry.summary()["warming"] == {"done": 0, "of": 4})
     assert following.registry.get("new", LIMIT) == "new"  # a reader that comes first does not wait for it
@@ -92,7 +94,7 @@ def test_a_cache_that_was_being_filled_when_that_failed_counts_as_being_filled(
     context.registry.update("a", lambda: "rows", SYNC, LIMIT)
     begun, go_on = threading.Event(), threading.Event()
 
-    def warm(shelf, held):
+    def warm(shelf, held, busy):
         begun.set()
         go_on.wait(LIMIT)
         raise RuntimeError("the JVM is gone")
@@ -105,7 +107,7 @@ def test_a_cache_that_was_being_filled_when_that_failed_counts_as_being_filled(
     go_on.set()
     assert eventually(lambda: following.registry.summary()["warming"]["done"] == 1)
     assert following.registry.fills_caches
-    monkeypatch.setattr(PlainShelf, "warm", lambda shelf, held: None)
+    monkeypatch.setattr(PlainShelf, "warm", lambda shelf, held, busy: None)
     healthy = Context(tmp_path, epoch=3)
     assert eventually(lambda: healthy.registry.summary()["warming"]["done"] == 1)
     assert not healthy.registry.fills_caches
@@ -122,7 +124,7 @@ def test_a_version_that_is_replaced_while_it_is_cached_leaves_no_cache(
     begun, go_on = threading.Event(), threading.Event()
     plain = PlainShelf.warm
 
-    def slowly(shelf, held):
+    def slowly(shelf, held, busy):
         begun.set()
         assert go_on.wait(LIMIT)
         plain(shelf, held)
@@ -235,3 +237,16 @@ def test_a_damaged_object_is_rebuilt_by_its_recipe_on_request_and_says_so_ever_a
     later = Context(tmp_path, epoch=3)
     assert later.order(ObjectOrder("a"))["rebuilt"]
     assert later.registry.get("a", LIMIT) == "made again"
+
+
+@pytest.mark.parametrize(
+    ("jobs_run", "answers", "begins"), [(False, [], 3), (True, [7, 8, 9], 8), (False, [0], 1), (True, [], 33)]
+)
+def test_caches_are_filled_a_second_after_the_first_answer_unless_none_is_to_come(jobs_run, answers, begins):
+    second = 0
+    pace = warming.Pace(lambda: jobs_run, lambda: second)
+    while not pace.due():
+        if second in answers:
+            pace.answered()
+        second += 1
+    assert (second, pace.busy()) == (begins, jobs_run)

@@ -82,3 +82,14 @@ def test_on_a_named_machine_only_drivers_that_this_server_started_run_here(launc
     assert not named.runs_here(this_process())
     (tmp_path / "drivers" / "d1").mkdir(parents=True)
     assert named.runs_here(this_process())
+
+
+async def test_a_driver_that_is_not_ready_in_time_is_told_with_the_last_words_of_its_jvm(launcher, tmp_path):
+    (tmp_path / "jvm.log").write_text("starting\nCaused by: Connection refused\n\tat a.Frame\n\t... 4 more\n")
+    hasty = ProcessLauncher(replace(launcher._settings, start_timeout=0.01))
+    ready_in, ready_out = os.pipe()
+    with (
+        os.fdopen(ready_out, "w"),
+        pytest.raises(ContextInitFailed, match=r"ends with: Caused by: Connection refused$"),
+    ):
+        await hasty._ready(ready_in, tmp_path)

@@ -4,10 +4,15 @@
 package jobserver;
 
 import java.lang.reflect.Field;
+import org.apache.spark.api.java.JavaRDD;
+import org.apache.spark.rdd.RDD;
 import org.apache.spark.sql.execution.CacheManager;
 import org.apache.spark.sql.execution.CachedData;
+import org.apache.spark.sql.execution.SQLExecution;
 import scala.collection.Seq;
 import scala.collection.immutable.VectorBuilder;
+import scala.collection.mutable.HashSet;
+import scala.runtime.AbstractFunction0;
 
 public final class AsideCache {
     private final CacheManager aside;
@@ -23,6 +28,26 @@ public final class AsideCache {
     /** A plan that reads the cached rows. A query on it computes the parts of the cache that are missing. */
     public Object relation() throws Exception {
         return this.own().cachedRepresentation();
+    }
+
+    /** The number of the cache's parts. */
+    public int parts() throws Exception {
+        return this.batches().getNumPartitions();
+    }
+
+    /** Computes the parts from `from` to before `to`, a task for each, under the session's settings as a query would. */
+    public void fill(int from, int to) throws Exception {
+        final int[] parts = new int[to - from];
+        for (int i = 0; i < parts.length; i++) {
+            parts[i] = from + i;
+        }
+        // An empty set is a filter that lets nothing pass. Executors could not load a function of ours.
+        final JavaRDD nothing = this.batches().filter(new HashSet()).toJavaRDD();
+        SQLExecution.withSQLConfPropagated(this.own().cachedRepresentation().cachedPlan().session(), new AbstractFunction0() {
+            public Object apply() {
+                return nothing.collectPartitions(parts);
+            }
+        });
     }
 
     /**
@@ -50,6 +75,10 @@ public final class AsideCache {
     /** Frees the cache. */
     public void drop() {
         this.aside.clearCache();
+    }
+
+    private RDD batches() throws Exception {
+        return this.own().cachedRepresentation().cacheBuilder().cachedColumnBuffers();
     }
 
     private CachedData own() throws Exception {

@@ -9,6 +9,7 @@ job calls while the cache is being filled does not reach that cache.
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 from typing import Any
 
 from pyspark import StorageLevel
@@ -17,12 +18,18 @@ from pyspark.sql import DataFrame
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.spark.root import Spark
 
+SHARE = 8
+"""While jobs run, a cache is filled by one task at a time; on a large cluster by one for so many of its cores."""
+
 _compiling = threading.Lock()
 _compiled: list[Any] = []
 
 
-def fill_aside(spark: Spark, frame: DataFrame, level: Any) -> int:
-    """Cache a DataFrame at a storage level, and return its number of rows. Queries planned after that use the cache."""
+def fill_aside(spark: Spark, frame: DataFrame, level: Any, busy: Callable[[], bool] | None = None) -> int:
+    """Cache a DataFrame at a storage level, and return its number of rows. Queries planned after that use the cache.
+
+    `busy`: whether jobs want the cores now. Without it all tasks are started at once.
+    """
     # a job has cached it: a second cache would hold all rows twice
     if frame.storageLevel != StorageLevel.NONE:
         return int(frame.count())
@@ -31,6 +38,8 @@ def fill_aside(spark: Spark, frame: DataFrame, level: Any) -> int:
     manager.cacheQuery(frame._jdf, jvm.scala.Option.empty(), spark.context._getJavaStorageLevel(level))
     cache = java_classes.new(spark.context, _compiled_class(spark), manager)
     try:
+        if busy is not None:
+            _fill_in_steps(spark, cache, busy)
         # counted by a query: only queries follow the session's settings, such as how to parse dates or which files may be missing
         rows = DataFrame(spark.java.rows_of(session, cache.relation()), spark.root).count()
         cache.share(session.sharedState().cacheManager())
@@ -38,6 +47,17 @@ def fill_aside(spark: Spark, frame: DataFrame, level: Any) -> int:
         cache.drop()
         raise
     return int(rows)
+
+
+def _fill_in_steps(spark: Spark, cache: Any, busy: Callable[[], bool]) -> None:
+    """Spark's scheduler takes no core away from a task that runs, so cores stay free only if no task is there to take them."""
+    spark.java.set_active_session(spark.root._jsparkSession)
+    done, parts = 0, cache.parts()
+    while done < parts:
+        cores = spark.context.defaultParallelism
+        step = max(1, cores // SHARE) if busy() else cores
+        cache.fill(done, min(done + step, parts))
+        done += step
 
 
 def _compiled_class(spark: Spark) -> Any:

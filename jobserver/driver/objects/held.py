@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -76,8 +77,8 @@ class Shelf(Protocol):
     def try_out(self, held: Held) -> None:
         """Read one row of a restored object, so that the next read is quick."""
 
-    def warm(self, held: Held) -> None:
-        """Fill the cache of a restored object. Runs in a background thread."""
+    def warm(self, held: Held, busy: Callable[[], bool] | None = None) -> None:
+        """Fill the cache of a restored object, few tasks at a time while the driver is `busy`. Runs in a background thread."""
 
     def hand_out(self, held: Held) -> Any:
         """Return what the calling job gets for it."""

@@ -46,7 +46,7 @@ class Registry:
 
     * `prepared`: objects that a standby has restored ahead; used if their version is still the sealed one.
     * `most`: how many objects the context may have.
-    * `fill_caches`: whether restored objects are cached again, in the background.
+    * `fill_caches`: whether restored objects are cached again, in the background. That yields while `jobs_run`.
     """
 
     def __init__(
@@ -61,6 +61,7 @@ class Registry:
         most: int = 10_000,
         rebuild: Rebuild | None = None,
         fill_caches: bool = True,
+        jobs_run: Callable[[], bool] = lambda: False,
     ) -> None:
         self._shelf = shelf
         self._journal = journal
@@ -71,14 +72,15 @@ class Registry:
             lambda old: background.submit(lambda: shelf.discard(old)),
         )
         self._seals = Seals(self._versions, shelf, journal, sealers, limits or AsyncLimits())
-        self._restoration = Restoration(self._versions, shelf, background, fill_caches)
+        self._pace = warming.Pace(jobs_run)
+        self._restoration = Restoration(self._versions, shelf, self._pace, fill_caches)
         self._lookup = Lookup(self._versions, self._restoration, partial(rebuild, self) if rebuild else None)
         self._builds = Builds(self._versions, shelf, journal, self._seals, background, most)
         for held in (prepared or {}).values():
             if held.warm:  # and perhaps replaced meanwhile
                 background.submit(partial(self.drop_if_replaced, held))
         if self._versions.stored and fill_caches:
-            self._restoration.warming.begin_after(warming.WARM_AFTER)
+            self._pace.when_due(self._restoration.warming.run)
         if journal:
             journal.sweep_due = lambda: (background.submit(self._sweep), None)[1]
 
@@ -118,6 +120,7 @@ class Registry:
 
     def released_by(self, ref: AttemptRef) -> None:
         """An attempt has ended: free the replaced versions that only this attempt still used."""
+        self._pace.answered()
         with self._versions.lock:
             free, noted = self._versions.released_by(ref)
         for held in free:

@@ -10,12 +10,10 @@ import threading
 from functools import partial
 
 from checkpoint.manifest import Kind, NamedObject
-from jobserver.driver.objects import warming
 from jobserver.driver.objects.held import Held, Shelf
 from jobserver.driver.objects.versions import Versions
-from jobserver.driver.objects.warming import Warming, uses_of, warm_order
+from jobserver.driver.objects.warming import Pace, Warming, uses_of, warm_order
 from jobserver.driver.threads.jobthreads import current
-from jobserver.driver.threads.unkillable import UnkillableThreads
 from sparkjobserver.api import ObjectDamaged
 
 log = logging.getLogger(__name__)
@@ -28,12 +26,11 @@ class Restoration:
     cached now. An object whose caching failed still counts, as the end of the JVM, too, is only an error here.
     """
 
-    def __init__(
-        self, versions: Versions, shelf: Shelf, background: UnkillableThreads, fill_caches: bool
-    ) -> None:
+    def __init__(self, versions: Versions, shelf: Shelf, pace: Pace, fill_caches: bool) -> None:
         self._versions = versions
         self._shelf = shelf
-        self._background = background
+        self._pace = pace
+        self._one_at_a_time = threading.Lock()
         self._fill_caches = fill_caches
         self.filling = 0
         self.warming = Warming(partial(warm_order, versions.stored), self._warm_stored)
@@ -78,9 +75,7 @@ class Restoration:
         """Cache a restored object a little later, after the first answers. Plain values and broadcasts have no cache."""
         if held.kind not in (Kind.DATAFRAME, Kind.RDD) or not self._fill_caches:
             return
-        timer = threading.Timer(warming.WARM_AFTER, lambda: self._background.submit(lambda: self._warm(held)))
-        timer.daemon = True
-        timer.start()
+        self._pace.when_due(partial(self._warm, held))
 
     def _report_damage(self, name: str, damage: ObjectDamaged) -> None:
         with self._versions.lock:
@@ -110,13 +105,17 @@ class Restoration:
             self._warm(held)
 
     def _warm(self, held: Held) -> None:
+        with self._one_at_a_time:
+            self._fill(held)
+
+    def _fill(self, held: Held) -> None:
         with self._versions.lock:
             if self._versions.held(held.name) is not held or held.warm:
                 return
             held.warm = True
             self.filling += 1
         try:
-            self._shelf.warm(held)
+            self._shelf.warm(held, self._pace.busy)
         except Exception:
             # Spark's failures have no common class; without a cache, queries read the object's files
             log.exception("named object %r could not be cached", held.name)

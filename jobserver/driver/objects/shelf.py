@@ -164,7 +164,8 @@ class SparkShelf:
     def try_out(self, held: Held) -> None:
         """See `held.Shelf`. Spark reads the row from the first file that is not empty."""
         self._in_background()
-        held.value.head(1)
+        if self.spark.executors.there:
+            held.value.head(1)
 
     def sample(self, held: Held) -> DataFrame | None:
         """The rows of one file of a restored DataFrame; None if no file is small enough."""
@@ -176,13 +177,13 @@ class SparkShelf:
             self.spark.root, held.value._jdf.schema(), self._files_url(f"{record.path}/{file.name}")
         )
 
-    def warm(self, held: Held) -> None:
+    def warm(self, held: Held, busy: Callable[[], bool] | None = None) -> None:
         """Cache a restored object, in the scheduler pool that yields to all jobs. No query on a DataFrame waits for it."""
         self._in_background()
         if held.kind != Kind.DATAFRAME or held.options.storage_level == "NONE":
             self._cache(held, force=False)
             return
-        rows = fill_aside(self.spark, held.value, _level(held))
+        rows = fill_aside(self.spark, held.value, _level(held), busy)
         if held.record is not None:
             held.record = replace(held.record, rows=rows)
 

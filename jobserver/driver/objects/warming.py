@@ -1,17 +1,24 @@
-"""Fills caches again after a failover, most used objects first. Pure, except for the thread of `Warming`.
+"""Fills caches again after a failover, most used objects first, and so that jobs do not wait for it.
 
-For that, the manifest keeps how often each object was used, rounded down to a power of two, so that it seldom has to be written.
+For the order, the manifest keeps how often each object was used, rounded down to a power of two, so that it is seldom written.
 """
 
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Mapping, Sequence
 
 from checkpoint.manifest import Kind, NamedObject
 
 WARM_AFTER = 3.0
-"""Seconds from a takeover until caches are filled, so that the first answers are not slowed down."""
+"""Seconds from a takeover until caches are filled, if no job has come."""
+AFTER_ANSWER = 1.0
+"""Seconds from the first answer until caches are filled. For as long after each answer, the next job is expected."""
+FIRST_ANSWER = 30.0
+"""Seconds more that the first answer is waited for: the jobs that run may be long ones."""
+LOOK = 0.1
+"""Seconds between two looks whether it is time."""
 WARMED = 256
 """Most objects whose caches are filled after a failover. Others are cached when somebody asks for them."""
 NOTED_FROM = 8
@@ -41,10 +48,46 @@ def warm_order(records: Mapping[str, NamedObject]) -> list[str]:
     return [record.name for record in ordered[:WARMED]]
 
 
-class Warming:
-    """Calls `warm` for each name that `order` returns, in a thread of its own. `done` of `of` names are finished.
+class Pace:
+    """Decides from the jobs of a driver when its caches are filled, and how gently. Made at the takeover."""
 
-    `order` is called in that thread, because it has to read all records, and no takeover should wait for that.
+    def __init__(self, jobs_run: Callable[[], bool], clock: Callable[[], float] = time.monotonic) -> None:
+        self._jobs_run = jobs_run
+        self._clock = clock
+        self._idle_from = clock() + WARM_AFTER
+        self._due = self._idle_from + FIRST_ANSWER
+        self._busy_until = clock()
+
+    def answered(self) -> None:
+        """A job has ended."""
+        self._busy_until = self._clock() + AFTER_ANSWER
+        self._due = min(self._due, self._busy_until)
+
+    def busy(self) -> bool:
+        """Whether jobs run, or did a moment ago."""
+        return self._jobs_run() or self._clock() < self._busy_until
+
+    def due(self) -> bool:
+        """Whether caches may be filled now."""
+        now = self._clock()
+        return now >= self._due or (now >= self._idle_from and not self.busy())
+
+    def when_due(self, work: Callable[[], object]) -> None:
+        """Do this in a thread of its own as soon as caches may be filled; returns at once."""
+
+        def wait() -> None:
+            time.sleep(min(WARM_AFTER, AFTER_ANSWER))  # the job that asked for an object comes first
+            while not self.due():
+                time.sleep(LOOK)
+            work()
+
+        threading.Thread(target=wait, name="warming", daemon=True).start()
+
+
+class Warming:
+    """Calls `warm` for each name that `order` returns. `done` of `of` names are finished.
+
+    `order` is called by `run`, because it has to read all records, and no takeover should wait for that.
     """
 
     def __init__(self, order: Callable[[], Sequence[str]], warm: Callable[[str], None]) -> None:
@@ -52,12 +95,6 @@ class Warming:
         self._warm = warm
         self.of = 0
         self.done = 0
-
-    def begin_after(self, seconds: float) -> None:
-        """Begin after so many seconds; returns at once."""
-        timer = threading.Timer(seconds, self.run)
-        timer.daemon = True
-        timer.start()
 
     def run(self) -> None:
         """Warm all objects, one after the other."""

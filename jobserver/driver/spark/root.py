@@ -23,6 +23,7 @@ from jobserver.driver.config import DriverConfig
 from jobserver.driver.job_process import java_lookups
 from jobserver.driver.jvm.jvm import Jvm, JvmFailed
 from jobserver.driver.spark.added_files import AddedFiles
+from jobserver.driver.spark.executors import Executors, executors_of
 from jobserver.driver.threads.jobthreads import RunningAttempt
 
 MAJOR = int(pyspark.__version__.partition(".")[0])
@@ -72,6 +73,7 @@ class Spark:
     context: Any
     java: JavaClasses
     added: AddedFiles = field(default_factory=lambda: AddedFiles(SparkFiles.getRootDirectory))
+    executors: Executors = field(default_factory=Executors)
 
     def new_session(self) -> Any:
         """A new Java session that shares its jars and files with the others, and so the compiled code of queries."""
@@ -103,7 +105,8 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     others = {key: value for key, value in config.spark_conf.items() if not key.startswith("spark.")}
     root = SparkSession.builder.config(map=others).getOrCreate()
     share_artifacts(root._jsparkSession)
-    return Spark(root, root.sparkContext, JavaClasses.look_up(root.sparkContext))
+    context = root.sparkContext
+    return Spark(root, context, JavaClasses.look_up(context), executors=executors_of(context))
 
 
 def share_artifacts(java_session: Any) -> None:

@@ -174,6 +174,9 @@ class Rehearsal:
     def _run(self) -> None:
         try:
             self._warm_up()
+            if not self._spark.executors.there:
+                self._done = True  # with all that can be done
+                return
             with self._machine_lock() as sign:
                 self._rehearse(sign)
         except Exception as error:  # noqa: BLE001
@@ -189,7 +192,7 @@ class Rehearsal:
         self._ending.wait(SOON)
         while not self._ending.is_set():
             try:
-                if fresh := more():
+                if self._spark.executors.there and (fresh := more()):
                     with self._machine_lock() as sign:
                         # set before `_repeat` checks `_ending`; `end` sets that first and then checks this
                         self._repeating = True
@@ -230,7 +233,8 @@ class Rehearsal:
             # never interrupt these threads: if the JVM is interrupted while it does something for the first time, it may fail at
             # that for ever
             self._take_group(interrupt=False)
-            for step in steps:
+            # on a full cluster it is as warm as it can get: a planned move frees the cores only after this
+            for step in steps if self._spark.executors.wait(self._ending) else ():
                 if not self._ending.is_set():
                     step(self._spark)
             warm = not self._ending.is_set()

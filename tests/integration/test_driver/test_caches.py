@@ -7,7 +7,7 @@ from pathlib import Path
 from driver_client import Running
 
 FILLING = """
-import os, threading, time
+import os, tempfile, threading, time
 from concurrent.futures import ThreadPoolExecutor
 from pyspark import StorageLevel
 from pyspark.sql import DataFrame
@@ -21,7 +21,7 @@ def inside(spark):
     return Spark(spark, spark.sparkContext, JavaClasses.look_up(spark.sparkContext))
 
 def fill(spark, frame):
-    return fill_aside(inside(spark), frame, StorageLevel.MEMORY_ONLY)
+    return fill_aside(inside(spark), frame, StorageLevel.MEMORY_ONLY, lambda: True)
 
 def another(spark, frame):
     plan = frame._jdf.queryExecution().analyzed()
@@ -97,6 +97,20 @@ def cached_before(spark, env, config):
     frame.unpersist(True)
     return [rows, theirs, there]
 
+def in_steps(spark, env, config):
+    busy, seen = iter(config["busy"]), []
+    folder = config["folder"]
+    rows = spark.sparkContext.parallelize(range(5), 5).map(lambda n: (tempfile.mkdtemp(dir=folder), (n,))[1])
+    frame = spark.createDataFrame(rows, "n int")
+
+    def asked():
+        seen.append(len(os.listdir(folder)))
+        return next(busy)
+
+    fill_aside(inside(spark), frame, StorageLevel.MEMORY_ONLY, asked)
+    frame.unpersist(True)
+    return [*seen, len(os.listdir(folder))]
+
 def settings(spark, env, config):
     root = spark
     with open(config["path"], "w") as file:
@@ -145,3 +159,10 @@ def test_what_is_cached_is_what_queries_read_under_the_same_settings(
 ) -> None:
     seen = running.value(FILLING, "job:settings", path=str(tmp_path / "days.csv"))
     assert seen == ["2020-01-05", "2020-01-05", True]
+
+
+def test_a_cache_is_filled_by_one_task_while_jobs_run_and_else_by_all_cores(
+    running: Running, tmp_path: Path
+) -> None:
+    parts_read = running.value(FILLING, "job:in_steps", busy=[True, True, False, True], folder=str(tmp_path))
+    assert parts_read == [0, 1, 2, 4, 5]
