@@ -16,7 +16,26 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Protocol
+from typing import Literal, Protocol
+
+
+@dataclass(frozen=True, slots=True)
+class Unreachable:
+    """What a server cannot connect to. `name`: of the server, or of the driver's context. `via`: who passes questions on."""
+
+    kind: Literal["server", "driver"]
+    name: str
+    address: str
+    why: str
+    via: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Starved:
+    """A context to which Spark's cluster gives no executors, with what its operator should know."""
+
+    context_id: str
+    sentence: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +48,7 @@ class ServerInfo:
     * `hot_limit`: most hot drivers that it takes. `hot_memory`: most bytes of heap of all of them together; None: no limit.
     * `leaving`, while it drains: ids of contexts that it owns, or whose driver must still leave its machine.
     * `kept`, while it drains: ids of contexts whose driver stays on its machine, because that was asked for.
+    * `unreachable`: what it cannot connect to. `starved`: its contexts that have no executors.
     * `awake`: ids of its contexts that do not sleep. None: none of its contexts sleeps.
     """
 
@@ -47,6 +67,8 @@ class ServerInfo:
     hot_memory: int | None = None
     leaving: tuple[str, ...] = ()
     kept: tuple[str, ...] = ()
+    unreachable: tuple[Unreachable, ...] = ()
+    starved: tuple[Starved, ...] = ()
     awake: tuple[str, ...] | None = None
 
     def lets_sleep(self, context_id: str) -> bool:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict, fields
+from typing import Any
 
-from ha.coordination import OwnerNode, ServerInfo
+from ha.coordination import OwnerNode, ServerInfo, Starved, Unreachable
 
 
 def owner_data(node: OwnerNode) -> bytes:
@@ -32,9 +33,14 @@ def server_data(info: ServerInfo) -> bytes:
 
 def server_of(data: bytes) -> ServerInfo:
     """Read the content of a server's node."""
-    known = {field.name for field in fields(ServerInfo)}
-    values = {key: value for key, value in json.loads(data).items() if key in known}
+    values = _known(ServerInfo, json.loads(data))
+    for key, kind in (("unreachable", Unreachable), ("starved", Starved)):
+        values[key] = tuple(kind(**_known(kind, one)) for one in values.get(key, ()))
     lists = {key: tuple(values.get(key, ())) for key in ("hot", "readying", "leaving", "kept")}
     if values.get("awake") is not None:
         lists["awake"] = tuple(values["awake"])
     return ServerInfo(**{**values, **lists})
+
+
+def _known(kind: type, plain: dict[str, Any]) -> dict[str, Any]:
+    return {field.name: plain[field.name] for field in fields(kind) if field.name in plain}

@@ -153,7 +153,6 @@ class PeerLinks(PeerWatch):
         except (ValueError, KeyError, TypeError):
             return Unclear()
         if server != info.id:
-            log.warning("at %s, the address of server %s, server %s answers", info.url, info.id, server)
             return Unclear()
         return Connected() if incarnation == info.incarnation else OtherLife()
 

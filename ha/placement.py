@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from ha.coordination import OwnerNode, ServerInfo
+from ha.reach import without_way_to
 
 
 def standby_order(context_id: str, servers: Mapping[str, ServerInfo]) -> list[str]:
@@ -107,10 +108,18 @@ def place(context_id: str, servers: Mapping[str, ServerInfo], owners: Iterable[O
 def move_targets(
     context_id: str, servers: Mapping[str, ServerInfo], owners: Iterable[OwnerNode], owner: str
 ) -> list[str]:
-    """Ids of the servers to which a planned move can go, best first: the one with its hot driver, then by fewest contexts."""
+    """Ids of the servers to which a planned move can go, best first.
+
+    First the one with its hot driver, then those with a warm driver, among equals by fewest contexts. Last those that the owner
+    cannot ask.
+    """
     able = {name: info for name, info in servers.items() if name != owner and not info.draining}
-    order = place(context_id, able, owners)
-    return sorted(order, key=lambda server: context_id not in able[server].hot)
+
+    def rank(server: str) -> tuple[bool, bool, bool]:
+        info = able[server]
+        return owner in without_way_to(server, servers), context_id not in info.hot, not info.warm
+
+    return sorted(place(context_id, able, owners), key=rank)
 
 
 def rebalancing(

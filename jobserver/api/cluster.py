@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+from dataclasses import asdict
 from datetime import timedelta
 from typing import Any
 
 from ha.coordination import ServerInfo
 from ha.draining import state_of
+from ha.reach import sentence, unreached_by
 from jobserver.api.envelopes import Answer, failed, instant, json_answer, ok
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.parameters import Flag, Span, Word
@@ -44,6 +46,9 @@ async def cluster(call: Call) -> Answer:
     servers = [_server(info, owned[name], names) for name, info in sorted(coordination.servers.items())]
     asleep = Counter(view.owner for view in contexts if view.record.asleep)
     servers = [server | {"asleep": asleep[server["id"]]} for server in servers]
+    for server in servers:
+        missed = unreached_by(server["id"], coordination.servers)
+        server["unreachable"] = [{**asdict(one), "text": sentence(server["id"], one)} for one in missed]
     shown = [_context(view) for view in contexts]
     return json_answer(
         {"servers": servers, "leader": coordination.leader, "contexts": shown, "gone": await _gone(call)}
@@ -82,6 +87,7 @@ def _context(view: ContextView) -> dict[str, Any]:
         "id": context.id,
         "state": context.state.value,
         "asleep": context.asleep,
+        "trouble": view.trouble,
         "epoch": view.epoch,
         "owner": view.owner,
         "driver": {"host": driver.host, "pid": driver.pid, "jvm_pid": driver.jvm_pid} if driver else None,

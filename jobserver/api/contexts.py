@@ -148,6 +148,7 @@ def _ours(view: ContextView) -> dict[str, Any]:
         "owner": view.owner,
         "standbys": [dict(standby) for standby in view.standbys],
         "lastFailover": None if last is None else _failover(last),
+        **({"trouble": view.trouble} if view.trouble else {}),
     }
 
 

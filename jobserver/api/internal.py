@@ -16,10 +16,11 @@ from aiohttp.typedefs import Handler, Middleware
 from jobserver.model.errors import JobServerError
 from jobserver.peers.http import SECRET_HEADER
 from jobserver.peers.kept_connection import KeptConnections
-from jobserver.peers.questions import OVER_HTTP, Question
+from jobserver.peers.questions import OVER_HTTP, NotUnderstood, Question
 from jobserver.peers.wire import answer_fields, failure_fields, question_of
 
 Answers = Callable[[Question[Any]], Awaitable[Any]]
+PassOn = Callable[[str, Question[Any]], Awaitable[Any]]
 
 
 def internal_routes(answers: Answers, secret: str) -> web.Application:
@@ -31,6 +32,16 @@ def internal_routes(answers: Answers, secret: str) -> web.Application:
     return app
 
 
+def add_detours(app: web.Application, pass_on: PassOn) -> None:
+    """Adds the same questions below /via/<server>, for those who cannot reach that server: `pass_on` asks it for them."""
+
+    async def answer(kind: type[Question[Any]], request: web.Request) -> web.Response:
+        return await _answer(partial(pass_on, request.match_info["addressee"]), kind, request)
+
+    for kind in OVER_HTTP:
+        app.router.add_route(kind.method, "/via/{addressee}/internal" + kind.path, partial(answer, kind))
+
+
 async def _answer(answers: Answers, kind: type[Question[Any]], request: web.Request) -> web.Response:
     try:
         question = question_of(kind, {**request.query, **request.match_info})
@@ -38,6 +49,8 @@ async def _answer(answers: Answers, kind: type[Question[Any]], request: web.Requ
         return web.json_response({"message": f"the question cannot be read: {error!r}"}, status=400)
     try:
         return web.json_response(answer_fields(kind, await answers(question)))
+    except NotUnderstood as error:  # by the server to which it was passed on
+        return web.json_response({"message": error.message}, status=400)
     except JobServerError as error:
         failure = failure_fields(error)
         return web.json_response(failure or {"message": error.message}, status=200 if failure else 409)

@@ -28,6 +28,14 @@ def show(client: JobClient, *, as_json: bool) -> None:
         if table.row_count:
             shown.show(table)
             print()
+    for trouble in troubles(picture):
+        print(f"Trouble: {trouble}.")
+
+
+def troubles(picture: Picture) -> list[str]:
+    """Who cannot reach whom, and which contexts have no executors."""
+    missed = [one["text"] for server in picture["servers"] for one in server.get("unreachable", ())]
+    return missed + [context["trouble"] for context in picture["contexts"] if context.get("trouble")]
 
 
 def servers_table(picture: Picture) -> Table:

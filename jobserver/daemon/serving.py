@@ -128,6 +128,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
             **chores(core, interval, unowned_after=interval),
             "callbacks": parts.callbacks.run(),
             "silent-drivers": core.silent_drivers.run(),
+            "troubles": parts.troubles.run(),
             "writes": core.writes.run(),
             "timeline": core.timeline.run(),
             "removal": remove_ended_checkpoints(core),

@@ -22,7 +22,7 @@ from ha.processes import own_start_ticks
 from ha.zookeeper import ZooKeeperCoordination
 from jobserver import __version__
 from jobserver.api.app import make_app
-from jobserver.api.internal import internal_routes
+from jobserver.api.internal import add_detours, internal_routes
 from jobserver.api.requests.binary_formats import check_bytes
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.principals import UsersFile
@@ -37,11 +37,14 @@ from jobserver.local.layout import Layout
 from jobserver.model.proxy_users import ProxyUsers
 from jobserver.owner import fail_points
 from jobserver.peers.http import SECRET_HEADER, HttpPeers
+from jobserver.peers.ways import Ways
 from jobserver.service.addresses import Fetch, fetcher, refuse
 from jobserver.service.drills import Faults
 from jobserver.service.saved import nested
 from jobserver.service.service import Service
+from jobserver.service.troubles import Troubles
 from jobserver.settings import Settings
+from jobserver.standby.far_drivers import FarDrivers
 from jobserver.standby.launcher import ProcessLauncher
 from jobserver.standby.link import DriverLink
 from jobserver.standby.start_lock import machine_lock
@@ -57,6 +60,7 @@ class Parts:
     coordination: ZooKeeperCoordination
     peers: HttpPeers
     links: PeerLinks
+    troubles: Troubles
     callbacks: CallbackDelivery
     app: web.Application
     tls: Encryption
@@ -79,11 +83,12 @@ def wire(settings: Settings, store: Metadata) -> Parts:
         me, {SECRET_HEADER: secret}, LostOwners(coordination, store, connect), tls=tls.connecting
     )
     peers = HttpPeers(secret, tls.connecting)
+    ways = Ways(me, peers)
     trouble = TroubleCount()
     ports = Ports(
         me=me,
         coordination=coordination,
-        peers=peers,
+        peers=ways,
         store=store,
         files=WatchedFiles(from_settings.checkpoint_files(settings), trouble),
         launcher=ProcessLauncher(from_settings.launcher_settings(settings, secret)),
@@ -97,6 +102,9 @@ def wire(settings: Settings, store: Metadata) -> Parts:
     core = assemble(settings, secret, ports)
     internal = internal_routes(core.answers.answer, secret)
     links.add_routes(internal)
+    add_detours(internal, ways.pass_on)
+    far_drivers = FarDrivers(coordination, store, ports.connect, ports.launcher.runs_here)
+    troubles = Troubles(me, coordination, core.registry, ways, far_drivers, core.announcer.troubles)
     if settings.drills.enabled:
         core = _with_faults(settings, core, coordination, internal)
     callbacks = CallbackDelivery(
@@ -108,7 +116,9 @@ def wire(settings: Settings, store: Metadata) -> Parts:
         leads=lambda: coordination.leader == me.id,
         now=store.now,
     )
-    return Parts(core, coordination, peers, links, callbacks, _app(settings, core.service, internal), tls)
+    return Parts(
+        core, coordination, peers, links, troubles, callbacks, _app(settings, core.service, internal), tls
+    )
 
 
 def _with_faults(

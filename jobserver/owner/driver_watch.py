@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from ha.clock import now
+from ha.coordination import Starved
 from jobserver.model.errors import JobServerError
 from jobserver.model.protocol import Request
 from jobserver.owner.parts import KeeperTimes
@@ -21,7 +22,7 @@ PING_INTERVAL = 1.0
 
 
 class DriverWatch:
-    """`store_trouble`, `stuck_jobs` and `data` are what the driver told last. Belongs to the event loop."""
+    """`store_trouble`, `stuck_jobs`, `starved` and `data` are what the driver told last. Belongs to the event loop."""
 
     def __init__(self, context_id: str, times: KeeperTimes, give_up: Callable[[Takeover, str], None]) -> None:
         self._context_id = context_id
@@ -29,12 +30,13 @@ class DriverWatch:
         self._give_up = give_up
         self.store_trouble: Mapping[str, int] = {}
         self.stuck_jobs = 0
+        self.starved: Starved | None = None
         self.data: dict[str, Any] | None = None
 
     async def follow(self, takeover: Takeover) -> None:
         """Pings until the driver is gone. Gives it up when it is silent for too long, or killed jobs go on in it."""
         limit = self._times.driver_timeout
-        self.stuck_jobs = 0
+        self.stuck_jobs, self.starved = 0, None
         while not takeover.link.closed:
             silence, stuck = await self._ping(takeover, limit)
             if silence >= limit and not takeover.link.closed:
@@ -54,6 +56,9 @@ class DriverWatch:
             self.store_trouble = answer.get("store_trouble", {})
             stuck = int(answer.get("abandoned", 0))
             self.data = answer.get("data")
+            why = answer.get("no_executors")
+            told = f"context {takeover.context.name} has no executors: {why}"
+            self.starved = Starved(self._context_id, told) if why else None
         return max(silence, now() - takeover.link.heard_at), stuck
 
     def _is_stuck(self, stuck: int) -> bool:

@@ -40,13 +40,14 @@ class ContextView:
     """A context, with what ZooKeeper and its standbys know of it.
 
     `owner` owns it under `epoch`, which is 0 before the first. It is None while the context changes hands, and once it has ended.
-    `standbys` are the servers next in line, with what they keep ready.
+    `standbys` are the servers next in line, with what they keep ready. `trouble`: why its tasks do not run.
     """
 
     record: ContextRecord
     epoch: int
     owner: str | None
     standbys: tuple[Picture, ...] = ()
+    trouble: str | None = None
 
 
 log = logging.getLogger(__name__)
@@ -119,7 +120,9 @@ class Contexts:
         self, context: ContextRecord, fence: FenceRow | None, standbys: tuple[Picture, ...]
     ) -> ContextView:
         owner = None if context.state.final else agreed_owner(fence, self._registry.owner(context.id))
-        return ContextView(context, fence.epoch if fence else 0, owner, standbys)
+        info = self._coordination.servers.get(owner or "")
+        troubles = {one.context_id: one.sentence for one in info.starved} if info else {}
+        return ContextView(context, fence.epoch if fence else 0, owner, standbys, troubles.get(context.id))
 
     # Creating
 

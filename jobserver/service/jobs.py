@@ -44,6 +44,7 @@ from jobserver.model.proxy_users import belonging_to, with_proxy_user
 from jobserver.model.written_numbers import as_json
 from jobserver.owner.registry import OwnerMoved
 from jobserver.peers.questions import Accepted, Follow, Kill, NewJob, Submit, Until
+from jobserver.peers.ways import NoWay
 from jobserver.service.binaries import Binaries
 from jobserver.service.known_names import KnownNames
 from jobserver.service.owners import Owners
@@ -285,6 +286,10 @@ class Jobs:
                     return news
             except OwnerMoved:
                 pass  # the next owner is asked at once
+            except NoWay:
+                if until is Until.ACCEPTED and job.state is JobState.RUNNING:
+                    break  # SQL does not tell whether `validate` has passed
+                await self._owners.change(min(LOOK_AGAIN, seconds_left(deadline)))
             except (OwnerUnavailable, Superseded, StoreUnavailable):
                 await self._owners.change(min(LOOK_AGAIN, seconds_left(deadline)))
             try:

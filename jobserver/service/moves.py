@@ -8,9 +8,10 @@ from __future__ import annotations
 import logging
 from dataclasses import dataclass
 
-from ha.clock import now
+from ha.clock import now, seconds_left
 from ha.coordination import Coordination, OwnerNode, ServerInfo
 from ha.placement import move_targets
+from ha.reach import without_way_to
 from jobserver.model import ContextRecord, ContextState
 from jobserver.model.errors import MoveRefused, NotFound
 from jobserver.owner.registry import ContextRegistry
@@ -19,6 +20,9 @@ from jobserver.service.owners import Owners
 from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
+
+MENDED = 5.0
+"""Seconds that a move waits for a way between the two servers: one that was just mended is not announced yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +66,7 @@ class Switchover:
         began = now()
         node = self._owner(context)
         targets = [self._chosen(to, node)] if to is not None else self._targets(context.id, node)
+        await self._check_way(node.server, targets[0])
         for target in targets[:-1]:
             try:
                 return await self._move(context, node, target, grace, keep_driver, began)
@@ -104,6 +109,13 @@ class Switchover:
         if info.draining:
             raise MoveRefused(f"server {to} is draining: choose another, or undrain it")
         return to
+
+    async def _check_way(self, owner: str, to: str) -> None:
+        deadline = now() + MENDED
+        while cut := without_way_to(to, self._coordination.servers).get(owner):
+            if not seconds_left(deadline):
+                raise MoveRefused(f"server {owner} cannot reach server {to} at {cut.address}: {cut.why}")
+            await self._registry.change(seconds_left(deadline))
 
     def _targets(self, context_id: str, node: OwnerNode) -> list[str]:
         owners = self._coordination.owners.values()

@@ -19,6 +19,7 @@ from checkpoint import layout
 from checkpoint.errors import CheckpointError, Trouble
 from checkpoint.files import FileStore
 from ha.coordination import Coordination, Link
+from ha.reach import concerning, unreached_by
 from jobserver.model.errors import JobServerError
 from jobserver.model.listing import JobQuery
 from jobserver.owner.registry import ContextRegistry
@@ -83,7 +84,10 @@ class Vitals:
         self._asked_at = 0.0
 
     async def health(self) -> Health:
-        """Down without SQL. Degraded without ZooKeeper or the checkpoint store, or when SQL or that store can only be read."""
+        """Down without SQL. Degraded without ZooKeeper or the checkpoint store, or when SQL or that store can only be read.
+
+        Degraded also while something cannot be reached between machines, or a context of this server has no executors.
+        """
         down, files = await asyncio.gather(self._without_sql(), self._without_files())
         unwritten = None if down is not None else await self._store.write_trouble()
         if unwritten is not None:
@@ -94,7 +98,12 @@ class Vitals:
         zookeeper = None
         if self._coordination.link is not Link.CONNECTED:
             zookeeper = "ZooKeeper does not answer: running contexts go on, but none can change its owner"
-        return Health(down, tuple(reason for reason in (zookeeper, unwritten, files) if reason is not None))
+        parts = [reason for reason in (zookeeper, unwritten, files) if reason is not None]
+        return Health(down, (*parts, *concerning(self._me, self._coordination.servers), *self._starved()))
+
+    def _starved(self) -> list[str]:
+        me = self._coordination.servers.get(self._me)
+        return [one.sentence for one in me.starved] if me else []
 
     def gauges(self) -> list[Gauge]:
         """Numbers of what this server does now. Asks nobody."""
@@ -117,6 +126,14 @@ class Vitals:
             Gauge("leader", "1 while this server leads.", float(leads)),
             Gauge("zookeeper_connected", "1 while ZooKeeper answers this server.", float(link)),
             *self._sleep_gauges(),
+            Gauge(
+                "unreachable",
+                "Servers, and machines with drivers, that this server cannot connect to.",
+                len(unreached_by(self._me, self._coordination.servers)),
+            ),
+            Gauge(
+                "contexts_without_executors", "Contexts of this server that get none.", len(self._starved())
+            ),
             *self._store_gauges(),
         ]
 

@@ -1,4 +1,4 @@
-"""Announces to the other servers what this one has ready, and how far its drain is."""
+"""Announces to the other servers what this one has ready, how far its drain is, and what troubles it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import logging
 from dataclasses import dataclass, replace
 
-from ha.coordination import Coordination, ServerInfo
+from ha.coordination import Coordination, ServerInfo, Starved, Unreachable
 from ha.errors import HaError
 from jobserver.standby.hot import HotStandbys
 from jobserver.standby.pool import DriverPool
@@ -54,6 +54,12 @@ class Announcer:
         """Announces `ServerInfo.awake`."""
         self._awake = contexts
         self._changed.set()
+
+    def troubles(self, unreachable: tuple[Unreachable, ...], starved: tuple[Starved, ...]) -> None:
+        """Announces what this server cannot reach, and which of its contexts have no executors."""
+        if (unreachable, starved) != (self._me.unreachable, self._me.starved):
+            self._me = replace(self._me, unreachable=unreachable, starved=starved)
+            self._changed.set()
 
     async def run(self) -> None:
         """Announces until cancelled."""

@@ -11,9 +11,12 @@ from jobserver.model.launch_spec import LaunchSpec
 from jobserver.peers.questions import GiveHotDriver, GiveWarmDriver, Peers, Question
 from jobserver.standby.hot import HotStandbys
 from jobserver.standby.link import Connect, LinkBroken
-from jobserver.standby.pool import CONNECT_TIMEOUT, StartedDriver
+from jobserver.standby.pool import StartedDriver
 
 log = logging.getLogger(__name__)
+
+CONNECT_TIMEOUT = 2.5
+"""Seconds to connect to a driver that was given: a takeover waits meanwhile."""
 
 
 class GivenDrivers:

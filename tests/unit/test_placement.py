@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from ha.coordination import OwnerNode, ServerInfo
-from ha.placement import place, rebalancing, standby_order, standby_rank
+from dataclasses import replace
+
+from ha.coordination import OwnerNode, ServerInfo, Unreachable
+from ha.placement import move_targets, place, rebalancing, standby_order, standby_rank
 
 
 def servers(*names, draining=()):
@@ -70,3 +72,15 @@ def test_rebalancing_passes_over_servers_that_drain_or_are_gone():
     cluster = servers("a", "b", "c", draining=("c",))
     assert rebalancing(cluster, owned(a=1, b=1)) is None, "c takes nothing"
     assert rebalancing(cluster, owned(a=1, b=1, c=5, gone=5)) is None, "c empties itself"
+
+
+def test_a_move_prefers_a_server_with_a_driver_ready_to_an_empty_one():
+    cluster = servers("owner", "empty", "warm", "hot")
+    cluster["warm"] = replace(cluster["warm"], warm=1)
+    cluster["hot"] = replace(cluster["hot"], hot=("c",))
+    owners = [OwnerNode("c1", "warm", "i-warm", 1), OwnerNode("c2", "hot", "i-hot", 1)]
+    assert move_targets("c", cluster, owners, "owner") == ["hot", "warm", "empty"]
+    cluster["owner"] = replace(
+        cluster["owner"], unreachable=(Unreachable("server", "hot", "http://x", "silent"),)
+    )
+    assert move_targets("c", cluster, owners, "owner") == ["warm", "empty", "hot"]

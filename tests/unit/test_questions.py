@@ -13,7 +13,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from yarl import URL
 
-from jobserver.api.internal import internal_routes
+from jobserver.api.internal import add_detours, internal_routes
 from jobserver.model import (
     BinaryRef,
     BinaryType,
@@ -290,3 +290,17 @@ async def test_a_question_that_release_190e955_did_not_have_is_told_from_a_serve
         with pytest.raises(NotUnderstood):
             await peers.ask(str(server.make_url("")).rstrip("/"), Move("c1", 5.0, False, 60.0))
         await peers.close()
+
+
+@pytest.mark.parametrize("one", BY_CALL, ids=named)
+async def test_a_question_and_its_answer_are_the_same_through_a_third_server(one):
+    asked, peers = [], HttpPeers("s")
+    async with answering(one, asked) as owner:
+        urls = {"owner": str(owner.make_url("")).rstrip("/")}
+        app, internal = web.Application(), internal_routes(None, "s")
+        add_detours(internal, lambda server, question: peers.ask(urls[server], question))
+        app.add_subapp("/internal", internal)
+        async with TestServer(app, host="127.0.0.1") as third:
+            answer = await answer_of(peers, str(third.make_url("/internal/via/owner")), one.question)
+            await peers.close()
+    assert (asked, answer) == ([one.question], expected(one))

@@ -144,7 +144,7 @@ async def test_a_watch_looks_at_once_and_again_whatever_it_meets(
 
 def vitals_of(files: FileStore, watch: WriteWatch) -> Vitals:
     store = SimpleNamespace(find_jobs=AsyncMock(return_value=[]), write_trouble=AsyncMock(return_value=None))
-    coordination = SimpleNamespace(link=Link.CONNECTED)
+    coordination = SimpleNamespace(link=Link.CONNECTED, servers={})
     return Vitals("s1", store, coordination, files, None, None, watch)  # type: ignore[arg-type]
 
 

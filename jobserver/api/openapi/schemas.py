@@ -88,6 +88,7 @@ SCHEMAS: dict[str, Schema] = {
         owner={**nullable(TEXT), "description": "Who owns it under this epoch; null while it changes hands."},
         standbys=array({"type": "object"}),
         lastFailover=nullable(record({"at": TEXT, "kind": TEXT, "seconds": NUMBER}, damage=array(TEXT))),
+        trouble={**TEXT, "description": "Only while it has no executors: what to do about it."},
         data=nullable(
             record(
                 {
@@ -200,7 +201,8 @@ SCHEMAS: dict[str, Schema] = {
                 **array({"type": "object"}),
                 "description": "`state` is `drained` when a draining server owns no context and no driver that it answers for "
                 "is left on its machine. `leaving`: contexts that keep it from that; `kept_drivers`: those whose drivers "
-                "stay there because the drain was asked to keep them.",
+                "stay there because the drain was asked to keep them. `unreachable`: the servers and drivers that it "
+                "cannot connect to, each with `kind`, `name`, `address`, `why`, `via`, and all of it as `text`.",
             },
             "leader": nullable(TEXT),
             "gone": {
@@ -209,7 +211,8 @@ SCHEMAS: dict[str, Schema] = {
             },
             "contexts": {
                 **array({"type": "object"}),
-                "description": "`owner` is who owns a context under the `epoch` beside it; null while it changes hands.",
+                "description": "`owner` is who owns a context under the `epoch` beside it; null while it changes hands. "
+                "`trouble` is a sentence while it has no executors.",
             },
         }
     ),

@@ -1,0 +1,62 @@
+"""Reads from what the servers announce who cannot reach whom, and puts it into sentences. Pure.
+
+This serves operators and detours only. It proves no death, and moves no context.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from ha.coordination import ServerInfo, Unreachable
+
+Servers = Mapping[str, ServerInfo]
+
+
+def sentence(by: str, what: Unreachable) -> str:
+    """That server `by` cannot reach something, where, why, and what follows."""
+    where = f"at {what.address}: {what.why}"
+    if what.kind == "driver":
+        return (
+            f"server {by} cannot reach the driver of context {what.name} {where}; so it could not take it over with its "
+            "running jobs: check driver.host, and open driver.ports between all servers"
+        )
+    if what.name == by:
+        return f"server {by} cannot reach itself {where}; check its server.advertise"
+    then = (
+        f"it asks through server {what.via}"
+        if what.via
+        else "jobs get there through the database, more slowly"
+    )
+    return f"server {by} cannot reach server {what.name} {where}; {then}"
+
+
+def unreached_by(server: str, servers: Servers) -> list[Unreachable]:
+    """What a server cannot reach.
+
+    Its own address counts only while it is alone, or others cannot reach it either: behind address translation a machine often
+    cannot connect to the address at which all others reach it.
+    """
+    found = servers[server].unreachable if server in servers else ()
+    if len(servers) == 1 or _missing(server, servers):
+        return list(found)
+    return [one for one in found if not _is_server(one, server)]
+
+
+def concerning(server: str, servers: Servers) -> list[str]:
+    """Sentences about what a server cannot reach, and about those who cannot reach it."""
+    own = [sentence(server, one) for one in unreached_by(server, servers)]
+    return own + [sentence(by, one) for by, one in _missing(server, servers).items()]
+
+
+def without_way_to(server: str, servers: Servers) -> dict[str, Unreachable]:
+    """The others that cannot ask a server anything, not even through a third one, by id."""
+    return {by: one for by, one in _missing(server, servers).items() if one.via is None}
+
+
+def _missing(server: str, servers: Servers) -> dict[str, Unreachable]:
+    others = sorted(servers.keys() - {server})
+    return {by: one for by in others for one in servers[by].unreachable if _is_server(one, server)}
+
+
+def _is_server(what: Unreachable, server: str) -> bool:
+    return (what.kind, what.name) == ("server", server)

@@ -1,0 +1,223 @@
+"""Finds the way to each other server, and sends questions along it: directly, or through a third server that reaches both.
+
+Each second every server is asked which life of it answers. When that answer is late or wrong, the same is asked through the
+others, and the first that brings the right answer becomes the detour. A frozen server answers on no way, so it gets none.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from ha.clock import now
+from ha.coordination import ServerInfo, Unreachable
+from jobserver.model.errors import OwnerUnavailable
+from jobserver.peers.questions import (
+    Answer,
+    Follow,
+    GiveHotDriver,
+    GiveWarmDriver,
+    Incarnation,
+    LookAt,
+    Peers,
+    Question,
+    Submit,
+)
+
+EVERY = 1.0
+"""Seconds between an answer and the next question."""
+LATE = 0.5
+"""Seconds without an answer after which a detour is looked for."""
+PATIENCE = 2.0
+"""Seconds after which the question has failed."""
+LASTING = 3.0
+"""Seconds for which questions must fail, two at least, before that is told: a server that restarts is no news."""
+SILENT = "no answer in time"
+
+_REPEATABLE = (Submit, Follow, LookAt)
+"""Questions whose callers read SQL and ask again, so that nothing is lost by giving them up early."""
+_FOR_DRIVERS = (GiveHotDriver, GiveWarmDriver)
+"""Questions that take no detour: the driver would be on a machine that cannot be reached."""
+
+
+class NoWay(OwnerUnavailable):
+    """The server has not been reached for seconds, so it was not asked."""
+
+
+@dataclass(slots=True)
+class _Way:
+    """To one life of a server. `fault`: why the last direct question failed; `since`: when the first in a row was asked."""
+
+    to: ServerInfo
+    via: ServerInfo | None = None
+    fault: str | None = None
+    since: float | None = None
+    lasting: bool = False
+    waiting: dict[asyncio.Timeout, Question[Any]] = field(default_factory=dict)
+
+    def give_up(self, kinds: tuple[type, ...] = (Question,)) -> None:
+        """Ends the wait for the answers to such questions."""
+        for limit, question in self.waiting.items():
+            if isinstance(question, kinds) and not limit.expired():
+                limit.reschedule(now())
+
+
+class Ways:
+    """The port `Peers` on top of another that knows the direct way only. Belongs to the event loop."""
+
+    def __init__(self, me: ServerInfo, direct: Peers) -> None:
+        self._me = me
+        self._direct = direct
+        self._ways: dict[str, _Way] = {}
+        self._trying: dict[str, asyncio.Task[None]] = {}
+
+    def watch(self, servers: Mapping[str, ServerInfo]) -> None:
+        """Keeps a way to each of these servers, and to no others."""
+        lives = {info.incarnation: info for info in servers.values()}
+        for life in self._ways.keys() - lives.keys():
+            self._trying.pop(life).cancel()
+            gone = self._ways.pop(life)
+            if gone.fault == SILENT:  # its machine is off: no kernel will end the connections to it
+                gone.give_up()
+        for life in lives.keys() - self._ways.keys():
+            way = self._ways[life] = _Way(lives[life])
+            self._trying[life] = asyncio.create_task(self._keep_trying(way), name=f"way-to-{way.to.id}")
+
+    @property
+    def unreachable(self) -> list[Unreachable]:
+        """The servers that have not been reached directly for seconds; this one, too, if its own address is wrong."""
+        return [
+            Unreachable("server", way.to.id, way.to.url, way.fault, way.via.id if way.via else None)
+            for way in sorted(self._ways.values(), key=lambda way: way.to.id)
+            if way.lasting and way.fault
+        ]
+
+    # Questions
+
+    async def ask(self, url: str, question: Question[Answer]) -> Answer:
+        """See `Peers`."""
+        ways = [way for way in self._ways.values() if way.to.url == url]
+        if not ways:
+            return await self._direct.ask(url, question)
+        # where two servers advertise one address, it is that of the one which answers there
+        way = min(ways, key=lambda one: one.fault is not None)
+        try:
+            async with asyncio.timeout(None) as limit:
+                way.waiting[limit] = question
+                return await self._direct.ask(_url_for(question, way), question)
+        except TimeoutError as error:
+            raise OwnerUnavailable(f"server {way.to.id} cannot be reached at {url} any more") from error
+        finally:
+            del way.waiting[limit]
+
+    async def pass_on(self, server: str, question: Question[Answer]) -> Answer:
+        """Asks a server on behalf of another, and only directly: so no question goes round in circles."""
+        for way in self._ways.values():
+            if way.to.id == server:
+                return await self._direct.ask(way.to.url, question)
+        raise OwnerUnavailable(f"server {server} is not known here")
+
+    # Finding the way
+
+    async def _keep_trying(self, way: _Way) -> None:
+        while True:
+            await self._try(way)
+            if way.to.id == self._me.id and way.fault is None:
+                return  # its own address is right
+            await asyncio.sleep(EVERY)
+
+    async def _try(self, way: _Way) -> None:
+        asked = now()
+        async with asyncio.TaskGroup() as tasks:
+            direct = tasks.create_task(self._fault(way.to.url, way.to))
+            await asyncio.wait([direct], timeout=LATE)
+            if direct.done() and direct.result() is None:
+                way.fault = None
+            else:
+                search = tasks.create_task(self._find_detour(way))
+                way.fault = await direct
+                if way.fault is None:
+                    search.cancel()
+        if way.fault is None:
+            way.via, way.since, way.lasting = None, None, False
+        elif way.since is None:
+            way.since = asked
+        elif now() - way.since >= LASTING:
+            way.lasting = True
+            if way.via is None:
+                way.give_up(_REPEATABLE)
+
+    async def _find_detour(self, way: _Way) -> None:
+        """Keeps the detour that it has for as long as that works."""
+        if way.via is not None and await self._leads_there(way.via, way.to):
+            return
+        before, way.via = way.via, await self._quickest_third(way.to)
+        if way.via != before:
+            way.give_up(_REPEATABLE)
+
+    async def _quickest_third(self, to: ServerInfo) -> ServerInfo | None:
+        reached = [way.to for way in self._ways.values() if way.fault is None]
+        thirds = [third for third in reached if third.id not in (to.id, self._me.id)]
+        tries = [asyncio.create_task(self._leads_there(third, to)) for third in thirds]
+        try:
+            for tried in asyncio.as_completed(tries):
+                if third := await tried:
+                    return third
+            return None
+        finally:
+            for task in tries:
+                task.cancel()
+
+    async def _leads_there(self, third: ServerInfo, to: ServerInfo) -> ServerInfo | None:
+        return third if await self._fault(_detour(third, to), to) is None else None
+
+    async def _fault(self, url: str, expected: ServerInfo) -> str | None:
+        """Why this life of the server does not answer at the URL; None if it does."""
+        try:
+            async with asyncio.timeout(PATIENCE):
+                life = await self._direct.ask(url, Incarnation(PATIENCE))
+        except (TimeoutError, OwnerUnavailable) as error:
+            return reason_of(error)
+        if life == expected.incarnation:
+            return None
+        other = self._ways.get(life)
+        return f"server {other.to.id} answers there" if other else "another server answers there"
+
+
+def _url_for(question: Question[Any], way: _Way) -> str:
+    """Where the question is sent. Raises NoWay and OwnerUnavailable for those that had better not be sent."""
+    if way.via is not None and isinstance(question, Submit):
+        # the caller accepts the job itself, and its `Follow` tells the owner
+        raise OwnerUnavailable(f"new jobs take no detour to server {way.to.id}")
+    if way.via is not None and not isinstance(question, _FOR_DRIVERS):
+        return _detour(way.via, way.to)
+    if way.lasting and (way.via is not None or isinstance(question, _REPEATABLE)):
+        raise NoWay(f"server {way.to.id} cannot be reached at {way.to.url}: {way.fault}")
+    return way.to.url
+
+
+def _detour(third: ServerInfo, to: ServerInfo) -> str:
+    """A URL of the third server that stands for that of the other; `jobserver/api/internal.py` has its routes."""
+    return f"{third.url}/internal/via/{to.id}"
+
+
+def reason_of(error: BaseException) -> str:
+    """In a few words why a connection failed, from the error or from what caused it."""
+    cause: BaseException | None = error
+    while cause is not None:
+        match cause:
+            case TimeoutError():
+                return SILENT
+            case socket.gaierror():
+                return "the name is not known"
+            case ssl.SSLError():
+                return f"TLS fails ({cause})"
+            case OSError(errno=int(number)) if number > 0:
+                return os.strerror(number).lower()
+        cause = cause.__cause__
+    return str(error)

@@ -1,0 +1,85 @@
+"""Notices trouble between machines: servers and drivers that this server cannot reach, and its contexts without executors.
+
+It logs the beginning and the end of each, and announces them, so that every server can show them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+
+from ha.coordination import Coordination, ServerInfo, Starved, Unreachable
+from ha.reach import sentence, without_way_to
+from jobserver.model.errors import JobServerError
+from jobserver.owner.registry import ContextRegistry
+from jobserver.peers.ways import Ways
+from jobserver.standby.far_drivers import FarDrivers
+
+log = logging.getLogger(__name__)
+
+EVERY = 0.5
+"""Most seconds between two looks at what was noticed."""
+JOBS_EVERY = 0.1
+"""Seconds between two looks for new jobs in SQL, while another server has no way to tell of them."""
+
+Announce = Callable[[tuple[Unreachable, ...], tuple[Starved, ...]], None]
+
+
+class Troubles:
+    """One per server."""
+
+    def __init__(
+        self,
+        me: ServerInfo,
+        coordination: Coordination,
+        registry: ContextRegistry,
+        ways: Ways,
+        drivers: FarDrivers,
+        announce: Announce,
+    ) -> None:
+        self._me = me
+        self._coordination = coordination
+        self._registry = registry
+        self._ways = ways
+        self._drivers = drivers
+        self._announce = announce
+        self._logged: set[str] = set()
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._drivers.run())
+                tasks.create_task(self._fetch_jobs())
+                while True:
+                    self._ways.watch(self._coordination.servers)
+                    self._tell()
+                    await self._registry.change(EVERY)
+        finally:
+            self._ways.watch({})
+
+    def _tell(self) -> None:
+        unreachable = (*self._ways.unreachable, *self._drivers.unreachable)
+        starved = tuple(one for keeper in self._registry.owned() if (one := keeper.watch.starved))
+        self._announce(unreachable, starved)
+        found = {f"{one.address} cannot be reached": sentence(self._me.id, one) for one in unreachable}
+        found |= {f"context {one.context_id} has no executors": one.sentence for one in starved}
+        for begun in sorted(found.keys() - self._logged):
+            log.warning("%s", found[begun])
+        for ended in sorted(self._logged - found.keys()):
+            log.info("this trouble is over: %s", ended)
+        self._logged = set(found)
+
+    async def _fetch_jobs(self) -> None:
+        """A server without a way to this one accepts jobs for its contexts itself. They must not wait for the next sweep."""
+        while True:
+            if not without_way_to(self._me.id, self._coordination.servers):
+                await self._registry.change(EVERY)
+                continue
+            for keeper in self._registry.owned():
+                with contextlib.suppress(JobServerError):  # the sweep tells of trouble with SQL
+                    if keeper.jobs is not None:
+                        await keeper.jobs.sweep()
+            await asyncio.sleep(JOBS_EVERY)

@@ -1,0 +1,76 @@
+"""Tries whether this server can connect to the drivers on other machines, before a takeover depends on it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+
+from ha.coordination import Coordination, Unreachable
+from jobserver.model import ContextState, DriverRecord
+from jobserver.model.errors import JobServerError
+from jobserver.peers.ways import PATIENCE, reason_of
+from jobserver.standby.link import Connect, LinkBroken
+from jobserver.store.metadata import Metadata
+
+EVERY = 3.0
+"""Seconds between two rounds."""
+ALL_EVERY = 20
+"""Drivers that were reached are tried again in one of so many rounds."""
+
+
+class FarDrivers:
+    """`unreachable`: one driver of each machine that failed in two rounds; one that has died is replaced sooner."""
+
+    def __init__(
+        self,
+        coordination: Coordination,
+        store: Metadata,
+        connect: Connect,
+        runs_here: Callable[[DriverRecord], bool],
+    ) -> None:
+        self._coordination = coordination
+        self._store = store
+        self._connect = connect
+        self._runs_here = runs_here
+        self._faults: dict[str, str | None] = {}
+        self._rounds = 0
+        self.unreachable: list[Unreachable] = []
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            await asyncio.sleep(EVERY)
+            with contextlib.suppress(JobServerError):  # SQL is away, which tells nothing of drivers
+                await self.look()
+
+    async def look(self) -> None:
+        """One round. Raises StoreUnavailable."""
+        self._rounds += 1
+        drivers = await self._far()
+        faults = await asyncio.gather(*(self._fault(driver) for _, driver in drivers))
+        before, self._faults = self._faults, {}
+        by_machine = {}
+        for (context, driver), why in zip(drivers, faults, strict=True):
+            self._faults[driver.driver_id] = why
+            if why and before.get(driver.driver_id):
+                by_machine[driver.host] = Unreachable("driver", context, f"{driver.host}:{driver.port}", why)
+        self.unreachable = list(by_machine.values())
+
+    async def _far(self) -> list[tuple[str, DriverRecord]]:
+        """The drivers on other machines, each with the name of its context."""
+        if len({info.host for info in self._coordination.servers.values()}) < 2:
+            return []
+        running = [one for one in await self._store.active_contexts() if one.state is ContextState.RUNNING]
+        return [(one.name, one.driver) for one in running if one.driver and not self._runs_here(one.driver)]
+
+    async def _fault(self, driver: DriverRecord) -> str | None:
+        reached_before = self._faults.get(driver.driver_id, "") is None
+        if reached_before and self._rounds % ALL_EVERY:
+            return None
+        try:
+            link = await self._connect(driver, timeout=PATIENCE)
+        except LinkBroken as error:
+            return reason_of(error)
+        await link.close()
+        return None
