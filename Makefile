@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
 
-.PHONY: setup demo drill fences test spark35 sim deployment check format bench package lock settings clean
+.PHONY: setup demo drill fences test spark35 sim deployment hosts check format bench package lock settings clean
 
 setup: $(STAMP)
 
@@ -50,6 +50,10 @@ sim: setup
 # upgrade is from an archive of that commit. One part: PART="-k push"
 deployment: setup $(if $(FROM),build/$(FROM)/dist)
 	FROM=$(FROM) $(PYTEST) -o "pythonpath=. tests/integration" tests/deployment $(PART)
+
+# The cluster of docs/machines.md with Spark and HDFS, on hosts made of namespaces. It needs root.
+hosts: setup
+	$(PYTEST) --capture=no -vv tests/hosts $(PART)
 
 # An archive of another commit by today's recipe
 build/%/dist:

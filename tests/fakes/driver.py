@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import socket
 import ssl
 from collections.abc import Callable
 
@@ -64,8 +65,12 @@ class FakeDriver:
         self._thawed = asyncio.Event()
         self._thawed.set()
 
-    async def start(self) -> None:
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
+    async def start(self, listening: socket.socket | None = None) -> None:
+        listening = listening or socket.create_server(("127.0.0.1", 0))
+        listening = socket.socket(
+            proto=socket.IPPROTO_TCP, fileno=listening.detach()
+        )  # so asyncio sets TCP_NODELAY
+        self._server = await asyncio.start_server(self._serve, sock=listening)
         port = self._server.sockets[0].getsockname()[1]
         old = self.record
         self.record = DriverRecord(

@@ -15,7 +15,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from ha.processes import own_start_ticks
+from jobserver.driver.config import parse
 from jobserver.driver.lifetime import Lifetime
+from jobserver.driver.listener import listening_socket
 from jobserver.model import AttemptRef, OutcomeKind
 from jobserver.model.protocol import Message
 from jobserver.model.tls import accepting
@@ -67,9 +69,10 @@ async def live(config: dict[str, object], ready: int) -> None:
     driver.record = replace(driver.record, driver_id=str(config["driver_id"]), secret=str(config["secret"]))
     if "tls_cert" in config:
         driver.tls = accepting(str(config["tls_cert"]), str(config["tls_key"]))
-    await driver.start()
+    given = parse(config)
+    await driver.start(listening_socket(given.bind_host, given.port_range))
     line = {
-        "host": "127.0.0.1",
+        "host": given.reached_at,
         "port": driver.record.port,
         "pid": os.getpid(),
         "pid_started": own_start_ticks(),
