@@ -399,14 +399,15 @@ class Driver:
         return self._registry.flush(limit) if self._registry else True
 
     def rest(self, limit: float) -> dict[str, list[str]]:
-        """Flush, and tell what speaks against ending this driver: see `rest` in `protocol.py`."""
+        """Flush and sweep, and tell what speaks against ending this driver: see `rest` in `protocol.py`."""
         # before the flush: a build that ends after it may leave an update that is not sealed
         going_on = {
             "named objects that are being built": self._jobs.served.registry.being_built(),
             "streaming queries": unsaved.streams(self.spark),
             "jobs whose output is not stored yet": self.logs.unstored(),
         }
-        unsealed = [] if self.flush(limit) else ["updates of named objects that could not be sealed yet"]
+        sealed = self._jobs.served.registry.rest(limit)
+        unsealed = [] if sealed else ["updates of named objects that could not be sealed yet"]
         return {"busy": unsaved.phrases(going_on) + unsealed, "unsaved": self._jobs.unsaved()}
 
     @property

@@ -182,3 +182,15 @@ def test_a_write_of_sparks_that_fails_says_so_in_the_stores_words_if_that_is_in_
         shelf.write_frame(Unwritable(), "progress/job/1-1")
     assert "200 lines of Java" in str(caught.value.__context__ or caught.value)
     assert files.content == {}
+
+
+def test_old_versions_go_although_each_driver_makes_one_update_and_falls_asleep(tmp_path):
+    nights = SWEEP_EVERY + 20
+    for epoch in range(1, nights + 1):
+        woken = Context(tmp_path, epoch, filed=True, fill_caches=False)
+        woken.registry.update("sales", lambda epoch=epoch: lambda: f"night {epoch}", SYNC, LIMIT)
+        assert woken.registry.rest(LIMIT)
+        assert not woken.journal.unswept
+    assert len(woken.files.names("ctx/objects/sales")) <= SWEEP_EVERY
+    last = Context(tmp_path, nights + 1, filed=True, fill_caches=False)
+    assert last.registry.get("sales", LIMIT)() == f"night {nights}"

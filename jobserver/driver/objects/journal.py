@@ -81,6 +81,7 @@ class Journal:
         self._changed = threading.Condition()
         self._adoptions = 0
         self._commits = 0
+        self._swept_commits = 0
         self.sweep_due: Callable[[], None] = lambda: None
 
     @property
@@ -163,9 +164,16 @@ class Journal:
         """The higher epoch in which another driver has sealed a manifest, if any: then this driver can never go on."""
         return self._writer.replaced_by()
 
+    @property
+    def unswept(self) -> bool:
+        """Whether this driver has committed something since its last whole sweep began."""
+        return self._commits > self._swept_commits
+
     def sweep(self, in_use: set[str]) -> None:
         """Remove files that nothing needs. `in_use`: versions and paths to keep. Raises CheckpointError."""
+        commits = self._commits
         removed = self._writer.sweep(in_use)
+        self._swept_commits = commits
         if removed:
             log.info("swept %d paths of context %s", len(removed), self.folder.context_id)
 

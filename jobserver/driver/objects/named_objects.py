@@ -332,6 +332,13 @@ class Registry:
         """Wait until async objects are sealed, for at most `limit` seconds; whether they are."""
         return self._seals.late.flush(limit)
 
+    def rest(self, limit: float) -> bool:
+        """The same, and then sweep: the drivers of a context that sleeps often never make enough commits for a sweep."""
+        sealed = self.flush(limit)
+        if sealed and self._journal and self._journal.unswept:
+            self._sweep()
+        return sealed
+
     def _shown(self, name: str) -> dict[str, Any]:
         """An object as clients see it. The caller holds the lock."""
         held, damage = self._versions.held(name), self._versions.damage(name)
