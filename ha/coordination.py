@@ -50,6 +50,7 @@ class ServerInfo:
     * `kept`, while it drains: ids of contexts whose driver stays on its machine, because that was asked for.
     * `unreachable`: what it cannot connect to. `starved`: its contexts that have no executors.
     * `awake`: ids of its contexts that do not sleep. None: none of its contexts sleeps.
+    * `knows_sleep`: false for a server of an earlier release, which wakes each context that it takes.
     """
 
     id: str
@@ -70,6 +71,7 @@ class ServerInfo:
     unreachable: tuple[Unreachable, ...] = ()
     starved: tuple[Starved, ...] = ()
     awake: tuple[str, ...] | None = None
+    knows_sleep: bool = True
 
     def lets_sleep(self, context_id: str) -> bool:
         """Whether this context, which the server owns, sleeps. A hint for what to do first: only SQL knows."""

@@ -39,7 +39,7 @@ def server_of(data: bytes) -> ServerInfo:
     lists = {key: tuple(values.get(key, ())) for key in ("hot", "readying", "leaving", "kept")}
     if values.get("awake") is not None:
         lists["awake"] = tuple(values["awake"])
-    return ServerInfo(**{**values, **lists})
+    return ServerInfo(**{**values, **lists, "knows_sleep": "awake" in values})
 
 
 def _known(kind: type, plain: dict[str, Any]) -> dict[str, Any]:

@@ -129,7 +129,8 @@ def rebalancing(
 
     Counts either those that are `asleep` or those that are awake: one kind does not make up for the other.
     """
-    held: dict[str, list[str]] = {name: [] for name, info in servers.items() if not info.draining}
+    able = [name for name, info in servers.items() if not info.draining and (info.knows_sleep or not asleep)]
+    held: dict[str, list[str]] = {name: [] for name in able}
     for node in owners:
         if node.server in held and servers[node.server].lets_sleep(node.context_id) == asleep:
             held[node.server].append(node.context_id)
