@@ -25,6 +25,7 @@ from tests.fakes.one_server import OneServer
             "",
             "there is no context setting python.fresh-process; did you mean python.fresh-processes?",
         ),
+        ("POST /contexts/{new}?idle_timeout=5m", "", "did you mean idle-timeout?"),
         ("POST /contexts/{new}", "max-job = 3", "did you mean max-jobs?"),
         ("POST /contexts/{new}", "spark.context-settings.max-job = 3", "did you mean max-jobs?"),
         ("POST /contexts/{new}", "max-job = 3, spark.context-settings { x = 1 }", "did you mean max-jobs?"),
@@ -49,6 +50,15 @@ async def test_names_of_their_own_are_taken_in_queries_settings_and_blocks(
     assert behind.created_with[name].items() >= {"colour": "blue", "max-rows": 3}.items()
     job = await rest("POST", f"/jobs?context={name}&sql=select+1&because=x", "contex = 1, jobserver.own = 2")
     assert job.status == 202
+
+
+@pytest.mark.parametrize("own", ["hive.timeout", "pool.idle-timeout", "start-step", "free-memory"])
+async def test_a_setting_for_jobs_that_resembles_one_of_ours_is_taken(
+    rest: Rest, behind: OneServer, own: str
+) -> None:
+    name = unique("c")
+    assert (await rest("POST", f"/contexts/{name}?{own}=5")).status == 200
+    assert behind.created_with[name][own] == "5"
 
 
 async def test_settings_of_a_context_count_at_the_root_of_the_body_too(rest: Rest, behind: OneServer) -> None:

@@ -26,6 +26,9 @@ CONTEXT_SETTINGS = (
 """Settings of a context that have one name. The last three are those of old clients, without effect."""
 _FAMILIES = ("spark.", "passthrough.", "hadoop.", "launcher.", "streaming.")
 """What other settings of a context begin with: these are for Spark and Hadoop to know."""
+_COMMON = ("idle-timeout", "start-asleep", "reuse-memory")
+"""Settings that look like many which contexts have for their jobs: `hive.timeout`, `start-step`, `free-memory`. Only a name with
+the very same letters is taken for one of these."""
 
 
 def check_spelling(what: str, names: Iterable[str], known: Collection[str]) -> None:
@@ -43,8 +46,9 @@ def check_settings(names: Iterable[str]) -> None:
 
 def nearest(name: str, known: Iterable[str]) -> str | None:
     """The known name that was probably meant. Capitals, hyphens, underscores and dots make no difference."""
-    plain = {_plain(each): each for each in known}
-    found = difflib.get_close_matches(_plain(name[:100]), plain, n=1, cutoff=ALIKE)
+    letters = _plain(name[:100])
+    plain = {_plain(each): each for each in known if each not in _COMMON or _plain(each) == letters}
+    found = difflib.get_close_matches(letters, plain, n=1, cutoff=ALIKE)
     return plain[found[0]] if found else None
 
 
