@@ -124,7 +124,6 @@ def without_licence(parts: Mapping[str, Files]) -> list[str]:
 def ours(root: Path, packages: Iterable[str]) -> Files:
     """The project's own files: code, commands, settings, examples. `deploy/bin` becomes `bin`."""
     folders = {**{f"lib/{name}": name for name in packages}, "bin": "deploy/bin", "deploy": "deploy"}
-    # the second is what `jobserver demo` runs; in the source tree it is a link to the first
     folders |= {"examples": "examples"}
     found = {
         f"{place}/{path.relative_to(root / folder)}": path
