@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
 
-.PHONY: setup demo drill fences test spark35 sim deployment hosts check format bench package lock settings clean
+.PHONY: setup demo drill fences test spark35 sim deployment hosts check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -90,6 +90,10 @@ lock: setup
 # config/ and the tables of docs/settings.md are made from jobserver/settings/model.py.
 settings: setup
 	$(BIN)/python -m jobserver.settings.document config docs/settings.md
+
+pictures: setup
+	PAGE_PICTURES=build/pictures $(PYTEST) tests/integration/test_page
+	cp $(addprefix build/pictures/,ask.png job.png cluster.png) docs/pictures
 
 clean:
 	rm -rf build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -78,6 +78,7 @@ HANDLERS: dict[Route, Handler] = {
     Route.LIST_TOKENS: tokens.list_tokens,
     Route.POST_TOKEN: tokens.post_token,
     Route.DELETE_TOKEN: tokens.delete_token,
+    Route.GET_SUBMISSION: history.job_submission,
     Route.LIST_CONFIGS: saved.list_configs,
     Route.GET_CONFIG: saved.get_config,
     Route.PUT_CONFIG: saved.put_config,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import timedelta
 from typing import Any
 
@@ -30,6 +31,20 @@ async def job_history(call: Call) -> Answer:
             }
             for move in moves
         ]
+    )
+
+
+async def job_submission(call: Call) -> Answer:
+    """GET /jobs/<id>/submission: who has submitted what, which the job's configuration need not say."""
+    job = await call.service.jobs.find(call.name)
+    spec = job.spec
+    what = (
+        {"cp": [binary.name for binary in spec.binaries]}
+        if spec.sql is None
+        else {"sql": spec.sql.text, "args": json.loads(spec.sql.args)}
+    )
+    return json_answer(
+        {"principal": job.principal, **what, "pool": spec.pool.value, "onFailover": spec.on_failover.value}
     )
 
 

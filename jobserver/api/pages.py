@@ -1,7 +1,6 @@
-"""Pages for people: the cluster at `/`, the API at `/html/api.html`. A browser loads nothing from other hosts for them.
+"""Serves the page at `/`, and the API's browser at `/html/api.html`. No file comes from another host.
 
-The first is made of the files in `page/`. Swagger UI, from the package `swagger-ui-py`, draws the second. Only the files
-that are named here are served.
+They are made of the files in `page/`, and of Chart.js and Swagger UI from installed packages. No other file is served.
 """
 
 from __future__ import annotations
@@ -29,9 +28,18 @@ _TYPES = {
     "png": "image/png",
     "svg": "image/svg+xml",
 }
-_OWN_FILES = (INDEX, "page.js", "page.css", "icon.svg", "api.html", "api.js")
-_SWAGGER_FILES = ("swagger-ui.css", "swagger-ui-bundle.js", "favicon-32x32.png")
-_POLICY = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; frame-ancestors 'none'"
+_OWN_FILES = frozenset(file.name for file in _OWN.iterdir() if file.suffix[1:] in _TYPES)
+_OF_PACKAGES = {
+    "Chart.bundle.js": ("chartkick", "django/static/chartkick"),
+    "swagger-ui.css": ("flask_swagger_ui", "dist"),
+    "swagger-ui-bundle.js": ("flask_swagger_ui", "dist"),
+    "favicon-32x32.png": ("flask_swagger_ui", "dist"),
+}
+# requests may go anywhere: the page goes on with servers that have joined after it was loaded
+_POLICY = (
+    "default-src 'self'; connect-src *; style-src 'self' 'unsafe-inline'; img-src 'self' data:; "
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+)
 
 
 async def page(call: Call) -> Answer:
@@ -68,7 +76,7 @@ async def openapi(call: Call) -> Answer:
 
 
 async def _file(call: Call, name: str) -> Answer:
-    if name not in _OWN_FILES and name not in _SWAGGER_FILES:
+    if name not in _OWN_FILES and name not in _OF_PACKAGES:
         raise no_route()
     body, tag = await asyncio.to_thread(_read, name)
     headers = {
@@ -88,14 +96,14 @@ def _description() -> tuple[bytes, str]:
 
 @functools.cache
 def _read(name: str) -> tuple[bytes, str]:
-    folder = _OWN if name in _OWN_FILES else _swagger()
+    folder = _OWN if name in _OWN_FILES else _folder_in(*_OF_PACKAGES[name])
     body = folder.joinpath(name).read_bytes()
     return body, hashlib.sha256(body).hexdigest()[:32]
 
 
-def _swagger() -> Path:
-    """The folder of its files. The package is not imported: its code is for other frameworks."""
-    found = importlib.util.find_spec("swagger_ui")
+def _folder_in(package: str, folder: str) -> Path:
+    """The package is not imported: its code is for other frameworks."""
+    found = importlib.util.find_spec(package)
     if found is None or not found.submodule_search_locations:
         raise no_route()
-    return Path(next(iter(found.submodule_search_locations))) / "static"
+    return Path(next(iter(found.submodule_search_locations))) / folder

@@ -39,7 +39,7 @@ class TimelineWriter:
 
     def add(self, entry: Operation) -> None:
         """The entry will be written soon."""
-        self._waiting.append(entry)
+        self._waiting.append(timeline.with_drain(entry, self._coordination.servers))
 
     async def run(self) -> None:
         """Writes until it is cancelled."""

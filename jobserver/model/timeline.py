@@ -6,6 +6,7 @@ Its entries are operations that nobody ordered. They are kept and removed togeth
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from enum import StrEnum
 
@@ -26,17 +27,19 @@ class Kind(StrEnum):
 
 
 OF_SERVERS = (Kind.JOINED, Kind.STOPPED, Kind.LOST)
+_DIED = "the process of its owner has ended"
+_VANISHED = "its owner stopped, gave it up, or lost its session with ZooKeeper"
 
 
 def cause_after(cause: str | None, event: Event) -> str | None:
     """Why a context needs a takeover, after one more event. `cause`: what was known before it."""
     match event:
-        case OwnerDead(node=node):
-            return f"the process of {node.server} has ended"
+        case OwnerDead():
+            return _DIED
         case TakeOverAsked(node=node):
             return f"{node.server} handed it over"
         case OwnerVanished():
-            return cause or "its owner stopped, gave it up, or lost its session with ZooKeeper"
+            return _DIED if cause == _DIED else _VANISHED
         case DriverLost(why=why):
             return f"its driver was lost: {why}"
         case OwnerSeen():
@@ -56,6 +59,14 @@ def of_context(name: str, failover: Failover, source: str | None, cause: str | N
         "damage": list(failover.damage),
     }
     return Operation(failover.at, NOBODY, kind.value, name, detail)
+
+
+def with_drain(entry: Operation, living: Mapping[str, ServerInfo]) -> Operation:
+    """Names the drain as the cause of a move away from a server that drains."""
+    source = living.get(entry.detail["from"]) if entry.action == Kind.MOVE else None
+    if source is None or not source.draining:
+        return entry
+    return replace(entry, detail={**entry.detail, "why": f"{source.id} was being drained"})
 
 
 def of_server(kind: Kind, server: ServerInfo, at: datetime) -> Operation:

@@ -70,3 +70,10 @@ async def test_a_crash_is_told_once_though_the_server_was_back_before_the_databa
     other = await behind.cluster.start("server-2")
     found = await written(rest, other, behind.server, behind.server)
     assert [one["kind"] for one in found if one["server"] == "server-2"] == ["joined", "lost", "joined"]
+
+
+async def test_a_move_of_a_drain_says_so(rest, behind):
+    await rest.context()
+    other = await behind.cluster.start("server-2")
+    await rest("POST", "/cluster/server-1/drain")
+    assert (await takeovers(rest, other, 1))[0]["why"] == "server-1 was being drained"

@@ -271,6 +271,11 @@ OPERATIONS: dict[Route, Operation] = {
     Route.DELETE_TOKEN: Operation(
         "tokens", "Withdraws the token whose id is in the path.", (Reply(200, "Withdrawn.", _OK),)
     ),
+    Route.GET_SUBMISSION: Operation(
+        "jobs",
+        "Who has submitted a job, and its uploads or its statement.",
+        (Reply(200, "The submission.", ref("Submission")),),
+    ),
     Route.LIST_CONFIGS: Operation(
         "configs",
         "Saved configurations by name, without their bodies.",

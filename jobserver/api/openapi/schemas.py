@@ -192,6 +192,9 @@ SCHEMAS: dict[str, Schema] = {
         steps={"type": "object", "additionalProperties": NUMBER},
         damage=array(TEXT),
     ),
+    "Submission": record(
+        {"principal": TEXT, "pool": TEXT, "onFailover": TEXT}, cp=array(TEXT), sql=TEXT, args=ARGS
+    ),
     "Me": record({"name": nullable(TEXT), "permissions": array(TEXT)}),
     "Pass": record({"pass": TEXT, "servers": array(TEXT)}),
     "DataFile": record({"result": record({"filename": TEXT})}),

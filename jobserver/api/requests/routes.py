@@ -46,6 +46,7 @@ class Route(StrEnum):
     LIST_TOKENS = "list_tokens"
     POST_TOKEN = "post_token"
     DELETE_TOKEN = "delete_token"
+    GET_SUBMISSION = "get_submission"
     LIST_CONFIGS = "list_configs"
     GET_CONFIG = "get_config"
     PUT_CONFIG = "put_config"
@@ -145,6 +146,7 @@ _TABLE: dict[str, tuple[str, dict[tuple[str, _Shape], Route]]] = {
             ("DELETE", _ONE): Route.DELETE_JOB,
             ("DELETE", ()): Route.DELETE_JOBS,
             ("GET", ("*", "history")): Route.GET_JOB_HISTORY,
+            ("GET", ("*", "submission")): Route.GET_SUBMISSION,
         },
     ),
     "tokens": (
@@ -299,6 +301,7 @@ NEEDS: dict[Route, str | None] = {
     Route.LIST_TOKENS: ANY_USER,
     Route.POST_TOKEN: ANY_USER,
     Route.DELETE_TOKEN: ANY_USER,
+    Route.GET_SUBMISSION: "jobs:read",
     Route.LIST_CONFIGS: "jobs:read",
     Route.GET_CONFIG: "jobs:read",
     Route.PUT_CONFIG: "jobs:start",

@@ -1,0 +1,93 @@
+// The cluster: servers, contexts, and what has happened to them.
+
+import { askCreate, contextList, graceField } from "./contexts.js";
+import { action, confirm } from "./dialogs.js";
+import { h, update } from "./dom.js";
+import { count, moment, path, withQuery } from "./format.js";
+import { follow, get, request } from "./requests.js";
+import { timelineCard } from "./timeline.js";
+import { may } from "./user.js";
+import { button, card, checkbox, pill, row, soft, toneOf, warning } from "./widgets.js";
+
+export function clusterView({ signal }) {
+  const [servers, contexts, health] = [h("ul.servers", { "aria-label": "Servers" }), h("div"), h("div.stack")];
+  const trouble = follow(signal, async () => {
+    const cluster = await (may("cluster:read") ? get("cluster", { signal }) : onlyContexts(signal));
+    update(
+      servers,
+      cluster.servers.map((server) => living(server, cluster)),
+      cluster.gone?.map(gone),
+    );
+    update(contexts, contextList(cluster));
+    const troubles = [
+      ...cluster.servers.flatMap((server) => server.unreachable ?? []).map(({ text }) => text),
+      ...cluster.contexts.flatMap((context) => context.trouble ?? []),
+      ...((await get("healthz", { signal })).degraded ?? []),
+    ];
+    update(
+      health,
+      [...new Set(troubles)].map((text) => warning(text)),
+    );
+  });
+  return [
+    trouble,
+    health,
+    servers,
+    card("Contexts", contexts, may("contexts:start") && button("New context", askCreate)),
+    may("cluster:read") && timelineCard(signal),
+  ];
+}
+
+async function onlyContexts(signal) {
+  const names = await get("contexts", { signal });
+  return { servers: [], contexts: await Promise.all(names.map((name) => get(path`contexts/${name}`, { signal }))) };
+}
+
+function tile({ id, state }, role, ...lines) {
+  return h(`li.card.${toneOf(state)}`, { "aria-label": id }, row(h("h2", id), h("small.gap", role), pill(state)), lines);
+}
+
+function living(server, { leader, contexts }) {
+  const owned = contexts.filter((context) => context.owner === server.id).map((context) => context.name);
+  const order =
+    server.state === "alive"
+      ? button("Drain", () => askDrain(server.id, owned))
+      : action("Undrain", () => request("POST", path`cluster/${server.id}/undrain`));
+  const holds = [
+    count(server.contexts, "context"),
+    server.asleep && `${server.asleep} asleep`,
+    server.hot_standbys && count(server.hot_standbys, "hot standby"),
+    server.warm_drivers && count(server.warm_drivers, "warm driver"),
+  ];
+  return tile(
+    server,
+    server.id === leader && "leader",
+    soft(holds.filter(Boolean).join(" · ")),
+    server.leaving.length > 0 && h("p.waiting", `Still to leave: ${server.leaving.join(", ")}`),
+    server.kept_drivers.length > 0 && soft(`Drivers that stay on its machine: ${server.kept_drivers.join(", ")}`),
+    server.unreachable?.map(({ kind, name }) => pill(`cannot reach ${kind} ${name}`, "warn")),
+    row(h("a.gap", { href: server.url }, server.url), may("cluster:move") && order),
+  );
+}
+
+const gone = (server) => tile(server, null, soft("Gone since ", moment(server.since)), row(soft(server.url)));
+
+function askDrain(id, owned) {
+  confirm({
+    title: `Drain ${id}?`,
+    body: [
+      h(
+        "p",
+        owned.length ? `These contexts move to other servers: ${owned.join(", ")}.` : "It owns no context.",
+        " It gets no new ones until you undrain it.",
+      ),
+      graceField(),
+      checkbox("keep", "Keep the drivers running on its machine"),
+    ],
+    verb: "Drain",
+    async act({ grace, keep }) {
+      await request("POST", withQuery(path`cluster/${id}/drain`, { grace, "keep-drivers": keep && "true" }));
+      return `${id} is being drained.`;
+    },
+  });
+}

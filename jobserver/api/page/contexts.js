@@ -1,0 +1,150 @@
+// Contexts: their list, the choice of one, and how they are created, moved and deleted.
+
+import { confirm, tell } from "./dialogs.js";
+import { fill, h } from "./dom.js";
+import { bytes, count, duration, path, withQuery } from "./format.js";
+import { get, request } from "./requests.js";
+import { may } from "./user.js";
+import { button, checkbox, code, field, list, pill, row, select, soft, toneOf } from "./widgets.js";
+
+/** A control named `context`, with a method `choose`. A name that does not run stays chosen: no job goes to another unasked. */
+export async function contextChoice(chosen) {
+  const names = may("contexts:read") ? await get("contexts") : null;
+  const control = names
+    ? select([...names, ["", "a new one for this job"]], names[0], { name: "context" })
+    : h("input", { name: "context" });
+  control.choose = (name) => {
+    if (names && ![...control.options].some(({ value }) => value === name))
+      control.add(new Option(`${name} (not running)`, name));
+    control.value = name;
+  };
+  if (chosen) control.choose(chosen);
+  return control;
+}
+
+export function contextList({ contexts, servers }) {
+  return list(
+    contexts,
+    {
+      Context: ({ name }) => h("strong", name),
+      State: (context) => row(stateOf(context), context.trouble && pill("in trouble", "bad")),
+      Owner: ({ owner, epoch }) => [owner ?? "nobody", " ", h("small", `epoch ${epoch}`)],
+      Standbys: ({ standbys }) => (standbys.length ? row(standbys.map(standbyOf)) : soft("none")),
+      "": (context) =>
+        actionsOf(
+          context,
+          servers.filter(({ id, state }) => state === "alive" && id !== context.owner),
+        ),
+    },
+    "No context runs.",
+  );
+}
+
+function stateOf({ state, asleep }) {
+  if (asleep) return h("span", { title: "It has no driver now. Its next job wakes it." }, pill("asleep"));
+  return pill(state, state === "RUNNING" ? "good" : undefined);
+}
+
+const READINESS = { hot: "A driver has the context's data", warm: "A driver is started", cold: "A driver would have to start" };
+
+function standbyOf({ server, mode, rehearsed }) {
+  const readiness = mode === "hot" ? `hot, ${rehearsed ? "ready" : "getting ready"}` : mode;
+  return h(`span.pill.${toneOf(mode)}`, { title: READINESS[mode] }, `${server} ${readiness}`);
+}
+
+function actionsOf(context, targets) {
+  const { name } = context;
+  return row(
+    may("jobs:start") && h("a.button", { href: withQuery("#/ask", { context: name }) }, "Ask"),
+    may("jobs:read") && h("a.button", { href: withQuery("#/jobs", { context: name }) }, "Jobs"),
+    may("cluster:move") && targets.length > 0 && button("Move", () => askMove(name, targets)),
+    may("contexts:delete") && button("Delete", () => askDelete(context)),
+  );
+}
+
+export function askCreate() {
+  confirm({
+    title: "New context",
+    body: [
+      field("Name", h("input", { name: "name", required: true, autocapitalize: "off" })),
+      field(
+        "Settings",
+        h("textarea", { name: "body", rows: 4, spellcheck: "false", placeholder: "standby = hot\nmax-jobs = 8" }),
+        "JSON or HOCON; may be empty.",
+      ),
+    ],
+    verb: "Create",
+    act: ({ name, body }) => request("POST", path`contexts/${name}`, { body }).then(() => `${name} runs.`),
+  });
+}
+
+export function graceField() {
+  return field(
+    "Time for running jobs",
+    h("input", { name: "grace", placeholder: "as configured; or 30s, 5m" }),
+    "Jobs that have not ended by then run again.",
+  );
+}
+
+function askMove(name, targets) {
+  confirm({
+    title: `Move ${name}`,
+    body: [
+      field("To", select([["", "the best placed server"], ...targets.map(({ id }) => id)], "", { name: "to" })),
+      graceField(),
+      checkbox("keep", "Keep the driver: only the owner changes, and jobs run on"),
+    ],
+    verb: "Move",
+    async act({ to, grace, keep }) {
+      const moved = await request(
+        "POST",
+        withQuery(path`contexts/${name}/switchover`, { to, grace, "keep-driver": keep && "true" }),
+      );
+      return `${name} has moved to ${moved.to} in ${duration(moved.seconds)}.`;
+    },
+  });
+}
+
+function askDelete({ name, id, asleep }) {
+  const [jobs, data] = [h("span"), h("span")];
+  // the question stands without these details: a broken context must be deletable
+  const detail = (place, found) =>
+    found.then(
+      (text) => fill(place, `: ${text}`),
+      () => fill(place, " (they cannot be listed now)"),
+    );
+  if (may("jobs:read")) detail(jobs, unfinishedJobs(name));
+  if (may("contexts:read") && !asleep) detail(data, namedObjects(name)); // the list would wake it
+  confirm({
+    title: `Delete ${name}?`,
+    body: [
+      h("ul", h("li", "Its unfinished jobs end", jobs), h("li", h("strong", "Its named objects are removed for good"), data)),
+      checkbox("keep", "Keep the named objects for a new context"),
+    ],
+    verb: "Delete",
+    danger: true,
+    async act({ keep }) {
+      const ended = await request("DELETE", withQuery(path`contexts/${name}`, { "keep-checkpoint": keep && "true" }));
+      if (keep)
+        tell(
+          `The data of ${name} is kept`,
+          h("p", "A new context starts with it if it has this setting:"),
+          code(`restore-from = "${id}"`),
+        );
+      return ended ? `${name} has ended.` : `${name} is stopping.`;
+    },
+  });
+}
+
+async function unfinishedJobs(context) {
+  const lists = ["running", "queued", "restarting"].map((status) => get(withQuery("jobs", { context, status, limit: 10_000 })));
+  return count((await Promise.all(lists)).flat().length, "job");
+}
+
+async function namedObjects(context) {
+  const objects = await get(path`contexts/${context}/objects`);
+  const named = objects.slice(0, 10).map((object) => (object.bytes ? `${object.name} (${bytes(object.bytes)})` : object.name));
+  return (
+    (named.join(", ") || "it has none") + (objects.length > named.length ? ` and ${objects.length - named.length} more` : "")
+  );
+}

@@ -1,0 +1,149 @@
+// The page of one job. It is followed until the job has ended.
+
+import { action } from "./dialogs.js";
+import { fill, h, update } from "./dom.js";
+import { problem, Refusal } from "./errors.js";
+import { moment, parse, path, withQuery } from "./format.js";
+import { hasEnded, killButton, reusedPill, timeTaken, titleOf } from "./jobs.js";
+import { jobOutput } from "./output.js";
+import { PARQUET } from "./queries.js";
+import { exactly, follow, get } from "./requests.js";
+import { rowsView } from "./rows.js";
+import { may } from "./user.js";
+import { card, code, heading, nothing, pill, row, save, soft, toneOf, warning } from "./widgets.js";
+
+const LONGEST_RESULT = 4_000_000;
+
+export async function jobView({ id, signal }) {
+  const address = path`jobs/${id}`;
+  const [config, submission] = await Promise.all(
+    ["config", "submission"].map((part) => get(`${address}/${part}`, { signal, read: exactly })),
+  );
+  const [head, state, attempts] = [h("div"), h("div"), h("ol.timeline")];
+  const { sql } = submission;
+  const output = jobOutput(id, signal);
+  const trouble = follow(
+    signal,
+    async () => {
+      const job = await get(address, { signal, read: readJob }); // first: after its end, the rest is complete
+      const [progress, moves] = await Promise.all([
+        get(`${address}/progress`, { signal }),
+        get(`${address}/history`, { signal }),
+      ]);
+      update(head, headOf(job, submission));
+      update(attempts, moves.map(moveOf));
+      if (hasEnded(job)) fill(state, outcomeOf(job));
+      else update(state, card("Progress", h("div.stack", barsOf(progress))));
+      await output.read(progress.attempt);
+      return hasEnded(job);
+    },
+    700,
+  );
+  return [
+    head,
+    trouble,
+    h(
+      "div.columns",
+      h("div.stack", sql && card("Statement", code(sql)), state, output.element),
+      h("aside.stack", card("Attempts", attempts), card("Configuration", code(JSON.stringify(config, null, 2)))),
+    ),
+  ];
+}
+
+/** A job; with `tooLong` in place of a result that would choke the browser. The result is the last key. */
+async function readJob(response) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let text = "";
+  while (text.length <= LONGEST_RESULT) {
+    const { value, done } = await reader.read();
+    if (done) return parse(text);
+    text += value;
+  }
+  await reader.cancel();
+  return { ...parse(`${text.slice(0, text.indexOf(',"result":'))}}`), tooLong: true };
+}
+
+function headOf(job, { principal, cp, sql, args, pool, onFailover }) {
+  const { context, classPath: main, jobId } = job;
+  const again = sql
+    ? withQuery("#/ask", { context, sql, args: JSON.stringify(args) })
+    : withQuery("#/run", { context, main, cp: cp.join(","), pool, onFailover, like: jobId });
+  return [
+    heading(
+      [titleOf(job), pill(job.status), job.reused && reusedPill()],
+      may("jobs:start") && h("a.button", { href: again }, "Edit and run again"),
+      killButton(job),
+    ),
+    h(
+      "p.soft",
+      "In ",
+      h("a", { href: withQuery("#/jobs", { context }) }, context),
+      " · started ",
+      moment(job.startTime),
+      ` by ${principal} · ${timeTaken(job)} · `,
+      h("span.mono", jobId),
+    ),
+  ];
+}
+
+function barsOf({ status, fraction, message, stages, tasks, activeStages }) {
+  if (status === "QUEUED") return h("p.waiting", "It waits for a free slot in its context.");
+  if (status === "RESTARTING") return h("p.waiting", "It waits for its next attempt.");
+  const percent = Math.round(fraction * 100);
+  return [
+    fraction === null
+      ? h("p.waiting", message || "Running …")
+      : bar(message || "Job", { done: percent, total: 100 }, `${percent}%`),
+    tasks.total > 0 && [bar("Stages", stages), bar("Tasks", tasks)],
+    activeStages.map((stage) => bar(`Stage ${stage.id}: ${stage.name.replace(/ at \S*\//, " at ")}`, stage.tasks)),
+  ];
+}
+
+function bar(label, { total, done, active = 0, failed = 0 }, text) {
+  const said =
+    text ?? [`${done} of ${total}`, active && `${active} running`, failed && `${failed} failed`].filter(Boolean).join(" · ");
+  const part = (kind, number) => h(`span.${kind}`, { style: `width: ${(100 * number) / (total || 1)}%` });
+  return h(
+    "div",
+    row(h("span.gap", label), h(failed ? "small.bad" : "small", said)),
+    h(
+      "div.bar",
+      { role: "progressbar", "aria-label": label, "aria-valuenow": done, "aria-valuemax": total },
+      part("done", done),
+      part("active", active),
+    ),
+  );
+}
+
+function moveOf({ state, attempt, server, at, reason }) {
+  return h(
+    `li.${toneOf(state)}`,
+    row(h("strong.gap", state.toLowerCase()), soft(moment(at))),
+    state === "RUNNING" && h("p.soft", `attempt ${attempt} on ${server}`),
+    reason && h("small", reason.split("\n")[0]),
+  );
+}
+
+function outcomeOf({ jobId, status, result, tooLong }) {
+  if (status !== "FINISHED")
+    return card(status === "ERROR" ? "Error" : "Killed", problem(new Refusal(result ?? "No reason is known.")));
+  if (result === undefined && !tooLong) return card("Result", nothing("The result is no longer kept."));
+  const body = tooLong ? nothing("The result is too large to show here.") : resultOf(result);
+  return card(
+    "Result",
+    h("div.stack", body),
+    action("Download result", () => download(jobId)),
+  );
+}
+
+function resultOf(result) {
+  const isFrame = result?.schema?.every?.((column) => column?.name && column.type) && result.rows?.every?.(Array.isArray);
+  if (!isFrame) return code(typeof result === "string" ? result : JSON.stringify(result, null, 2));
+  return [result.truncated && warning("The query has more rows than this job has kept."), rowsView(result)];
+}
+
+async function download(id) {
+  const headers = { Accept: `${PARQUET}, application/vnd.apache.arrow.stream, application/json;q=0.5` };
+  const file = await get(path`jobs/${id}/result`, { headers, read: (response) => response.blob() });
+  save(`${id}.${/parquet|arrow|json/.exec(file.type)[0]}`, file);
+}

@@ -1,0 +1,66 @@
+// The list of jobs, and what it shares with the page of one.
+
+import { confirm } from "./dialogs.js";
+import { h, update } from "./dom.js";
+import { duration, moment, path, withQuery } from "./format.js";
+import { follow, get, request } from "./requests.js";
+import { may } from "./user.js";
+import { button, card, form, list, pill, row, switches } from "./widgets.js";
+
+const STATES = ["all", "running", "queued", "restarting", "finished", "error", "killed"];
+
+export const hasEnded = (job) => ["FINISHED", "ERROR", "KILLED"].includes(job.status);
+export const titleOf = (job) => (job.classPath === "sql" ? "SQL query" : job.classPath);
+export const timeTaken = (job) =>
+  duration(hasEnded(job) ? parseFloat(job.duration) : (Date.now() - new Date(job.startTime)) / 1000);
+export const reusedPill = () => h("span", { title: "An earlier answer: its data has not changed since." }, pill("reused"));
+
+export function killButton(job) {
+  return (
+    !hasEnded(job) &&
+    may("jobs:delete") &&
+    button("Kill", () =>
+      confirm({
+        title: `Kill ${titleOf(job)}?`,
+        body: h("p", `Job ${job.jobId} ends and does not run again. What it has written so far stays.`),
+        verb: "Kill",
+        danger: true,
+        act: () => request("DELETE", path`jobs/${job.jobId}`).then(() => "The job has ended."),
+      }),
+    )
+  );
+}
+
+const COLUMNS = {
+  Job: (job) =>
+    h("a", { href: path`#/jobs/${job.jobId}` }, h("strong", titleOf(job)), " ", h("small.mono", job.jobId.slice(0, 8))),
+  State: (job) => row(pill(job.status), job.reused && reusedPill()),
+  Context: (job) => job.context,
+  Started: (job) => moment(job.startTime),
+  Time: timeTaken,
+  "": killButton,
+};
+
+export function jobsView({ query: { status, context, cursor }, signal }) {
+  const place = h("div.stack");
+  const address = (change) => withQuery("#/jobs", { status, context, ...change });
+  const read = async (response) => [await response.json(), /[?&]cursor=([^&>]+)/.exec(response.headers.get("Link"))?.[1]];
+  const trouble = follow(signal, async () => {
+    const [jobs, next] = await get(withQuery("jobs", { status, context, cursor }), { signal, read });
+    update(
+      place,
+      list(jobs, COLUMNS, "No such jobs."),
+      row(
+        cursor && h("a", { href: address() }, "Newest"),
+        next && h("a", { href: address({ cursor: decodeURIComponent(next) }) }, "Older"),
+      ),
+    );
+  });
+  const go = (change) => (location.hash = address(change));
+  return card(
+    "Jobs",
+    [trouble, place],
+    switches(STATES, status ?? "all", (state) => go({ status: state !== "all" && state })),
+    form(go, h("input", { type: "search", name: "context", value: context, placeholder: "Context", "aria-label": "Context" })),
+  );
+}

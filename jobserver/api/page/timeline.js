@@ -1,0 +1,54 @@
+// Failovers and moves with their cause and duration, and servers that came and went.
+
+import { h, update } from "./dom.js";
+import { duration, moment } from "./format.js";
+import { changed, follow, get } from "./requests.js";
+import { button, card, nothing, row, soft, toneOf } from "./widgets.js";
+
+const OF_SERVERS = { joined: "joined", stopped: "was stopped", lost: "was lost" };
+const DRIVERS = {
+  adopted: "The driver ran on.",
+  hot: "A hot standby took over.",
+  warm: "A warm driver loaded the checkpoint.",
+  cold: "A new driver loaded the checkpoint.",
+};
+
+export function timelineCard(signal) {
+  const place = h("div");
+  let limit = 15;
+  const more = () => {
+    limit *= 4;
+    changed();
+  };
+  const trouble = follow(signal, async () => {
+    const entries = await get(`timeline?limit=${limit}`, { signal });
+    update(
+      place,
+      entries.length ? h("ol.timeline", entries.map(entryOf)) : nothing("Nothing has happened."),
+      entries.length === limit && button("Show more", more),
+    );
+  });
+  return card("Timeline", [trouble, place], h("small", "last 30 days"));
+}
+
+function entryOf(entry) {
+  const what = entry.context ? takeover(entry) : h("p", h("strong", entry.server), ` ${OF_SERVERS[entry.kind]}`);
+  return h(`li.${toneOf(entry.kind)}`, row(h("div.gap", what), soft(moment(entry.at))));
+}
+
+function takeover({ kind, context, from, server, how, why, seconds, steps, damage }) {
+  const way =
+    from === server ? `was restarted on ${server}` : `${kind === "move" ? "moved" : "failed over"} from ${from} to ${server}`;
+  return [
+    h("p", h("strong", context), ` ${way} in `, h("strong", duration(seconds))),
+    h("p.soft", `Because ${why}. `, DRIVERS[how.split("-").pop()]),
+    stepsOf(Object.entries(steps)),
+    damage.map((text) => h("p.message.bad", text)),
+  ];
+}
+
+function stepsOf(steps) {
+  const said = steps.map(([step, seconds]) => `${step} ${duration(seconds)}`);
+  const parts = steps.map(([, seconds], at) => h("span", { title: said[at], style: `flex-grow: ${seconds * 10_000}` }));
+  return row(h("div.steps", parts), h("small", said.join(" · ")));
+}

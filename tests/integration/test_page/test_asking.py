@@ -1,0 +1,114 @@
+"""What an analyst does on the page."""
+
+import csv
+import json
+
+import pyarrow.parquet
+from signals import kill_server
+
+from test_page.tab import shows, there_are
+
+BY_MONTH = """select month,
+       sum(amount) filter (where region = 'north') as north,
+       sum(amount) filter (where region = 'south') as south
+from sales where amount >= :least
+group by month order by month"""
+DRAWN = "canvas => Chart.getChart(canvas).data.datasets.map(one => [one.label, one.data])"
+
+
+async def test_named_data_is_explored_and_values_are_shown_as_they_are(visit):
+    tab = await visit("ask")
+    await shows(tab.card("Named data"), "sales 24,000 rows", "KB", "amountinteger", "version", "rates")
+    await tab.click("Select from sales")
+    await tab.click("Run query")
+    await there_are(100, tab.card("Answer").locator("tbody tr"))
+    await tab.ask("select 9007199254740993, '<b>:x</b>', null, cast(struct(1) as struct<a:int>) -- :y")
+    await tab.cells("9007199254740993", "<b>:x</b>", "NULL", "[1]")
+    await there_are(0, tab.card("Query").locator("input"))
+    await tab.ask("selec 1")
+    await shows(tab.card("Answer"), "[PARSE_SYNTAX_ERROR]")
+    assert "SparkJobInvalid" not in await tab.main.inner_text()
+
+
+async def test_a_query_is_saved_with_its_parameters_and_replaces_none_unasked(visit, live):
+    tab = await visit("ask")
+    await tab.field("SQL").fill("select :n + 1, :code")
+    await tab.field(":n").fill("1")
+    await tab.field(":code").fill('"7"')
+    await tab.click("Save")
+    await tab.field("Name").fill("next")
+    await tab.confirm("Save")
+    assert live.get("/queries/next")["args"] == {"n": 1, "code": "7"}
+    await tab.field("SQL").fill("")
+    await tab.click("next")
+    assert await tab.field(":code").input_value() == '"7"'
+    await tab.field(":n").fill("41")
+    await tab.click("Run query")
+    await tab.cells("42", "7")
+    await tab.click("Save")
+    await tab.click("Save", tab.dialog)
+    await shows(tab.dialog, "There is a query named next")
+    await tab.confirm("Close")
+    await tab.click("Delete next")
+    await tab.confirm("Delete")
+    assert live.ask("GET", "/queries/next").status == 404
+
+
+async def test_a_chart_is_shared_by_an_address_that_runs_nothing_by_itself(visit, live):
+    live.ask("PUT", "/queries/by-month", json.dumps({"sql": BY_MONTH, "args": {"least": 20}}))
+    tab = await visit(
+        "ask", permissions=["clipboard-read", "clipboard-write"], viewport={"width": 1240, "height": 980}
+    )
+    await tab.click("by-month")
+    await tab.click("Run query")
+    await tab.click("Bars")
+    job = live.get("/jobs")[0]["jobId"]
+    _, north, south = map(list, zip(*live.job(job)["result"]["rows"], strict=True))
+    assert await tab.page.locator("canvas").evaluate(DRAWN) == [["north", north], ["south", south]]
+    await tab.picture("ask")
+    await tab.click("Lines")
+    await tab.field("Show").select_option("south")
+    await tab.page.emulate_media(color_scheme="dark")
+    await tab.click("Share")
+    await shows(tab.page.locator("#notices"), "copied")
+    other = await visit((await tab.page.evaluate("navigator.clipboard.readText()")).partition("#/")[2])
+    await shows(other.main, "24,000 rows", "Run a query to see")
+    assert live.get("/jobs")[0]["jobId"] == job
+    await other.click("Run query")
+    assert await other.page.locator("canvas").evaluate(DRAWN) == [["south", south]]
+
+
+async def test_an_answer_that_is_cut_says_so_and_is_downloaded_whole(visit):
+    tab = await visit("ask")
+    await tab.ask("""select id, 'a,"ü"\\n' as text from sales order by id""")
+    await shows(tab.card("Answer"), "only the first 10,000 rows")
+    await tab.click("Show more")
+    await there_are(400, tab.card("Answer").locator("tbody tr"))
+    with (await tab.download("Download CSV")).open(newline="", encoding="utf-8") as file:
+        assert list(csv.reader(file)) == [["id", "text"], *([str(n), 'a,"ü"\n'] for n in range(24_000))]
+    assert pyarrow.parquet.read_metadata(await tab.download("Download Parquet")).num_rows == 24_000
+
+
+async def test_a_query_is_one_job_though_the_server_of_page_and_context_dies_under_it(visit, live):
+    owner = live.running("shop")["owner"]
+    tab = await visit("ask", server=owner)
+    await tab.ask("select reflect('java.lang.Thread', 'sleep', 600000L) from range(1)")
+    await tab.button("Stop").wait_for()
+    job = live.get("/jobs")[0]["jobId"]
+    kill_server(live, owner)
+    await shows(tab.banner, "The page goes on with")
+    live.agreed("shop")
+    await tab.click("Stop")
+    await shows(tab.card("Answer"), "The query was stopped.")
+    assert live.get("/jobs")[0]["jobId"] == job
+    await tab.ask("select count(*) from sales")
+    await tab.cells("24000")
+
+
+async def test_a_query_that_was_sent_to_a_silent_server_is_answered_by_another(visit):
+    tab = await visit("ask")
+    await shows(tab.card("Named data"), "sales")
+    await tab.page.route("http://localhost:*/**", lambda never_answered: None)
+    await tab.ask("select 5")
+    await tab.cells("5")
+    await shows(tab.banner, "The page goes on with")

@@ -1,0 +1,114 @@
+"""What needs no Spark: the page of one server without users, whose drivers are fakes."""
+
+import json
+from dataclasses import asdict
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from ha.coordination import Starved, Unreachable
+from jobserver.model.drills import Check, Score, Scorecard, Verdict
+from test_page.tab import shows, there_are
+from tests.contract.conftest import served
+from tests.fakes.one_server import one_server
+
+ATTEMPTS = """async (server) => {
+    const post = (path, options) => fetch(server + path, { method: "POST", ...options }).then((answer) => answer.status);
+    const headers = { "X-Page-Pass": "9999999999.00" };
+    return Promise.all(["/pass", "/contexts/c"].flatMap((path) => [post(path), post(path, { headers })]));
+}"""
+
+
+@pytest.fixture
+async def behind():
+    async with one_server() as server:
+        yield server
+
+
+@pytest.fixture
+async def rest(behind):
+    async with served(behind.service) as client:
+        yield client
+
+
+async def test_deleting_a_context_says_what_goes_with_it_and_offers_to_keep_the_data(rest, behind, new_tab):
+    tab = await new_tab(rest.base)
+    await tab.click("New context")
+    await tab.field("Name").fill("trial")
+    await tab.field("Settings").fill("max-jobs = 3")
+    await tab.confirm("Create")
+    assert behind.created_with["trial"]["max-jobs"] == 3
+    behind.driver.objects["rows"] = {
+        "name": "<i>rows</i>",
+        "kind": "dataframe",
+        "version": "1-1",
+        "bytes": 2500,
+    }
+    await rest("POST", f"/jobs?cp={await rest.upload()}&mainClass=contract_jobs.Sleeping&context=trial")
+    await tab.click("Delete")
+    await shows(tab.dialog, "unfinished jobs end: 1 job", "removed for good: <i>rows</i> (2.5 KB)")
+    await tab.picture("delete")
+    await tab.page.get_by_label("Keep the named objects").check()
+    await tab.click("Delete", tab.dialog)
+    await shows(tab.dialog, f'restore-from = "{next(iter(behind.store.contexts))}"')
+    await tab.confirm("Close")
+    await shows(tab.main, "No context runs.")
+    assert (await rest("GET", "/audit")).json[0]["detail"] == {"keep-checkpoint": "true"}
+
+
+async def test_a_page_without_any_server_says_so_and_recovers(rest, new_tab):
+    tab = await new_tab(rest.base)
+    await shows(tab.server("server-1"), "alive")
+    await tab.page.context.set_offline(True)
+    await shows(tab.banner, "No server answers")
+    name = await rest.context()
+    await tab.page.context.set_offline(False)
+    await shows(tab.card("Contexts"), name)
+    await there_are(0, tab.banner.locator("p"))
+
+
+async def test_a_foreign_page_in_the_browser_gets_no_pass_and_changes_nothing(rest, behind, new_tab):
+    async with TestServer(web.Application(), host="127.0.0.1") as foreign:
+        tab = await new_tab(str(foreign.make_url("/")))
+        assert await tab.page.evaluate(ATTEMPTS, rest.base) == [403] * 4
+    assert not behind.created_with
+
+
+async def test_looking_at_a_sleeping_context_does_not_wake_it(rest, behind, new_tab):
+    name = await rest.context("?start-asleep=true&idle-timeout=1h")
+    tab = await new_tab(rest.base)
+    await shows(tab.row(name), "asleep")
+    await tab.follow("Ask")
+    await shows(tab.card("Named data"), "is asleep")
+    assert not behind.cluster.launcher.living()
+    await tab.click("Wake it")
+    await shows(tab.card("Named data"), "None yet")
+    assert behind.cluster.launcher.living()
+
+
+async def test_the_last_scorecard_shows_the_evidence_of_what_failed(rest, behind, new_tab):
+    tab = await new_tab(f"{rest.base}/#/drills")
+    await shows(tab.main, "No failover was rehearsed")
+    bad = Verdict.FAILED
+    checks = (Check("updates", bad, "update 7 is missing"),)
+    drill = Score("kill-driver", 1, "Data stays.", "driver killed", 9.1, 80, 2, 0, 0.32, bad, bad, checks)
+    card = Scorecard("20260101T000000Z-1a2b", "2026-01-01T00:00:00Z", 9.1, 7, "1", bad, {}, (drill,))
+    await behind.service.scorecards.keep(json.dumps(asdict(card)).encode())
+    await tab.page.reload()
+    await shows(tab.row("kill-driver"), "320 ms", "2 of 80", "failed")
+    await tab.page.get_by_text("update 7 is missing").wait_for()
+    await tab.picture("drills")
+
+
+async def test_what_a_server_cannot_reach_and_a_context_without_executors_stand_out(rest, behind, new_tab):
+    context = await behind.service.contexts.create("far", {})
+    tab = await new_tab(rest.base)
+    await shows(tab.row("far"), "running")
+    unreachable = Unreachable("driver", "near", "h2:7000", "no answer in time")
+    behind.server.core.announcer.troubles(
+        (unreachable,), (Starved(context.id, "context far has no executors"),)
+    )
+    await shows(tab.server("server-1"), "cannot reach driver near")
+    await shows(tab.row("far"), "in trouble")
+    await shows(tab.main, "h2:7000: no answer in time", "context far has no executors")
