@@ -18,7 +18,7 @@ import { button, card, field, form, nothing, notice, row, soft, warning } from "
 export async function askView({ query, signal }) {
   const given = Object.keys(query).length ? query : JSON.parse(sessionStorage.getItem("draft") ?? "{}");
   const look = { view: given.view, x: given.x, y: given.y };
-  const context = await contextChoice(given.context);
+  const context = await contextChoice(given.adhoc ? "" : given.context || undefined);
   const editor = h("textarea", {
     rows: 6,
     spellcheck: "false",
@@ -49,7 +49,8 @@ export async function askView({ query, signal }) {
   function remember() {
     if (signal.aborted) return;
     const { args, ...rest } = asked();
-    const state = { ...rest, args: Object.keys(args).length ? JSON.stringify(args) : "", ...look };
+    const adhoc = !rest.context && context.length > 1; // chosen, though contexts run
+    const state = { ...rest, adhoc, args: Object.keys(args).length ? JSON.stringify(args) : "", ...look };
     sessionStorage.setItem("draft", JSON.stringify(state));
     history.replaceState(null, "", withQuery("#/ask", state));
   }

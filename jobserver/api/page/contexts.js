@@ -4,7 +4,7 @@ import { confirm, tell } from "./dialogs.js";
 import { fill, h } from "./dom.js";
 import { bytes, count, duration, path, withQuery } from "./format.js";
 import { get, request } from "./requests.js";
-import { may } from "./user.js";
+import { may, user } from "./user.js";
 import { button, checkbox, code, field, list, pill, row, select, soft, toneOf } from "./widgets.js";
 
 /** A control named `context`, with a method `choose`. A name that does not run stays chosen: no job goes to another unasked. */
@@ -13,13 +13,20 @@ export async function contextChoice(chosen) {
   const control = names
     ? select([...names, ["", "a new one for this job"]], names[0], { name: "context" })
     : h("input", { name: "context" });
-  control.choose = (name) => {
+  control.choose = (given) => {
+    const name = callersName(given, names ?? []);
     if (names && ![...control.options].some(({ value }) => value === name))
       control.add(new Option(`${name} (not running)`, name));
     control.value = name;
   };
-  if (chosen) control.choose(chosen);
+  if (chosen !== undefined) control.choose(chosen);
   return control;
+}
+
+/** Where each user has contexts of their own, lists say `ann~shop` for the one that ann's jobs must call `shop`. */
+function callersName(stored, names) {
+  const prefix = `${user.name?.replaceAll("~", "~~")}~`;
+  return names.includes(stored) ? stored : (names.find((name) => prefix + name === stored) ?? stored);
 }
 
 export function contextList({ contexts, servers }) {

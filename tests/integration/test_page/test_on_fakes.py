@@ -8,8 +8,12 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from ha.coordination import Starved, Unreachable
+from jobserver.api import ApiLimits
+from jobserver.api.requests.principals import UsersFile
 from jobserver.model.drills import Check, Score, Scorecard, Verdict
-from test_page.tab import shows, there_are
+from jobserver.model.proxy_users import ProxyUsers
+from jobserver.model.users import PasswordHash
+from test_page.tab import PASSWORD, shows, there_are
 from tests.contract.conftest import served
 from tests.fakes.one_server import one_server
 
@@ -112,3 +116,20 @@ async def test_what_a_server_cannot_reach_and_a_context_without_executors_stand_
     await shows(tab.server("server-1"), "cannot reach driver near")
     await shows(tab.row("far"), "in trouble")
     await shows(tab.main, "h2:7000: no answer in time", "context far has no executors")
+
+
+async def test_the_query_box_aims_at_the_context_that_was_meant(behind, new_tab, tmp_path):
+    ann = {"password": str(PasswordHash.of(PASSWORD, bytes(16))), "permissions": ["*"]}
+    (tmp_path / "users").write_text(json.dumps({"users": {"ann": ann}}))
+    for name in ("ann~first", "ann~second"):
+        await behind.service.contexts.create(name, {})
+    limits = ApiLimits(proxy_users=ProxyUsers.CALLER)
+    async with served(behind.service, limits, UsersFile(tmp_path / "users")) as rest:
+        tab = await new_tab(rest.base)
+        await tab.log_in("ann")
+        await tab.row("ann~second").get_by_role("link", name="Ask").click()
+        assert await tab.field("Context").input_value() == "second"
+        await tab.field("Context").select_option(label="a new one for this job")
+        await tab.page.reload()
+        assert await tab.field("Context").input_value() == ""
+        await tab.page.goto("about:blank")  # the server is about to close
