@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
 
-.PHONY: setup demo drill fences test spark35 sim deployment hosts check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences test spark35 sim reuse deployment hosts check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -45,6 +45,11 @@ SEEDS ?= 500
 FIRST ?= 1
 sim: setup
 	$(BIN)/python -m tests.sim --first $(FIRST) --seeds $(SEEDS) --keep build/broken-seeds
+
+# What `make test` tries of reused answers, at length.
+QUERIES ?= 100
+reuse: setup
+	REUSE_QUERIES=$(QUERIES) REUSE_SEED=$(FIRST) $(PYTEST) tests/integration/test_job_kinds/test_reuse*.py
 
 # deploy/ with real servers from real archives, in some ten minutes: upgrades, tasks that end, a push. With FROM=190e955 the first
 # upgrade is from an archive of that commit. One part: PART="-k push"

@@ -41,6 +41,8 @@ def in_list(job: ListedJob, zone: tzinfo | None = None) -> dict[str, object]:
     shown: dict[str, object] = _head(job, zone)
     shown["duration"] = duration(job.started_at or job.submitted_at, job.ended_at)
     shown["status"] = job.state.value
+    if job.reused:
+        shown["reused"] = True
     if job.state in _WITH_ERROR and job.error is not None:
         shown["result"] = error_value(job.error)
     return shown
@@ -93,7 +95,12 @@ def ended(job: JobRecord) -> Answer:
     """The answer to who waited for the end: the value of a finished job, else its state and error. Both are a 200."""
     if job.state is JobState.FINISHED:
         value = "" if job.result is None else f',"result":{job.result}'
-        return Answer(200, encoded(f'{{"jobId":{dumps(job.id)}{value}}}'), JSON)
+        return Answer(
+            200,
+            encoded(f'{{"jobId":{dumps(job.id)}{value}}}'),
+            JSON,
+            {"X-Reused": "true"} if job.reused else {},
+        )
     if not job.state.final:
         return error_answer(TimedOut(f"job {job.id} has not ended yet", job.id))
     return json_answer(

@@ -410,6 +410,7 @@ def sql(
     out: Annotated[
         Path | None, typer.Option(help="File for the rows: .parquet, .arrow or .json.", dir_okay=False)
     ] = None,
+    reuse: Annotated[bool, typer.Option(help="Take the known answer if the named data is unchanged.")] = True,
     timeout: TimeoutOption = None,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
@@ -420,7 +421,12 @@ def sql(
     from jobserver.client import Work
 
     config = {"args": jobs.arguments(arg)} if arg else {}
-    work = Work(sql=statement, context=context, config=config, parameters={"limit": limit})
+    work = Work(
+        sql=statement,
+        context=context,
+        config=config,
+        parameters={"limit": limit, "reuse": None if reuse else "false"},
+    )
     if out is not None:
         sys.exit(jobs.save(client(url), work, out, seconds=timeout, as_json=as_json))
     sys.exit(jobs.run(client(url), work, sync=True, seconds=timeout, as_json=as_json))

@@ -18,6 +18,7 @@ from jobserver.model import ContextRecord
 from jobserver.model.context_factories import check_factory
 from jobserver.model.errors import BadRequest
 from jobserver.model.launch_spec import LaunchSpec, flatten, launch_spec, whole_number
+from jobserver.model.reuse import reuse_memory
 from jobserver.model.sleep_settings import START_ASLEEP, SleepSettings, sleep_settings
 from jobserver.owner.jobs.context_jobs import JobsSettings
 from jobserver.settings import Settings, secret_of
@@ -162,6 +163,7 @@ def check_context(settings: Settings, chosen: Mapping[str, Any]) -> None:
             f"context setting {START_ASLEEP} needs the Spark settings, heap and Python of contexts.defaults: with others, a "
             f"driver has to show that it can start. Leave it out, and set a short idle-timeout"
         )
+    reuse_memory(flat)
     max_jobs(settings, chosen)
     mode = flat.get("standby", "cold")
     if mode not in MODES:

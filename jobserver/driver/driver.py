@@ -103,7 +103,7 @@ class Driver:
         """The warm-up is over and the driver waits: it has time to prepare sessions and a process for its first jobs."""
         self.yield_more()
         self._pool.prepare()
-        self._jobs.processes.prepare()
+        self._jobs.prepare()
 
     # the owner
 
@@ -242,7 +242,9 @@ class Driver:
         self.spark.executors.claim(replaces, self._later_epoch_began)
         if journal is not None:
             code = self._jobs.uploads.sources
-            QueryNotes(self.spark, journal.folder, lambda: self.binding.epoch, self._secret, code).begin()
+            QueryNotes(self.spark, journal.folder, lambda: self.binding.epoch, self._secret, code).begin(
+                self._jobs.repeats
+            )
         log.info("active for context %s with epoch %d from manifest %s", context.id, epoch, base)
 
     def _later_epoch_began(self) -> bool:
@@ -384,8 +386,8 @@ class Driver:
         return self._registry.describe() if self._registry else []
 
     def data(self) -> dict[str, Any] | None:
-        """Numbers about all named objects; None while the driver has no context."""
-        return self._registry.summary() if self._registry else None
+        """Numbers about all named objects and kept answers; None while the driver has no context."""
+        return {**self._registry.summary(), "answers": self._jobs.answers()} if self._registry else None
 
     def object(self, order: ObjectOrder) -> dict[str, Any] | None:
         """Show or change one named object. Returns None if it was destroyed. Raises ObjectOrderRefused."""

@@ -33,8 +33,8 @@ run        ``job_id``, ``attempt``, ``main_class``, ``binaries`` (``[{"name","ty
            `model.Pool`), ``sql`` (null, or the fields of `model.SqlQuery`; then there are no binaries),
            ``result_format`` (of `model.ResultFormat`, for a result that is a DataFrame), ``awaited`` (false: nobody waits
            for ``accepted``, so the driver may send it and the answer some milliseconds later, for a quick job together
-           with ``finished``). Answered at once. Refused: ``duplicate`` for the same job and attempt,
-           ``stale-attempt`` for a lower attempt than the last one
+           with ``finished``), ``reuse`` (false: Spark runs the query even if its answer is kept). Answered at once.
+           Refused: ``duplicate`` for the same job and attempt, ``stale-attempt`` for a lower attempt than the last one
 kill       ``job_id``, ``attempt``; answers at once, the outcome ``killed`` follows as an event
 ack        ``job_id``, ``attempt``, ``ended``: the outcome is stored, so the driver may forget it; if ``ended`` (true if
            absent, as older owners do not send it), also what the job has saved. There is no reply
@@ -54,8 +54,9 @@ shutdown   ``reason``; the driver answers, ends its JVM and itself
 =========  =====================================================================================================
 
 Events (`Event`): ``accepted`` (job_id, attempt: code loaded and `validate` passed), ``finished`` (job_id, attempt,
-``kind`` of `OutcomeKind`, ``result`` JSON text or null, ``error`` or null), ``progress`` (job_id, attempt, fraction or null,
-message), ``superseded`` (epoch: there is a higher one, so this driver acknowledges nothing more), ``ending`` (the last event, if
+``kind`` of `OutcomeKind`, ``result`` JSON text or null, ``error`` or null, ``reused`` if the result is a kept answer),
+``progress`` (job_id, attempt, fraction or null, message),
+``superseded`` (epoch: there is a higher one, so this driver acknowledges nothing more), ``ending`` (the last event, if
 the driver can still send it: ``why``, and ``fill_caches`` for the context's next driver).
 
 Used by the server (asyncio) and by the driver (threads).
@@ -248,6 +249,7 @@ def outcome_message(outcome: AttemptOutcome) -> Message:
         "error": None
         if error is None
         else {"message": error.message, "error_class": error.error_class, "stack": error.stack},
+        **({"reused": True} if outcome.reused else {}),
     }
 
 
@@ -261,6 +263,7 @@ def outcome_of(message: Message) -> AttemptOutcome:
             kind=OutcomeKind(message["kind"]),
             result=message["result"],
             error=None if error is None else ErrorInfo(**error),
+            reused=message.get("reused", False),
         )
     except (KeyError, TypeError, ValueError) as broken:
         raise ProtocolError(f"an outcome lacks or misnames a field: {broken}") from broken

@@ -12,6 +12,11 @@ from enum import StrEnum
 from typing import Any
 
 
+def _added(default: bool) -> Any:
+    """A field that servers of release 190e955 ignore. Servers send it to each other only where it differs from its default."""
+    return field(default=default, metadata={"exclude_if": lambda value: value == default})
+
+
 class BinaryType(StrEnum):
     """Kinds of uploaded code; the value is the name that clients see."""
 
@@ -260,13 +265,17 @@ class SqlQuery:
     args: str = "{}"
     limit: int = 10_000
 
+    def fields(self) -> dict[str, Any]:
+        """As it is stored and sent to drivers. Those of release 190e955 take no other keys."""
+        return {"text": self.text, "args": self.args, "limit": self.limit}
+
 
 @dataclass(frozen=True, slots=True)
 class JobSpec:
     """What to run: `sql`, or `main_class` of `binaries`.
 
     `config`: the posted configuration as JSON text, with HOCON's references resolved. `time_limit`: seconds that one attempt
-    may take. `result_format`: for a result that is a DataFrame.
+    may take. `result_format`: for a result that is a DataFrame. `reuse`: whether a query may get a kept answer.
     """
 
     main_class: str
@@ -279,6 +288,7 @@ class JobSpec:
     time_limit: float | None = None
     sql: SqlQuery | None = None
     result_format: ResultFormat = ResultFormat.JSON
+    reuse: bool = _added(True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -287,7 +297,7 @@ class JobRecord:
 
     `attempt` counts the executions (0 before the first), `deaths` those in which the driver died. `changed_at`: when the job
     came to its state; None if the record was not read from SQL. `result`: JSON text, or a reference (see `stored_results`);
-    it is read only when a single job is asked for.
+    it is read only when a single job is asked for. `reused`: Spark did not run for this job, as its answer was known.
     """
 
     id: str
@@ -307,6 +317,7 @@ class JobRecord:
     request_digest: str | None = None
     outcome: OutcomeKind | None = None
     changed_at: datetime | None = field(default=None, compare=False)
+    reused: bool = _added(False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -322,6 +333,7 @@ class ListedJob:
     started_at: datetime | None = None
     ended_at: datetime | None = None
     error: ErrorInfo | None = None
+    reused: bool = False
 
 
 def listed(job: JobRecord) -> ListedJob:
@@ -336,6 +348,7 @@ def listed(job: JobRecord) -> ListedJob:
         job.started_at,
         job.ended_at,
         job.error,
+        job.reused,
     )
 
 
@@ -356,6 +369,7 @@ class AttemptOutcome:
     kind: OutcomeKind
     result: str | None = None
     error: ErrorInfo | None = None
+    reused: bool = False
 
 
 @dataclass(frozen=True, slots=True)

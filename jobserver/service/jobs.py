@@ -90,6 +90,7 @@ class Submission:
     idempotency_key: str | None = None
     request_digest: str | None = None
     proxy_user: str | None = None
+    reuse: bool = True
 
     @property
     def own_settings(self) -> dict[str, Any]:
@@ -371,6 +372,7 @@ def _spec(submission: Submission, binaries: tuple[BinaryRef, ...]) -> JobSpec:
         time_limit=submission.time_limit,
         sql=submission.sql,
         result_format=submission.result_format,
+        reuse=submission.reuse,
     )
 
 

@@ -135,6 +135,22 @@ class Vitals:
                 "contexts_without_executors", "Contexts of this server that get none.", len(self._starved())
             ),
             *self._store_gauges(),
+            *self._answer_gauges(),
+        ]
+
+    def _answer_gauges(self) -> list[Gauge]:
+        """Answers of queries in the drivers of this server's contexts."""
+        counts = Counter[str]()
+        for keeper in self._registry.owned():
+            counts.update((keeper.watch.data or {}).get("answers"))
+        return [
+            Gauge(
+                "answers_reused",
+                "Queries that drivers of this server's contexts answered without Spark.",
+                counts["reused"],
+            ),
+            Gauge("answers_kept", "Answers that these drivers keep.", counts["kept"]),
+            Gauge("answers_kept_bytes", "Bytes of these answers.", counts["bytes"]),
         ]
 
     def _sleep_gauges(self) -> list[Gauge]:

@@ -42,6 +42,10 @@ Values = dict[str, Any]
 MAIN_CLASS = 255
 """Most characters of a main class that listings compare: an index holds no more."""
 
+REUSED = '{"message":"a kept answer was reused"}'
+"""Stands in the column `error` of a job that has finished with a reused answer. Servers of release 190e955 can read it there,
+and show no error of a finished job; a new word in `outcome` they could not read."""
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _SURROGATE = re.compile("[\ud800-\udfff]")
@@ -206,6 +210,7 @@ def job_of(row: Row[Any]) -> JobRecord:
         request_digest=fields["request_digest"],
         outcome=None if outcome is None else OutcomeKind(outcome),
         changed_at=instant(fields["changed_at"]),
+        reused=fields["error"] == REUSED,
     )
 
 
@@ -222,6 +227,7 @@ def listed_of(row: Sequence[Any]) -> ListedJob:
         None if started is None else instant(started),
         None if ended is None else instant(ended),
         None if error is None else _error_of(error),
+        error == REUSED,
     )
 
 
@@ -241,6 +247,7 @@ def spec_of(text: str, priority: int) -> JobSpec:
         result_format=ResultFormat(fields["result_format"])
         if "result_format" in fields
         else ResultFormat.JSON,
+        reuse=fields.get("reuse", True),
     )
 
 
@@ -257,9 +264,11 @@ def _spec_text(spec: JobSpec) -> str:
     if spec.time_limit is not None:
         fields["time_limit"] = spec.time_limit
     if spec.sql is not None:
-        fields["sql"] = asdict(spec.sql)
+        fields["sql"] = spec.sql.fields()
     if spec.result_format is not ResultFormat.JSON:
         fields["result_format"] = spec.result_format.value
+    if not spec.reuse:
+        fields["reuse"] = False
     return _dumps(fields)
 
 
@@ -269,7 +278,7 @@ def _ref_of(fields: list[str]) -> BinaryRef:
 
 
 def _error_of(text: str | None) -> ErrorInfo | None:
-    return None if text is None else ErrorInfo(**json.loads(text))
+    return None if text is None or text == REUSED else ErrorInfo(**json.loads(text))
 
 
 def _failover_of(text: str) -> Failover:

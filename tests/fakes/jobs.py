@@ -114,7 +114,13 @@ class FakeJobs(Access):
         def finished(job: JobRecord) -> JobRecord:
             result = outcome.result if state is JobState.FINISHED else None
             return replace(
-                job, state=state, outcome=outcome.kind, result=result, error=outcome.error, ended_at=at
+                job,
+                state=state,
+                outcome=outcome.kind,
+                result=result,
+                error=outcome.error,
+                ended_at=at,
+                reused=outcome.reused,
             )
 
         return await self._call(

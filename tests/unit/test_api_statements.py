@@ -23,6 +23,14 @@ def test_sql_in_the_query_or_in_the_body_makes_an_sql_job():
         assert made.sql == SqlQuery("select 1", "{}", 7)
 
 
+def test_reuse_is_turned_off_in_the_query_or_in_the_body():
+    on, off = {"sql": "select 1"}, {"sql": "select 1", "jobserver": {"reuse": False}}
+    ways = [({}, on), ({"reuse": "false"}, on), ({}, off), ({"reuse": "true"}, off)]
+    assert [asked(*way).reuse for way in ways] == [True, False, False, True]
+    with pytest.raises(JobServerError, match=r"jobserver\.reuse must be true or false"):
+        asked(config={**on, "jobserver": {"reuse": 0}})
+
+
 def test_the_query_wins_over_the_body_and_brings_its_own_limit():
     made = asked(
         {"sql": "select :n", "limit": "3"}, {"sql": "select 2", "limit": 5, "args": {"n": [1, None]}}

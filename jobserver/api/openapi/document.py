@@ -32,6 +32,7 @@ _HEADERS: dict[str, tuple[str, dict[str, Any]]] = {
     "Content-Range": ("The range that is sent, and the size of the whole.", {"type": "string"}),
     "X-Log-Size": ("Bytes of the whole output until now.", {"type": "string"}),
     "X-Job-Id": ("The job whose rows are sent alone.", {"type": "string"}),
+    "X-Reused": ("`true` where Spark did not run the query, as its answer was known.", {"type": "string"}),
     "X-Truncated": (
         "`true` where a query has more rows than its `limit` let through; absent where all are there.",
         {"type": "string"},

@@ -197,7 +197,7 @@ OPERATIONS: dict[Route, Operation] = {
                 200,
                 "The value or error of a job that was waited for.",
                 ref("JobValue"),
-                headers=("Preference-Applied", "X-Job-Id", "X-Truncated"),
+                headers=("Preference-Applied", "X-Job-Id", "X-Reused", "X-Truncated"),
                 others=COLUMNS,
             ),
             Reply(202, "Accepted, and never lost.", ref("JobStarted"), headers=("Preference-Applied",)),

@@ -13,7 +13,7 @@ from jobserver.api.envelopes import TEXT as PLAIN_TEXT
 from jobserver.api.requests.names import NAMES
 from jobserver.api.requests.parameters import Parameter
 from jobserver.api.requests.statements import ARGS, BY_NAME, LIMIT, SQL
-from jobserver.api.requests.submissions import CHOICES, CONTEXT, MAIN_CLASS, NUMBERS
+from jobserver.api.requests.submissions import CHOICES, CONTEXT, FLAGS, MAIN_CLASS, NUMBERS
 from jobserver.model import BinaryType, ContextState, JobState, timeline
 from jobserver.model.drills import Verdict
 
@@ -96,12 +96,17 @@ SCHEMAS: dict[str, Schema] = {
                     "damaged": array(TEXT),
                     "behind": record({"objects": WHOLE, "seconds": NUMBER}),
                     "warming": record({"done": WHOLE, "of": WHOLE}),
-                }
+                },
+                answers=nullable(record({"reused": WHOLE, "kept": WHOLE, "bytes": WHOLE})),
             )
         ),
     ),
     "NamedObject": record({"name": TEXT, "kind": TEXT, "version": TEXT}),
-    "Job": record(_JOB, result={"description": "The value of a finished job, or the error of a failed one."}),
+    "Job": record(
+        _JOB,
+        result={"description": "The value of a finished job, or the error of a failed one."},
+        reused={"const": True, "description": "Spark did not run the query, as its answer was known."},
+    ),
     "JobStarted": record(_JOB),
     "JobValue": {
         "description": "A finished job's value, or status and error of one that failed.",
@@ -234,7 +239,7 @@ def _described(parameter: Parameter) -> Schema:
     return {**parameter.schema(), "description": parameter.meaning}
 
 
-_OF_JOBS: dict[str, Parameter] = {**NUMBERS, **CHOICES}
+_OF_JOBS: dict[str, Parameter] = {**NUMBERS, **FLAGS, **CHOICES}
 _ALL_JOBS: dict[str, Schema] = {
     "jobserver": {
         "description": "Settings of the job; parameters of the query win.",

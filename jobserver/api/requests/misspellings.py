@@ -19,8 +19,8 @@ LOOKED_AT = 1_000
 CONTEXT_SETTINGS = (
     *("num-cpu-cores", "memory-per-node", "max-jobs", "standby", "restore-from", "cp", "dependent-jar-uris"),
     *("python.executable", "python.paths", "python.fresh-processes"),
-    *("context-factory", "stop-context-on-job-error"),
     *("idle-timeout", "sleep-anyway", "start-asleep"),
+    *("context-factory", "stop-context-on-job-error", "reuse-memory"),
     *("is-adhoc", "context.name", "rdd-ttl"),
 )
 """Settings of a context that have one name. The last three are those of old clients, without effect."""

@@ -51,14 +51,16 @@ FOR_USER = Word(
     PROXY_USER,
     "User for whom Spark works in the job's own context, where access.proxy_users of the settings allows it.",
 )
+REUSE = Flag("reuse", "false: Spark runs the query even if its answer is known.", default=True)
 SCRIPT = ":__main__"
 """The end of a main class that runs a module as a script."""
 PARAMETERS = (
     *(APP_NAME, CLASS_PATH, CP, MAIN_CLASS, SQL, LIMIT, QUERY, CONTEXT, SYNC, TIMEOUT),
-    *(ATTEMPTS, ON_FAILOVER, PRIORITY, POOL, TIME_LIMIT, CONFIG, CALLBACK, FOR_USER),
+    *(ATTEMPTS, ON_FAILOVER, PRIORITY, POOL, TIME_LIMIT, CONFIG, CALLBACK, FOR_USER, REUSE),
 )
 """Parameters of POST /jobs."""
 NUMBERS = {"max-attempts": ATTEMPTS, "priority": PRIORITY, "timeout-run": TIME_LIMIT}
+FLAGS = {"reuse": REUSE}
 CHOICES = {"on-failover": ON_FAILOVER, "pool": POOL}
 """Parameters that may also stand in the block `jobserver` of the body, by their keys there. The query wins."""
 
@@ -110,6 +112,7 @@ def submission(
         pool=Pool(_choice(query, extras, "pool", Pool.INTERACTIVE)),
         time_limit=float(_whole(query, extras, "timeout-run", 0)) or None,
         sql=sql,
+        reuse=sql is None or _flag(query, extras, "reuse"),
         result_format=asker.result_format,
         callback_url=_callback(query, limits),
         principal=asker.principal,
@@ -184,7 +187,7 @@ def _block(config: Mapping[str, Any]) -> Mapping[str, Any]:
         return {}
     if not isinstance(block, dict):
         refuse("jobserver must be an object")
-    check_spelling("setting of a job", block, (*NUMBERS, *CHOICES))
+    check_spelling("setting of a job", block, (*NUMBERS, *FLAGS, *CHOICES))
     return block
 
 
@@ -200,6 +203,16 @@ def _whole(query: Query, extras: Mapping[str, Any], key: str, default: int) -> i
     if isinstance(value, bool) or not isinstance(value, int):
         refuse(f"jobserver.{key} must be a whole number")
     return in_range(f"jobserver.{key}", value, parameter.lowest, parameter.highest)
+
+
+def _flag(query: Query, extras: Mapping[str, Any], key: str) -> bool:
+    """A boolean from the query, else from the block `jobserver`, else its default. Raises BadConfig, Rejected."""
+    parameter, value = FLAGS[key], extras.get(key)
+    if query.get(parameter.name) or value is None:
+        return parameter.read(query)
+    if not isinstance(value, bool):
+        refuse(f"jobserver.{key} must be true or false")
+    return value
 
 
 def _choice(query: Query, extras: Mapping[str, Any], key: str, default: str) -> str:

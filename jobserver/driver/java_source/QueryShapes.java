@@ -87,10 +87,19 @@ public final class QueryShapes extends SparkListener {
         if (end.qe() == null || end.executionFailure().isDefined() || end.duration() > QUICK) {
             return;
         }
+        if (end.qe().sparkSession() != this.root) {
+            this.heard(end.qe().analyzed(), 1, false);
+        }
+    }
+
+    /** Counts uses of a plan that Spark did not see, because its answer was reused. */
+    public void reused(Object plan, int times) {
+        this.heard((LogicalPlan) plan, times, true);
+    }
+
+    private void heard(LogicalPlan plan, int times, boolean repeated) {
         try {
-            if (end.qe().sparkSession() != this.root) {
-                this.note(end.qe().analyzed());
-            }
+            this.note(plan, times, repeated);
         } catch (RuntimeException unknown) {
             return; // plans that this class does not understand are not noted
         } catch (LinkageError unknown) {
@@ -137,7 +146,7 @@ public final class QueryShapes extends SparkListener {
         return found;
     }
 
-    private synchronized void note(LogicalPlan plan) {
+    private synchronized void note(LogicalPlan plan, int times, boolean repeated) {
         StringBuilder key = new StringBuilder();
         if (plan.isStreaming() || !this.describe(plan, key)) {
             return;
@@ -153,8 +162,9 @@ public final class QueryShapes extends SparkListener {
                 oldest.remove();
             }
         }
-        known.uses++;
-        if (known.uses == 2) { // a query that is asked only once is not worth the work
+        boolean written = known.uses >= 2;
+        known.uses = Math.max(known.uses + times, repeated ? 2L : 1L);
+        if (!written && known.uses >= 2) { // a query that is asked only once is not worth the work
             known.line = this.line(plan);
         }
     }
@@ -371,7 +381,7 @@ public final class QueryShapes extends SparkListener {
 
     private static final class Shape {
         final String id;
-        int uses = 0;
+        long uses = 0;
         String line = null;
 
         Shape(String id) {

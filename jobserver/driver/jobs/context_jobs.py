@@ -14,6 +14,7 @@ from checkpoint.manifest import Kind
 from jobserver.driver.code.uploads import Source, Uploads
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.job_process.channel import Channel
+from jobserver.driver.job_process.statements import words_in
 from jobserver.driver.jobs.environment import JobNamedObjects, recipe_of, sealer
 from jobserver.driver.jobs.jvm_jobs import Jars, JvmCall, JvmJob
 from jobserver.driver.jobs.orders import RunnableJob, RunOrder
@@ -21,13 +22,16 @@ from jobserver.driver.jobs.processes import JobProcess, JobProcesses
 from jobserver.driver.jobs.python_jobs import PythonJobs, facts_of
 from jobserver.driver.jobs.rebuilding import ProcessRebuilder, Rebuilds
 from jobserver.driver.jobs.requests import Desk, Requests
-from jobserver.driver.jobs.sql_jobs import SqlJob
+from jobserver.driver.jobs.sql_jobs import Reuse, ReusingJob, SqlJob, memory_for_answers
 from jobserver.driver.jobs.streaming import StreamingJobs
 from jobserver.driver.objects.exchange import SESSION, Exchange, JavaRdd
 from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.progress import JobProgress
 from jobserver.driver.objects.shelf import SparkShelf, key_of
+from jobserver.driver.reuse.answers import KeptAnswers, Question
+from jobserver.driver.reuse.judge import Judge
+from jobserver.driver.reuse.repeats import Repeats
 from jobserver.driver.spark import unsaved
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.spark.session_pool import SessionPool
@@ -35,7 +39,7 @@ from jobserver.driver.spark.sessions import JobSession, NamesInSql, SharedSessio
 from jobserver.driver.spark.shipping import Shipping
 from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_entered
 from jobserver.driver.threads.unkillable import UnkillableThreads
-from jobserver.model import BinaryType
+from jobserver.model import BinaryType, SqlQuery
 from sparkjobserver.api import JobEnvironment
 
 
@@ -79,6 +83,9 @@ class ContextJobs:
         self._data_file = data_file
         self._served: Served | None = None
         self._names = NamesInSql()
+        self._judge = Judge(spark)
+        self._reuse: Reuse | None = None
+        self.repeats = Repeats()
         self.streaming = StreamingJobs()
         settings, values = dict(spark.context.getConf().getAll()), config.dir / "values"
         self.processes = JobProcesses(spark, values, settings, self._answer)
@@ -100,12 +107,25 @@ class ContextJobs:
         assert self._served is not None
         return self._served
 
+    def prepare(self) -> None:
+        """Make ready what the first jobs will need. Returns at once."""
+        self.processes.prepare()
+        self._sealers.submit(self._judge.load)
+
     def serve(self, served: Served, settings: Mapping[str, Any]) -> None:
         """The driver serves this context from now on, which was created with these settings."""
         shared = shared_session(settings, self._pool)
         self._served = Served(served.registry, served.journal, served.epoch, served.report, shared)
         self._names.find = _frame_finder(served.registry)
         self._python.context = facts_of(settings, SESSION if shared else "")
+        # in a shared session any job may change what a text means, by its views, functions and settings
+        if shared is None and (memory := memory_for_answers(settings)):
+            folder = served.folder.url("objects") if served.folder else None
+            self._reuse = Reuse(KeptAnswers(memory), self._judge, self.repeats, folder)
+
+    def answers(self) -> dict[str, int] | None:
+        """Numbers about kept answers; None where the context reuses none."""
+        return self._reuse.answers.summary() if self._reuse else None
 
     def shelf(self, folder: ContextFolder | None) -> SparkShelf:
         """Where the values of named objects are made and kept."""
@@ -121,8 +141,7 @@ class ContextJobs:
         """Load the ordered job, or begin it in its process. Raises LoadRefused."""
         served, limit = self.served, self._config.result_limit
         if order.sql is not None:
-            attempt.session = self._session(attempt, shared=served.shared)
-            return SqlJob(attempt.session, order.sql, order.result_format, limit)
+            return self._sql_job(attempt, order, order.sql)
         if any(binary.type is BinaryType.JAR for binary in order.binaries):
             known = self._jars.session(order.binaries)
             attempt.session = self._session(attempt, known.java)
@@ -154,6 +173,29 @@ class ContextJobs:
         except Missing as error:
             text = f"a stored object needs the code of binary {source.digest}, which is no longer stored"
             raise RuntimeError(text) from error
+
+    def _sql_job(self, attempt: RunningAttempt, order: RunOrder, query: SqlQuery) -> RunnableJob:
+        def job(names: NamesInSql) -> SqlJob:
+            session = partial(self._sql_session, attempt, names)
+            return SqlJob(session, query, order.result_format, self._config.result_limit)
+
+        if self._reuse is None or not order.reuse:
+            return job(self._names)
+        find = self.served.registry.find_frame
+        found = {word: held for word in words_in(query.text) if (held := find(word))}
+        # the query reads what was found here, also if an update comes before Spark begins
+        pinned = job(NamesInSql({word: (held.version, held.value) for word, held in found.items()}.get))
+        question = Question(query, order.result_format, frozenset(held.serial for held in found.values()))
+        written = all(
+            (held.strategy, held.options.durability) == ("materialize", "sync") for held in found.values()
+        )
+        return ReusingJob(pinned, question, attempt, self._reuse, written=written) if found else pinned
+
+    def _sql_session(self, attempt: RunningAttempt, names: NamesInSql) -> JobSession:
+        session = attempt.session = JobSession(
+            self._spark, attempt, self._pool, names, shared=self.served.shared
+        )
+        return session
 
     def _session(
         self, attempt: RunningAttempt, java: Any = None, shared: SharedSession | None = None

@@ -122,7 +122,9 @@ class Runner:
             return AttemptOutcome(ref.job_id, ref.attempt, OutcomeKind.INVALID, error=error)
         self._place.accepted(ref, awaited=order.awaited)
         result = self._place.keep_result(ref, job.run())
-        return AttemptOutcome(ref.job_id, ref.attempt, OutcomeKind.FINISHED, result=result)
+        return AttemptOutcome(
+            ref.job_id, ref.attempt, OutcomeKind.FINISHED, result=result, reused=attempt.reused
+        )
 
 
 def _last_words(outcome: AttemptOutcome) -> bytes:

@@ -36,6 +36,7 @@ class RunOrder:
     sql: SqlQuery | None = None
     result_format: ResultFormat = ResultFormat.JSON
     awaited: bool = True
+    reuse: bool = True
 
 
 class RunnableJob(Protocol):
@@ -64,6 +65,7 @@ def run_order(message: Message) -> RunOrder:
             None if sql is None else SqlQuery(**sql),
             ResultFormat(message.get("result_format", ResultFormat.JSON)),
             message.get("awaited") is not False,
+            message.get("reuse") is not False,
         )
     except (KeyError, TypeError, ValueError) as error:
         raise ProtocolError(f"a run request lacks or misnames a field: {error!r}") from error

@@ -1,20 +1,38 @@
-"""SQL queries as jobs. They need no upload, and run in the driver's own thread."""
+"""SQL queries as jobs. They need no upload, and run in the driver's own thread; on unchanged named data, once for all."""
 
 from __future__ import annotations
 
 import json
+import logging
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any
 
 from pyspark.errors import AnalysisException, IllegalArgumentException, ParseException
 
 from jobserver.driver.job_process.frames import Produced, rows_of
+from jobserver.driver.reuse.answers import KeptAnswers, Question
+from jobserver.driver.reuse.judge import Judge
+from jobserver.driver.reuse.repeats import QUICK, Repeats
+from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import ALL_ROWS, ResultFormat, SqlQuery
+from jobserver.model.errors import BadRequest
+from jobserver.model.launch_spec import flatten
+from jobserver.model.reuse import reuse_memory
+
+log = logging.getLogger(__name__)
 
 
 class SqlJob:
-    """See `orders.RunnableJob`. Commands such as CREATE VIEW take effect already in `validate`: Spark runs them at once."""
+    """See `orders.RunnableJob`. Commands such as CREATE VIEW take effect already in `validate`: Spark runs them at once.
 
-    def __init__(self, session: Any, query: SqlQuery, form: ResultFormat, result_limit: int) -> None:
+    `session` makes the job's session.
+    """
+
+    def __init__(
+        self, session: Callable[[], Any], query: SqlQuery, form: ResultFormat, result_limit: int
+    ) -> None:
         self._session = session
         self._query = query
         self._form = form
@@ -23,9 +41,8 @@ class SqlJob:
 
     def validate(self) -> list[str]:
         """See `orders.RunnableJob`. A problem is a statement that Spark cannot parse, or a name that it does not know."""
-        args = json.loads(self._query.args)
         try:
-            self._frame = self._session.sql(self._query.text, args=args or None)
+            self._analyzed()
         except (ParseException, AnalysisException, IllegalArgumentException) as error:
             return [str(error).partition(";\n'")[0].strip()]
         return []
@@ -33,4 +50,66 @@ class SqlJob:
     def run(self) -> Produced:
         """See `orders.RunnableJob`. Returns the rows in the format that the client asked for."""
         most = None if self._query.limit == ALL_ROWS else self._query.limit
-        return rows_of(self._frame, self._form, self._result_limit, most)
+        return rows_of(self._analyzed(), self._form, self._result_limit, most)
+
+    def plans(self) -> Any:
+        """Spark's QueryExecution of the query."""
+        return self._analyzed()._jdf.queryExecution()
+
+    def _analyzed(self) -> Any:
+        if self._frame is None:
+            self._frame = self._session().sql(self._query.text, args=json.loads(self._query.args) or None)
+        return self._frame
+
+
+@dataclass(frozen=True, slots=True)
+class Reuse:
+    """What the queries of a context share. `folder`: the URL of the files of its named objects."""
+
+    answers: KeptAnswers
+    judge: Judge
+    repeats: Repeats
+    folder: str | None
+
+
+class ReusingJob:
+    """An SQL job that leaves Spark alone if its answer is known. `job` must read the very versions that `question` names.
+
+    `written`: they are all read from the checkpoint. Other plans cannot be rehearsed, and may hold rows, which must be freed.
+    """
+
+    def __init__(
+        self, job: SqlJob, question: Question, attempt: RunningAttempt, reuse: Reuse, *, written: bool
+    ) -> None:
+        self._job = job
+        self._question = question
+        self._attempt = attempt
+        self._reuse = reuse
+        self._written = written
+        self._known = reuse.answers.knows(question, attempt)
+
+    def validate(self) -> list[str]:
+        """See `orders.RunnableJob`."""
+        return [] if self._known else self._job.validate()
+
+    def run(self) -> Produced:
+        """See `orders.RunnableJob`."""
+        reuse, query = self._reuse, self._question.query
+        if not (self._known or reuse.judge.allows(query.text, self._job.plans(), reuse.folder)):
+            return self._job.run()
+        began = time.monotonic()
+        produced = reuse.answers.answer(self._question, self._attempt, self._job.run)
+        if self._attempt.reused:
+            reuse.repeats.reused(query)
+        elif self._written and time.monotonic() - began < QUICK:
+            reuse.repeats.ran(query, self._job.plans().analyzed())
+        return produced
+
+
+def memory_for_answers(settings: Mapping[str, Any]) -> int:
+    """Bytes for the kept answers of a context with these settings."""
+    try:
+        return reuse_memory(dict(flatten(settings)))
+    except BadRequest as error:  # a server of an older release has made the context, and took any value
+        log.warning("no answers are reused: %s", error.message)
+        return 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -22,6 +23,7 @@ class Held:
     * `reads`: other versions whose files the value may read, because it is still what the job built and not what was written.
     * `warm`, `full`: a standby has begun to fill the cache; it has filled it.
     * `made_at`, `used_at`: Unix time in seconds.
+    * `serial`: no other has it in this driver, not even the same version when it is made again or set back.
     """
 
     name: str
@@ -41,6 +43,7 @@ class Held:
     full: bool = False
     users: set[AttemptRef] = field(default_factory=set)
     reads: frozenset[str] = frozenset()
+    serial: int = field(default_factory=itertools.count().__next__, init=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -170,5 +170,5 @@ def _nothing() -> None:
 class NamesInSql:
     """Finds named DataFrames by words of an SQL text. `find` is replaced as soon as the driver has named objects."""
 
-    def __init__(self) -> None:
-        self.find: FindFrame = lambda _word: None
+    def __init__(self, find: FindFrame = lambda _word: None) -> None:
+        self.find = find

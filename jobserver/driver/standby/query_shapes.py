@@ -31,6 +31,7 @@ from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import Held
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.objects.shelf import SAMPLE
+from jobserver.driver.reuse.repeats import Repeats
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.standby.rehearsal import Rehearsed
@@ -128,11 +129,11 @@ class QueryNotes:
         self._noted: set[str] = set()
         self._written = 0
 
-    def begin(self) -> None:
+    def begin(self, repeats: Repeats) -> None:
         """Start a thread that listens to queries and writes notes, a few seconds from now. Returns at once."""
-        threading.Thread(target=self._run, name="query-notes", daemon=True).start()
+        threading.Thread(target=self._run, args=(repeats,), name="query-notes", daemon=True).start()
 
-    def _run(self) -> None:
+    def _run(self, repeats: Repeats) -> None:
         pause = threading.Event()
         pause.wait(NOTED_EVERY)  # this would slow down the first answers
         try:
@@ -140,6 +141,8 @@ class QueryNotes:
             self._spark.java.scala_context.addSparkListener(heard)
             seconds = NOTED_EVERY
             while not pause.wait(seconds):
+                for plan, times in repeats.take():
+                    heard.reused(plan, times)
                 known = {*heard.ids(MOST).split(), *self._last_code()} <= self._noted
                 good = known or self._note(parsed(heard.lines(MOST)))
                 seconds = NOTED_EVERY if good else min(2 * seconds, NOTED_SELDOM)

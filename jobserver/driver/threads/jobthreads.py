@@ -29,6 +29,7 @@ class RunningAttempt:
     * `jvm_threads`: by thread ident, the JVM thread that runs the thread's calls and the connection to it (`spark/root.py`).
     * `leaving`: functions that free what only this attempt uses. `left`: they were called, so nothing more may be kept for it.
     * `log`, `board`: take its output and its progress (`job_log.JobLog`, `progress_board.ProgressBoard`).
+    * `reused`: its result is the answer that another attempt has made.
     """
 
     ref: AttemptRef
@@ -43,6 +44,7 @@ class RunningAttempt:
     told_at: float = 0.0
     leaving: list[Callable[[], None]] = field(default_factory=list)
     left: bool = False
+    reused: bool = False
     _fate: dict[str, str] = field(default_factory=dict)
 
     def claim(self, who: str) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from dataclasses import asdict
 
 from jobserver.model import AttemptOutcome, BinaryRef, ErrorInfo, JobRecord, OutcomeKind
 from jobserver.model.protocol import Message, Refused, Request
@@ -57,7 +56,8 @@ class Delivery:
             "binaries": binaries,
             "config": job.spec.config,
             "pool": job.spec.pool.value,
-            "sql": None if job.spec.sql is None else asdict(job.spec.sql),
+            "sql": None if job.spec.sql is None else job.spec.sql.fields(),
             "result_format": job.spec.result_format.value,
+            "reuse": job.spec.reuse,
             "awaited": self._waiters.any_for_acceptance(job.id),
         }

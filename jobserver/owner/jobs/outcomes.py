@@ -112,7 +112,15 @@ class Outcomes:
             if job.id not in self._table.rows or self._table.is_current(AttemptRef(job.id, job.attempt)):
                 await self.not_ours(job)
             return None
-        return self._told(job, state, outcome.error, result=outcome.result, outcome=outcome.kind, ended_at=at)
+        return self._told(
+            job,
+            state,
+            outcome.error,
+            result=outcome.result,
+            outcome=outcome.kind,
+            ended_at=at,
+            reused=outcome.reused,
+        )
 
     def _told(
         self,
@@ -123,6 +131,7 @@ class Outcomes:
         ended_at: datetime | None = None,
         result: str | None = None,
         outcome: OutcomeKind | None = None,
+        reused: bool = False,
     ) -> JobRecord:
         """Answers who waits for the job, whose end is committed. Its slot is freed once nothing of it runs any more."""
         final = replace(
@@ -132,6 +141,7 @@ class Outcomes:
             ended_at=ended_at or self._writes.now(),
             result=result,
             outcome=outcome,
+            reused=reused,
         )
         self._table.rows[job.id] = final
         self._limits.end(job.id)

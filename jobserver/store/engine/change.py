@@ -83,7 +83,7 @@ class Change(Generic[T]):
 
     def then(self, *steps: Step) -> Change[T]:
         """The same change with more steps behind it."""
-        return Change((*self.steps, *steps), self.conclude, self.duplicate, self.gate)
+        return Change((*self.steps, *steps), self.conclude, self.duplicate, self.gate) if steps else self
 
     def __call__(self, connection: Connection | PlainConnection, late: Late | None = None) -> T:
         """Runs the steps in the connection's transaction.

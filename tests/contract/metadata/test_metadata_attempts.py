@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
 
 import pytest
 from store_records import PROBLEM, Store, a_job, after, an_outcome, owned, running, the_job
 
 from jobserver.model import AttemptOutcome, JobState, OutcomeKind
 from jobserver.model.lifecycle import IllegalMove
+from jobserver.model.listing import JobQuery
 
 
 async def test_an_attempt_starts_once_and_in_order(store: Store) -> None:
@@ -31,6 +33,23 @@ async def test_a_job_starts_again_after_the_death_of_its_driver(store: Store) ->
     assert await store.start_attempt(fence, "j1", 2, after(3))
     expected = a_job(state=JobState.RUNNING, attempt=2, deaths=1, started_at=after(1))
     assert await store.job("j1") == expected
+
+
+@pytest.mark.parametrize("reuse", [True, False])
+async def test_a_job_tells_whether_it_may_get_a_kept_answer_and_whether_it_got_one(
+    store: Store, reuse: bool
+) -> None:
+    fence = await owned(store)
+    await running(store, fence, a_job(spec=replace(a_job().spec, reuse=reuse)))
+    assert await store.finish_job(fence, replace(an_outcome(), reused=reuse), JobState.FINISHED, after(2))
+    job, (listed,) = await the_job(store), await store.find_jobs(JobQuery(9))
+    assert (job.spec.reuse, job.reused, job.error, listed.reused, listed.error) == (
+        reuse,
+        reuse,
+        None,
+        reuse,
+        None,
+    )
 
 
 async def test_a_planned_restart_is_no_death(store: Store) -> None:

@@ -108,6 +108,26 @@ def compiled(spark, env, config):
 )
 
 
+def test_a_query_whose_answer_is_reused_is_noted_although_spark_ran_it_once(running: Running) -> None:
+    running.value(MAKE, name="repeated", n=3)
+    order = {
+        "main_class": "sql",
+        "binaries": [],
+        "config": "{}",
+        "sql": {"text": "select count(*) from repeated"},
+    }
+    reused = []
+
+    def noted_after_another() -> bool:
+        job = f"repeat-{len(reused)}"
+        assert running.client.ask("run", job_id=job, attempt=1, **order)["ok"]
+        reused.append(running.outcome(job).get("reused", False))
+        return bool(_noted(running, "repeated"))
+
+    assert eventually(noted_after_another, 60.0)
+    assert reused.count(False) == 1
+
+
 def test_queries_that_are_asked_again_and_run_nobodys_code_are_noted(running: Running) -> None:
     running.value(MAKE, name="asked", n=100)
     asked = itertools.count()  # until it listens, some seconds after the activation, too
@@ -115,11 +135,11 @@ def test_queries_that_are_asked_again_and_run_nobodys_code_are_noted(running: Ru
     assert sorted(shape.objects for shape in _noted(running)) == [("asked",), ("asked",), ("asked", "asked")]
 
 
-def _noted(running: Running) -> list[QueryShape]:
+def _noted(running: Running, over: str = "asked") -> list[QueryShape]:
     """Those over the object of this test; others come from tests before it."""
     name = queries.newest_name(running.files, "ctx-1")
     note = None if name is None else queries.read(running.files, "ctx-1", name, b"cluster secret")
-    return [shape for shape in (decode(note) if note else ()) if "asked" in shape.objects]
+    return [shape for shape in (decode(note) if note else ()) if over in shape.objects]
 
 
 OWN_CLASS = """

@@ -21,12 +21,20 @@ SESSION = 4.0
 """ZooKeeper's session timeout of the cluster, seconds."""
 
 
+def summed(live: Live) -> tuple[Any, bool]:
+    """The totals by SQL, and whether that answer was reused."""
+    body = 'sql = "select part, sum(amount) from rows group by 1 order by 1"'
+    reply = live.ask("POST", f"/jobs?context={PLACE}&sync=true&timeout=60", body)
+    return reply.json["result"]["rows"], "X-Reused" in reply.headers
+
+
 def test_a_dead_owners_driver_is_adopted_and_its_jobs_run_on(
     live: Live, code: str, truth: Any, load: Load, listener: Any
 ) -> None:
     before = live.running(PLACE)
     told: queue.Queue[dict[str, Any]] = queue.Queue()
     url = listener(told)
+    summed(live)
     job = live.start(
         code, "work:slow", PLACE, {"n": 1, "seconds": 5}, callbackUrl=url, server=before["owner"]
     )
@@ -57,6 +65,7 @@ def test_a_dead_owners_driver_is_adopted_and_its_jobs_run_on(
     assert (clients[0]["n"], clients[0]["attempt"]) == (3, 1)
     assert (polled[0]["status"], polled[0]["result"]) == ("FINISHED", ended["result"])
     assert told.get(timeout=60) == {"jobId": job, "result": ended["result"]}
+    assert summed(live) == (truth[0], True)
 
 
 def test_what_a_forwarding_server_dies_with_is_answered_by_another_and_nobody_else_notices(
@@ -107,6 +116,7 @@ def test_a_dead_driver_is_replaced_with_its_named_data_and_its_jobs_run_again(
     assert after["last_failover"]["kind"] == "restored-cold"
     ended = live.ended(job)
     assert (ended["result"]["n"], ended["result"]["attempt"]) == (3, 2)
+    assert [summed(live), summed(live)] == [(truth[0], False), (truth[0], True)]
     assert wait_until(lambda: not any(identify(each.pid) == each for each in members), 15), members
 
 

@@ -14,6 +14,8 @@ import pytest
 from bundles_by_hand import WHEEL, egg, wheel
 from live_cluster import Live, Reply
 
+from test_job_kinds.asking import sql
+
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 """What curl says of a body that it is given with -d."""
 PYTHON_FACTORY = "context-factory=spark.jobserver.python."
@@ -184,6 +186,14 @@ def test_a_wheel_of_the_old_server_runs_in_the_session_that_all_its_jobs_share(
 ) -> None:
     reply = run(live, jobs, name, shared, config)
     assert (reply.status, reply.json.get("result")) == (200, result), str(reply)
+
+
+def test_no_answer_is_reused_where_any_job_may_change_what_a_name_means(live: Live, shared: str) -> None:
+    code = "def run(spark, env, config):\n    env.named_objects.update('one', lambda: spark.range(1), strategy='none')"
+    live.value(live.upload(code, name="naming"), "naming:run", shared)
+    assert sql(live, shared, "select id from one").json["result"]["rows"] == [[0]]
+    sql(live, shared, "create or replace temp view one as select 7 as id")
+    assert sql(live, shared, "select id from one").json["result"]["rows"] == [[7]]
 
 
 def test_what_goes_wrong_in_such_a_job_is_told_as_the_contract_says(

@@ -1,0 +1,1 @@
+"""Answers of SQL on unchanged named data: which may be kept, and how they are given again."""

@@ -1,0 +1,23 @@
+"""The setting of a context that says how many answers of queries its driver keeps. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from jobserver.model.errors import BadRequest
+from jobserver.model.units import bytes_of
+
+REUSE_MEMORY: Final = "reuse-memory"
+DEFAULT: Final = "64MiB"
+
+
+def reuse_memory(settings: Mapping[str, str]) -> int:
+    """Bytes for kept answers by flattened settings; 0: no answer is reused. Raises BadRequest."""
+    text = settings.get(REUSE_MEMORY, DEFAULT)
+    try:
+        return 0 if text == "0" else bytes_of(text)
+    except ValueError as expected:
+        raise BadRequest(
+            f"context setting {REUSE_MEMORY} is {text[:100]!r}; it must be 0, or {expected}"
+        ) from None
