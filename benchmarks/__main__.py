@@ -25,6 +25,7 @@ from jobserver.local.java import find_java
 NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "api_overhead": ("api_overhead", {}),
     "sync_jobs": ("sync_jobs", {}),
+    "queries": ("queries", {}),
     "throughput": ("throughput", {}),
     "job_processes": ("job_processes", {}),
     "context_start": ("context_start", {}),

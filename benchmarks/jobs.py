@@ -54,6 +54,16 @@ def totals(spark, env, config):
     return sorted(list(row) for row in groups.collect())
 
 
+def build_table(spark, env, config):
+    """Gives the rows of a statement a name."""
+    env.named_objects.update(config["name"], lambda: spark.sql(config["text"]))
+
+
+def statement(spark, env, config):
+    """The rows of a statement."""
+    return [list(row) for row in spark.sql(config["text"]).collect()]
+
+
 def build_size(spark, env, config):
     """Makes named rows of random numbers whose files have so many megabytes."""
     columns = 16

@@ -29,13 +29,14 @@ class Goal:
 
 @dataclass(slots=True)
 class Series:
-    """Measured values with a name. `baseline`: the same work without our service, measured in the same run."""
+    """Measured values with a name. `baseline`, `kyuubi`: the same work without our service, and by Kyuubi, in the same run."""
 
     name: str
     unit: str = "s"
     goals: tuple[Goal, ...] = ()
     baseline: Series | None = None
     values: list[float] = field(default_factory=list)
+    kyuubi: Series | None = None
 
     @contextmanager
     def timed(self) -> Iterator[None]:

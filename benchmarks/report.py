@@ -63,11 +63,21 @@ def _goal(series: Series, goal: Goal) -> str:
 
 
 def table(section: Section) -> Table:
-    """A section for a terminal."""
-    shown = Table(*COLUMNS, title=section.title, caption="\n".join([section.about, *section.notes]))
-    for row in rows(section):
-        shown.add_row(*row)
+    """A section for a terminal, with a column for Kyuubi if that was measured."""
+    beside = [_of_kyuubi(series) for series in section.series if series.values]
+    columns = (*COLUMNS, "p50 of Kyuubi") if any(beside) else COLUMNS
+    shown = Table(*columns, title=section.title, caption="\n".join([section.about, *section.notes]))
+    for row, kyuubi in zip(rows(section), beside, strict=True):
+        shown.add_row(*row, *kyuubi)
     return shown
+
+
+def _of_kyuubi(series: Series) -> list[str]:
+    """The cell with Kyuubi's median, and how many times ours that is; none if it was not measured."""
+    if series.kyuubi is None or not series.kyuubi.values:
+        return []
+    ours, theirs = (percentile(each.values, 0.5) for each in (series, series.kyuubi))
+    return [f"{quantity(theirs, series.unit)}, {theirs / ours:.2f} × ours"]
 
 
 def page(measured: Mapping[str, Section], machine: str, older: str) -> str:

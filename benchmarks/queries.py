@@ -1,0 +1,172 @@
+"""SQL over REST: when Spark runs it, and when its answer is reused.
+
+The same statements on the same rows go to a plain pyspark process, and to the Kyuubi server in `KYUUBI_URL` if that is set. All
+are warmed up by the same number of statements, are measured in turns, and must answer the same rows.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+import psutil
+
+from benchmarks.cluster import BenchCluster, Refused, cluster, job_result
+from benchmarks.connection import Connection, http_request
+from benchmarks.kyuubi import KyuubiSession
+from benchmarks.load import load
+from benchmarks.measure import Effort, Goal, Section, Series, percentile
+from benchmarks.plain import SETTINGS, Plain
+
+CONTEXT = "bench"
+TABLE = "bench_sales"
+ROWS = "select id, id % 4 as region, pmod(hash(id), 1000) as amount from range(0, 1000000, 1, 2)"
+STATEMENTS = {
+    "point filter": f"select id, amount from {TABLE} where id = 777777",
+    "group-by": f"select region, count(*), sum(amount) from {TABLE} group by region",
+}
+SOME, MANY = 8, 64
+"""Numbers of clients: where Spark works, and where answers are reused."""
+
+
+class Client(Protocol):
+    """Asks one side, one statement at a time."""
+
+    def ask(self, text: str) -> tuple[float, list[list[Any]]]:
+        """The seconds that a statement takes, and its rows."""
+
+
+@dataclass(frozen=True, slots=True)
+class _InProcess:
+    plain: Plain
+
+    def ask(self, text: str) -> tuple[float, list[list[Any]]]:
+        (seconds,), (rows,) = self.plain.run("statement", [{"text": text}])
+        return seconds, rows
+
+
+@dataclass(frozen=True, slots=True)
+class _OverRest:
+    connection: Connection
+    reuse: bool
+
+    def ask(self, text: str) -> tuple[float, list[list[Any]]]:
+        request, begin = _request(text, self.reuse), time.perf_counter()
+        rows = job_result(self.connection.ask(request))["rows"]
+        return time.perf_counter() - begin, rows
+
+
+@dataclass(frozen=True, slots=True)
+class _Sides:
+    """`kyuubi` is empty where there is none."""
+
+    process: Client
+    spark: Sequence[Client]
+    reused: Client
+    kyuubi: Sequence[Client]
+
+
+def run(effort: Effort) -> Section:
+    """Measures each statement with one client, then the group-by with several."""
+    with cluster(1, "cold") as bench, Plain(bench.folder) as plain, ExitStack() as opened:
+        bench.create_context(CONTEXT, {"max-jobs": str(MANY)})
+        bench.run(CONTEXT, "build_table", {"name": TABLE, "text": ROWS})
+        connections = [opened.enter_context(closing(bench.connect("s1"))) for _ in range(SOME)]
+        spark = [_OverRest(each, reuse=False) for each in connections]
+        sides = _Sides(_InProcess(plain), spark, _OverRest(connections[0], reuse=True), _kyuubi(opened))
+        for client in (sides.process, *sides.kyuubi):  # equal plans share one cache
+            client.ask(f"cache table {TABLE} as {ROWS}")
+        series = [each for name in STATEMENTS for each in _one_client(sides, name, effort)]
+        series += _some_clients(sides, "group-by", effort)
+        many, *processors = _many_clients(bench, "group-by", effort)
+    return Section(
+        "Queries, run and reused",
+        "The same SQL again and again on a million cached rows. With several clients: the time for each answer, all together. "
+        "One server on SQLite with FULL synchronisation; every query is a job on record.",
+        [*series, many, *processors],
+        [f"{many.name}: {1 / percentile(many.values, 0.5):.0f} a second"],
+    )
+
+
+def _kyuubi(opened: ExitStack) -> list[Client]:
+    if not (url := os.environ.get("KYUUBI_URL")):
+        return []
+    settings = {key: value for key, value in SETTINGS.items() if key.startswith("spark.sql.")}
+    return [opened.enter_context(closing(KyuubiSession(url, settings))) for _ in range(SOME)]
+
+
+def _one_client(sides: _Sides, name: str, effort: Effort) -> list[Series]:
+    text, process, kyuubi = STATEMENTS[name], Series(f"{name}, in process"), Series(f"{name}, Kyuubi")
+    turns = [
+        (sides.process, process),
+        (sides.spark[0], Series(f"{name}, run by Spark", baseline=process, kyuubi=kyuubi)),
+        (sides.reused, Series(f"{name}, reused", goals=(Goal(0.5, 0.003),), baseline=process, kyuubi=kyuubi)),
+        *((client, kyuubi) for client in sides.kyuubi[:1]),
+    ]
+    wanted = sorted(sides.process.ask(text)[1])
+    for client, _ in turns:
+        _asked(client, text, effort.times(60, 2), wanted)
+    for _ in range(effort.rounds_of(4)):
+        for client, series in turns:
+            series.values += _asked(client, text, effort.times(15, 3), wanted)
+    return [series for _, series in turns]
+
+
+def _some_clients(sides: _Sides, name: str, effort: Effort) -> list[Series]:
+    text, times = STATEMENTS[name], effort.times(3, 1)
+    kyuubi = Series(f"{name}, Kyuubi, {SOME} clients")
+    spark = Series(f"{name}, run by Spark, {SOME} clients", kyuubi=kyuubi)
+    wanted = sorted(sides.process.ask(text)[1])
+    with ThreadPoolExecutor(SOME) as threads:
+        for turn in range(effort.rounds_of(3) + 1):
+            for clients, series in ((sides.spark, spark), (sides.kyuubi, kyuubi)):
+                begin = time.perf_counter()
+                list(threads.map(lambda client: _asked(client, text, times, wanted), clients))
+                if turn and clients:  # the first round only warms up
+                    series.values.append((time.perf_counter() - begin) / (SOME * times))
+    return [spark, kyuubi]
+
+
+def _many_clients(bench: BenchCluster, name: str, effort: Effort) -> list[Series]:
+    """The time for each reused answer; then what it costs the server and the driver, which hardly depends on other load."""
+    request = _request(STATEMENTS[name], reuse=True)
+    each = Series(f"{name}, reused, {MANY} clients", goals=(Goal(0.5, 0.001),))
+    pids = {"server": bench.pid("s1"), "driver": bench.context(CONTEXT)["driver"]["pid"]}
+    costs = {pid: Series(f"{each.name}: processor time of the {who}") for who, pid in pids.items()}
+    for _ in range(effort.rounds_of(5)):
+        before = {pid: _processor_time(pid) for pid in costs}
+        loaded = load(
+            bench.local.url("s1"),
+            lambda _: request,
+            lambda *answer: job_result(answer),
+            clients=MANY,
+            seconds=1.5,
+        )
+        each.values.append(1 / loaded.per_second)
+        for pid, cost in costs.items():
+            cost.values.append((_processor_time(pid) - before[pid]) / len(loaded.seconds))
+    return [each, *costs.values()]
+
+
+def _asked(client: Client, text: str, times: int, wanted: list[list[Any]]) -> list[float]:
+    """The seconds of each answer. Raises Refused if one has other rows."""
+    answers = [client.ask(text) for _ in range(times)]
+    for _, rows in answers:
+        if sorted(rows) != wanted:
+            raise Refused(f"{text}: {type(client).__name__} answers {rows}, the plain process {wanted}")
+    return [seconds for seconds, _ in answers]
+
+
+def _request(text: str, reuse: bool) -> bytes:
+    target = f"/jobs?context={CONTEXT}&sync=true&timeout=100{'' if reuse else '&reuse=false'}"
+    return http_request("POST", target, json.dumps({"sql": text}).encode())
+
+
+def _processor_time(pid: int) -> float:
+    return sum(psutil.Process(pid).cpu_times()[:2])
