@@ -78,6 +78,18 @@ async def test_a_chart_is_shared_by_an_address_that_runs_nothing_by_itself(visit
     assert await other.page.locator("canvas").evaluate(DRAWN) == [["south", south]]
 
 
+async def test_an_answer_that_was_reused_says_so(visit):
+    tab = await visit("ask")
+    await tab.ask("select max(id) from sales")
+    await tab.cells("23999")
+    await there_are(0, tab.main.get_by_text("reused"))
+    await tab.click("Run query")
+    await shows(tab.card("Answer"), "reused")
+    await tab.follow("Open job")
+    await shows(tab.page.get_by_role("heading", level=1), "reused")
+    await shows(tab.card("Statement"), "select max(id) from sales")
+
+
 async def test_an_answer_that_is_cut_says_so_and_is_downloaded_whole(visit):
     tab = await visit("ask")
     await tab.ask("""select id, 'a,"ü"\\n' as text from sales order by id""")
