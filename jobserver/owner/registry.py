@@ -278,11 +278,11 @@ class ContextRegistry:
             node = self.owner(keeper.context_id)
             if node is None and keeper.phase is Phase.OWNING:
                 keeper.post(OwnerVanished(witnessed=True, delay=0.0))
-        await self._sweep_sleepers()
+        await self.sweep_sleepers()
         self._mind_own_nodes()
         await self._forget_ended()
 
-    async def _sweep_sleepers(self) -> None:
+    async def sweep_sleepers(self) -> None:
         """One query for all. Whatever has happened to one (a job, a stop, a higher epoch), its next grant finds out."""
         epochs = {keeper: keeper.epoch for keeper in self._keepers.values() if keeper.asleep}
         if not epochs:

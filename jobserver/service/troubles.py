@@ -82,4 +82,6 @@ class Troubles:
                 with contextlib.suppress(JobServerError):  # the sweep tells of trouble with SQL
                     if keeper.jobs is not None:
                         await keeper.jobs.sweep()
+            with contextlib.suppress(JobServerError):
+                await self._registry.sweep_sleepers()
             await asyncio.sleep(JOBS_EVERY)

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from ha.coordination import Unreachable
 from jobserver.model import ContextState, JobState
 from jobserver.service.drain import Rebalancer
 from jobserver.service.jobs import Submission
+from jobserver.service.troubles import Troubles
 from tests.sim import blocking
 from tests.sim.loop import SimLoop
 from tests.sim.nemesis import Nemesis
@@ -161,6 +164,27 @@ async def test_the_sweep_wakes_it_for_a_job_of_which_its_owner_was_not_told(clus
     accepted = await cluster.ask(lambda service: service.jobs.submit(job), others[0])
     await asyncio.sleep(SWEEP_INTERVAL + 1.0)
     assert cluster.world.store.jobs[accepted.job.id].state is JobState.FINISHED
+
+
+@simulated
+async def test_an_owner_that_knows_it_cannot_be_reached_wakes_it_without_waiting_for_the_sweep(cluster):
+    await cluster.create("c1", {**ASLEEP, "idle-timeout": "1s"})
+    owner = cluster.world.owner_of("c1")
+    other = next(one for one in SERVERS if one != owner.me.id)
+    cluster.world.network.cut(owner.me.id, other)
+    announced = Mock(servers={other: Mock(unreachable=[Unreachable("server", owner.me.id, "", "")])})
+    troubles = Troubles(
+        owner.me, announced, owner.registry, Mock(unreachable=[]), AsyncMock(unreachable=[]), Mock()
+    )
+    looking = asyncio.create_task(troubles.run())
+    job = Submission("add a", ("bin",), {}, "c1", False, 0.0)
+    for _ in range(5):  # at different moments between two sweeps
+        await asyncio.sleep(5.3)
+        assert owner.registry.sleepers.asleep
+        accepted = await cluster.ask(lambda service: service.jobs.submit(job), other)
+        await asyncio.sleep(1.0)
+        assert cluster.world.store.jobs[accepted.job.id].state is JobState.FINISHED
+    looking.cancel()
 
 
 @simulated
