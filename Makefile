@@ -51,7 +51,7 @@ QUERIES ?= 100
 reuse: setup
 	REUSE_QUERIES=$(QUERIES) REUSE_SEED=$(FIRST) $(PYTEST) tests/integration/test_job_kinds/test_reuse*.py
 
-# deploy/ with real servers from real archives, in some ten minutes: upgrades, tasks that end, a push. With FROM=190e955 the first
+# deploy/ with real servers from real archives, in a quarter of an hour: upgrades, tasks that end, a push. With FROM=190e955 the first
 # upgrade is from an archive of that commit. One part: PART="-k push"
 deployment: setup $(if $(FROM),build/$(FROM)/dist)
 	FROM=$(FROM) $(PYTEST) -o "pythonpath=. tests/integration" tests/deployment $(PART)
