@@ -25,6 +25,7 @@ from jobserver.local import class_archive
 from jobserver.local.java import find_java
 from jobserver.local.layout import archive_cache
 from jobserver.model.protocol import Message, frame, proof_of, recv_frame
+from tests.integration.conftest import SHORT_LIVED
 
 LIMIT = 90.0
 CONTEXT = {"id": "ctx-1", "name": "shared", "settings": {"team": {"name": "blue"}}}
@@ -128,6 +129,7 @@ class DriverProcess:
             "unbound_timeout": 30,
             **config,
         }
+        plain["spark_conf"] = {**SHORT_LIVED, **plain["spark_conf"]}
         path = folder / "config.json"
         path.write_text(json.dumps(plain))
         reading, writing = os.pipe()
