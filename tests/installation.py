@@ -17,8 +17,15 @@ class Installation:
         self.folder, self.bin = folder, folder / "env" / "bin"
         subprocess.run([sys.executable, "-m", "venv", "--without-pip", self.bin.parent], check=True)
         pip = [sys.executable, "-m", "pip", "--python", self.bin / "python", "--disable-pip-version-check"]
+        locked = (ROOT / "requirements.lock").read_text().splitlines()
+        versions = folder / "versions.txt"  # the client wants an older typer than the lock has
+        versions.write_text("\n".join(line for line in locked if not line.startswith("typer==")))
         began = time.monotonic()
-        subprocess.run([*pip, "install", "--quiet", "--use-pep517", what], cwd=folder, check=True)
+        subprocess.run(
+            [*pip, "install", "--quiet", "--use-pep517", "--constraint", versions, what],
+            cwd=folder,
+            check=True,
+        )
         files = (path for path in (folder / "env" / "lib").rglob("*") if path.is_file())
         self.megabytes = sum(path.stat().st_size for path in files) / 1e6
         print(f"{what}: {self.megabytes:.0f} MB in {time.monotonic() - began:.0f} s")
