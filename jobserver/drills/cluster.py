@@ -51,7 +51,9 @@ class Cluster:
         seconds = ANSWER if method == "GET" else self.patience
         response = self.exchange(Send(self.urls[server], method, path, body, headers or {}, seconds))
         if response is None or not response.status:
-            raise Unavailable(f"server {server} does not answer at {self.urls[server]}")
+            raise Unavailable(
+                f"server {server} at {self.urls[server]} gave no answer to {method} {path} within {seconds:g} s"
+            )
         return checked(response)
 
     def anybody(self) -> str:
