@@ -127,7 +127,7 @@ class HotStandbys:
             raise MoveRefused("the context has ended")
         self._promised[context_id] = now() + seconds + PROMISE
         # a task of its own, as nobody would end the driver if this call were cancelled half-way
-        readying = asyncio.create_task(self._ready(context))
+        readying = asyncio.create_task(self._ready(context, seconds))
         self._readying.add(readying)
         readying.add_done_callback(self._readying.discard)
         done, _ = await asyncio.wait([readying], timeout=seconds)
@@ -136,10 +136,13 @@ class HotStandbys:
             when = "; its log says why" if done else f" within {seconds:g} s"
             raise MoveRefused(f"no driver was made ready on server {self._me}{when}")
 
-    async def _ready(self, context: ContextRecord) -> None:
+    async def _ready(self, context: ContextRecord, seconds: float) -> None:
         async with self._tending:
             if context.id not in self._bound:
                 await self._bind(context, self._pool.take(self._spec_of(context), warm_up=True))
+            if context.id in self._bound and not self._promised_here(context.id):
+                # Too late for this move. Were it let go, each try of a drain on a slow machine would begin anew, for ever.
+                self._promised[context.id] = now() + seconds + PROMISE
         await self._filled(context)  # first, so that the rehearsal reads the caches
         await self._rehearsed(context.id)
 

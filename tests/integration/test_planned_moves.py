@@ -14,6 +14,7 @@ from jobserver.model.errors import MoveRefused, NotFound
 from jobserver.model.protocol import Request
 from jobserver.owner.jobs.waiters import Until
 from jobserver.peers.questions import Move, NotUnderstood
+from jobserver.standby import hot
 from tests.fakes.cluster import FakeCluster, submission, until
 
 
@@ -55,6 +56,35 @@ async def test_a_switchover_moves_the_context_to_a_driver_of_the_other_server_an
     done = await owner.jobs.submit(submission("answer:1"))
     assert done.job.result == "1"
     assert (await other.contexts.view("ctx")).record.last_failover.kind == "moved-hot"
+
+
+@pytest.mark.parametrize("tried_again", [True, False])
+async def test_a_driver_that_is_ready_too_late_for_a_move_is_kept_a_while_for_the_next_try(
+    cluster, moved, monkeypatch, tried_again
+):
+    context, _, other = moved
+    await other.pool.close()
+    cluster.launcher.warm_slowly = True
+    with pytest.raises(MoveRefused, match="no driver was made ready"):
+        await other.standbys.make_ready(context.id, 0.01)
+    monkeypatch.setattr(hot, "now", lambda: now() + 10 * hot.PROMISE)
+
+    def bound():
+        for driver in cluster.launcher.living():
+            driver.end_warm_up(warm=True)
+        return other.standbys.driver_of(context.id)
+
+    await until(bound, "the driver is ready")
+    late = bound()
+    await other.standbys.tend()
+    assert other.standbys.hot == (context.id,)
+    if tried_again:
+        await other.switchover.by_name("ctx", other.me.id, 5.0, keep_driver=False)
+        assert cluster.driver().record.driver_id == late.driver_id
+    else:
+        monkeypatch.setattr(hot, "now", lambda: now() + 20 * hot.PROMISE)
+        await other.standbys.tend()
+        assert other.standbys.hot == ()
 
 
 async def test_a_server_that_joins_receives_a_context_by_a_planned_move_and_then_nothing_more_moves(cluster):
