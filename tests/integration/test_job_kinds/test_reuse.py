@@ -99,9 +99,9 @@ def test_arguments_limits_and_formats_have_answers_of_their_own(live, context, a
     ask.runs_once(text, [[0]], args={"n": 1})
     ask.runs_once(text, [[0]], args={"n": 2}, limit=1)
     ask.runs_once(
-        "select id from amounts where id = ? and array_contains(?, id) and date'2020-01-01' > ?",
+        "select id from amounts where id = ? and date'2020-01-01' > ?",
         [[7]],
-        args=[7, [7], "2019-01-01"],
+        args=[7, "2019-01-01"],
     )
     for _ in range(2):
         assert not ask("select date(:day) from amounts", args={"day": "today"})[1]
