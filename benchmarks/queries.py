@@ -114,7 +114,9 @@ def _one_client(sides: _Sides, name: str, effort: Effort) -> list[Series]:
         _asked(client, text, effort.times(60, 2), wanted)
     for _ in range(effort.rounds_of(4)):
         for client, series in turns:
-            series.values += _asked(client, text, effort.times(15, 3), wanted)
+            # a few reused answers would all come while the JVM of the turn before still compiles
+            times = effort.times(300 if client is sides.reused else 15, 3)
+            series.values += _asked(client, text, times, wanted)
     return [series for _, series in turns]
 
 
