@@ -14,7 +14,7 @@ $(STAMP): requirements.lock pyproject.toml scripts/setup.sh
 	@touch $(STAMP)
 
 demo: setup
-	@$(BIN)/python -m jobserver.cli.main demo
+	@$(BIN)/python -m jobserver.cli.main demo $(if $(TLS),--tls)
 
 # All drills on a local cluster of three, twice. Others: DRILL="--random --seconds 3600"
 DRILL ?= all --rounds 2 --interval 0.5
