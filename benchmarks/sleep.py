@@ -42,7 +42,8 @@ def run(effort: Effort) -> Section:
         for _ in range(effort.rounds_of(3)):
             _until(lambda: bench.context(CONTEXT)["asleep"], "the context does not sleep")
             bench.wait_warm(0)
-            bench.wait_rehearsed()
+            if not effort.quick:
+                bench.wait_rehearsed()
             before = _gauge(bench, "s1", "waking-seconds")
             with first.timed():
                 _check(bench, CONTEXT, wanted)
