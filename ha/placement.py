@@ -111,13 +111,15 @@ def move_targets(
     """Ids of the servers to which a planned move can go, best first.
 
     First the one with its hot driver, then those with a warm driver, among equals by fewest contexts. Last those that the owner
-    cannot ask.
+    cannot ask. A context that sleeps needs no driver: for it, servers that would wake it come after the others.
     """
     able = {name: info for name, info in servers.items() if name != owner and not info.draining}
 
-    def rank(server: str) -> tuple[bool, bool, bool]:
-        info = able[server]
-        return owner in without_way_to(server, servers), context_id not in info.hot, not info.warm
+    def rank(server: str) -> tuple[bool, ...]:
+        info, cut_off = able[server], owner in without_way_to(server, servers)
+        if owner in servers and servers[owner].lets_sleep(context_id):
+            return cut_off, not info.knows_sleep
+        return cut_off, context_id not in info.hot, not info.warm
 
     return sorted(place(context_id, able, owners), key=rank)
 

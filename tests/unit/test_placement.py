@@ -100,3 +100,15 @@ def test_sleepers_are_not_rebalanced_to_a_server_of_a_release_that_would_wake_th
     assert move()[1] == "b"
     del node["awake"], node["knows_sleep"]
     assert move() is None
+
+
+def test_a_sleeper_is_moved_last_to_a_server_that_would_wake_it():
+    owner = ServerInfo("owner", "life", "", "host", 1, 1, "0", awake=("awake",))
+    cluster = {
+        "owner": owner,
+        "new": replace(owner, id="new"),
+        "old": replace(owner, id="old", knows_sleep=False),
+    }
+    owners = [OwnerNode("another", "new", "life", 1)]
+    assert move_targets("sleeper", cluster, owners, "owner") == ["new", "old"]
+    assert move_targets("awake", cluster, owners, "owner") == ["old", "new"]
