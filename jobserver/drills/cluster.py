@@ -34,10 +34,8 @@ class Cluster:
         if len(self.urls) < 2:
             raise FaultRefused("Drills need two servers at least: one to break, and one to take over.")
         for one in picture["servers"]:
-            if one["state"] != "alive":
-                raise FaultRefused(
-                    f"Server {one['id']} is {one['state']}; drills begin with a whole cluster."
-                )
+            if trouble := trouble_of(one):
+                raise FaultRefused(f"Drills begin with a whole cluster, and {trouble}.")
 
     def send(
         self,
@@ -105,6 +103,13 @@ class Cluster:
             if time.monotonic() > deadline:
                 raise TimedOut(f"waited {self.patience + longer:g} s for {what}{trouble}")
             time.sleep(LOOK)
+
+
+def trouble_of(server: Mapping[str, Any]) -> str | None:
+    """Why a server of GET /cluster is not fit for the next fault; None if it is."""
+    if server["state"] != "alive":
+        return f"server {server['id']} is {server['state']}"
+    return next((one["text"] for one in server.get("unreachable", ()) if one["kind"] == "server"), None)
 
 
 def with_query(path: str, /, **query: Any) -> str:

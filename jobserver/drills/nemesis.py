@@ -11,7 +11,7 @@ from random import Random
 from threading import Thread
 
 from jobserver.drills.checker import Place, judged
-from jobserver.drills.cluster import Cluster, with_query
+from jobserver.drills.cluster import Cluster, trouble_of, with_query
 from jobserver.drills.context import Context
 from jobserver.drills.workload import Workload
 from jobserver.model.drills import Check, Fault
@@ -52,7 +52,7 @@ class Nemesis:
         return self.places[-1]
 
     def heal(self) -> Place:
-        """Waits until every fault is over, all servers are back and know each other, and the context runs."""
+        """Waits until every fault is over, all servers are back and reach each other, and the context runs."""
         self.cluster.until("all servers to be back", self._whole, self.outage)
         self.cluster.away.clear()
         self._ended.clear()
@@ -256,7 +256,7 @@ class Nemesis:
                 self._asked.discard(server)
                 raise FaultRefused(f"server {server} could not carry out its fault; its log says why")
             known = self.cluster.send(server, "GET", "/cluster").json()["servers"]
-            if not self.cluster.urls.keys() <= {one["id"] for one in known if one["state"] == "alive"}:
+            if not self.cluster.urls.keys() <= {one["id"] for one in known if not trouble_of(one)}:
                 return False
         return True
 

@@ -101,7 +101,14 @@ def test_a_misspelt_drill_is_refused_with_the_near_one():
 
 @pytest.mark.parametrize(
     ("servers", "words"),
-    [(SERVERS[:1], "two servers"), ([SERVERS[0], SERVERS[1] | {"state": "drained"}], "s2 is drained")],
+    [
+        (SERVERS[:1], "two servers"),
+        ([SERVERS[0], SERVERS[1] | {"state": "drained"}], "s2 is drained"),
+        (
+            [SERVERS[0], SERVERS[1] | {"unreachable": [{"kind": "server", "text": "s2 cannot reach s1"}]}],
+            "reach s1",
+        ),
+    ],
 )
 def test_a_cluster_that_is_not_whole_is_not_broken_further(servers, words):
     with pytest.raises(FaultRefused, match=words):
