@@ -1,4 +1,4 @@
-"""The commands for operators: settings, database and checkpoints. Only typer is imported until one of them runs."""
+"""Groups of commands for operators: settings, database, checkpoints and tokens."""
 
 from __future__ import annotations
 
@@ -8,6 +8,12 @@ from typing import Annotated
 
 import typer
 
+from jobserver.cli.commands.options import (
+    DEFAULT_URLS,
+    ConfigOption,
+    JsonOption,
+    UrlsOption,
+)
 from jobserver.cli.told import Told
 
 config_app = typer.Typer(help="Settings files, users and certificates.", no_args_is_help=True)
@@ -15,8 +21,9 @@ db_app = typer.Typer(help="The database: its schema, old records, export and imp
 checkpoint_app = typer.Typer(
     help="Checkpoints: list, check and remove them. No server is needed.", no_args_is_help=True
 )
-ConfigOption = Annotated[Path, typer.Option(help="Settings file.", dir_okay=False)]
-JsonOption = Annotated[bool, typer.Option("--json", help="As JSON.")]
+token_app = typer.Typer(
+    help="Tokens, with which programs log in. These commands need --user.", no_args_is_help=True
+)
 ContextsArgument = Annotated[list[str] | None, typer.Argument(help="Ids of contexts.", metavar="[ID]...")]
 
 
@@ -197,3 +204,42 @@ def db_import(
     from jobserver.cli import db
 
     db.take_in(config, file).show(as_json=as_json)
+
+
+@token_app.command("create")
+def token_create(
+    name: Annotated[str, typer.Argument(help="What it is for, like nightly-report.")],
+    permission: Annotated[
+        list[str], typer.Option(help="One of your permissions, like jobs or jobs:read; repeatable.")
+    ],
+    expires: Annotated[str, typer.Option(help="For how long it is valid, like 12h.")] = "90d",
+    as_json: JsonOption = False,
+    url: UrlsOption = DEFAULT_URLS,
+) -> None:
+    """Make a token that acts as you, and print it."""
+    from jobserver.cli import tokens
+    from jobserver.cli.credentials import client
+
+    tokens.show_new(client(url).create_token(name, permission, expires=expires), as_json=as_json)
+
+
+@token_app.command("list")
+def token_list(as_json: JsonOption = False, url: UrlsOption = DEFAULT_URLS) -> None:
+    """List your tokens; with the permission * everybody's."""
+    from jobserver.cli import tokens
+    from jobserver.cli.credentials import client
+
+    tokens.show_all(client(url).read("/tokens"), as_json=as_json)
+
+
+@token_app.command("withdraw")
+def token_withdraw(
+    token: Annotated[str, typer.Argument(help="Id of the token.", metavar="ID")],
+    as_json: JsonOption = False,
+    url: UrlsOption = DEFAULT_URLS,
+) -> None:
+    """Withdraw a token, on all servers."""
+    from jobserver.cli.credentials import client
+
+    client(url).withdraw_token(token)
+    Told(f"Token {token} is withdrawn.", {"id": token}).show(as_json=as_json)
