@@ -5,6 +5,8 @@ code of today: `tests/unit/test_frozen_samples.py` and `tests/integration/test_f
 
 Whoever raises the format of manifests or adds a migration runs `python -m tests.frozen.sample <release>` and adds the line of
 that release to `SAMPLES`. Until the release its sample is made anew when the format changes again. The others stay as they are.
+
+Tokens and scorecards are single files of the checkpoint store. Each of their formats has one here: `token_1`, `scorecard_1.json`.
 """
 
 from __future__ import annotations

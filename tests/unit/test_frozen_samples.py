@@ -19,11 +19,13 @@ from checkpoint.stores.local import LocalFiles
 from jobserver import settings
 from jobserver.api.requests.principals import read_users
 from jobserver.model import BinaryType, ContextRecord, JobRecord
+from jobserver.model.drills import scorecard_of
+from jobserver.model.tokens import digest_of, token_of
 from jobserver.store import schema
 from jobserver.store.engine.database import Database
 from jobserver.store.metadata import Metadata
 from jobserver.store.rows import context_values, job_values, micros
-from tests.frozen import SAMPLES, Sample, rows
+from tests.frozen import FOLDER, SAMPLES, Sample, rows
 
 
 @pytest.fixture(scope="module", params=SAMPLES, ids=lambda sample: sample.release)
@@ -50,6 +52,24 @@ def test_the_formats_of_today_have_a_sample() -> None:
     assert (newest.manifest, newest.schema) == (FORMAT, schema.newest_revision()), (
         "see tests/frozen/__init__.py"
     )
+
+
+def test_a_stored_token_is_recognized() -> None:
+    token = token_of((FOLDER / "token_1").read_bytes(), b"sample")
+    assert (token.digest, token.user, token.permissions) == (
+        digest_of("jst_" + "0" * 64),
+        "ann",
+        ("jobs:start",),
+    )
+    assert token.expires_at.isoformat() == "2027-03-25T00:00:00+00:00"
+
+
+def test_a_stored_scorecard_is_read() -> None:
+    card = scorecard_of(json.loads((FOLDER / "scorecard_1.json").read_text()))
+    assert [(one.name, one.verdict) for one in card.drills] == [
+        ("kill-server", "ok"),
+        ("switchover", "unknown"),
+    ]
 
 
 def test_settings_and_users_of_a_release_are_taken(copy: Path) -> None:
