@@ -108,9 +108,9 @@ def class_archives() -> Path:
 
 
 class DriverProcess:
-    """A driver started as a server starts it."""
+    """A driver started as a server starts it. `optimizing`: its JVM has the optimizing compiler."""
 
-    def __init__(self, folder: Path, **config: Any) -> None:
+    def __init__(self, folder: Path, *, optimizing: bool = False, **config: Any) -> None:
         self.folder = folder / "driver"
         self.folder.mkdir(parents=True)
         self.secret = "driver secret"
@@ -129,7 +129,8 @@ class DriverProcess:
             "unbound_timeout": 30,
             **config,
         }
-        plain["spark_conf"] = {**SHORT_LIVED, **plain["spark_conf"]}
+        if not optimizing:
+            plain["spark_conf"] = {**SHORT_LIVED, **plain["spark_conf"]}
         path = folder / "config.json"
         path.write_text(json.dumps(plain))
         reading, writing = os.pipe()

@@ -52,8 +52,10 @@ SUMS = [sum(range(part, 1000, 7)) for part in range(7)]
 class Waiting(DriverProcess):
     """A driver that waits without a context, as in a pool, and what its rehearsal shows to others."""
 
-    def __init__(self, folder: Path, shared: Path, *, warm_up: bool = True) -> None:
-        super().__init__(folder, driver_id=folder.name, warm_up=warm_up, archive_dir=str(shared))
+    def __init__(self, folder: Path, shared: Path, *, warm_up: bool = True, optimizing: bool = False) -> None:
+        super().__init__(
+            folder, optimizing=optimizing, driver_id=folder.name, warm_up=warm_up, archive_dir=str(shared)
+        )
         assert "error" not in self.facts, self.facts
         self._root, self._lock = folder, shared / "rehearsal.lock"
 
@@ -196,7 +198,7 @@ def test_a_driver_that_waits_yields_to_all_others_until_it_is_needed(
 def test_of_a_driver_that_a_context_waits_for_only_the_optimizing_compiler_yields_until_after_its_activation(
     tmp_path: Path, shared: Path
 ) -> None:
-    driver = Waiting(_folder(tmp_path / "d-4"), shared, warm_up=False)
+    driver = Waiting(_folder(tmp_path / "d-4"), shared, warm_up=False, optimizing=True)
     try:
         assert not driver.connect().ask("warm")["warm"]
         assert _niceness_by_name(driver) == ({"C2": YIELDING} if may_be_lowered() else {})
