@@ -218,7 +218,7 @@ class Nemesis:
         return self.load.once(self.context.task(kind), self.cluster.urls[self.cluster.anybody()])
 
     def _kill_after(self, seconds: float, state: str) -> None:
-        time.sleep(seconds)
+        time.sleep(seconds)  # aims the kill at a moment of the context's sleep
         owner = self.places[-1].owner
         self._end(owner, Fault.KILL_SERVER, f"{owner} killed ({state})")
 

@@ -78,9 +78,8 @@ class Play:
                 self._begin_long_job()
                 self._answered(since=0.0)
                 nemesis.look()
-                time.sleep(
-                    nemesis.random.uniform(0.0, self._load.pause)
-                )  # so that it meets requests at any stage
+                # so that the fault meets requests at any stage
+                time.sleep(nemesis.random.uniform(0.0, self._load.pause))
                 self._struck = time.monotonic()
                 self._drill.strike(nemesis)
             with unknown_on_error(HEALING, self._checks):

@@ -125,7 +125,7 @@ class Runner:
             context = self._context_for(drill)
         if checks:
             return _unplayed(drill.name, number, drill.promise, begun, checks)
-        time.sleep(programme.pause)
+        time.sleep(programme.pause)  # `--pause`: time for standbys to get ready
         random = Random(f"{programme.seed} {number} {drill.name}")
         score = Play(drill, context, random, programme.interval, self._outage).score(number)
         if context is not self._shared:
