@@ -6,6 +6,7 @@
     binaries/<sha256>                            results/<job>/<attempt>/<start>
     logs/<job>/<attempt>/<start>                 data/<name>
     probes/<server>/…                            drills.scorecards/<id>
+    clients.sessions/<session>/…
 
 Numbers are zero-padded, so that names sort as their numbers do. Any text may name an object, a job or a token: see
 `component`. A manifest's name is `<epoch>-<seq>`, without ".json".
@@ -103,6 +104,11 @@ def parse_manifest(file_name: str) -> str | None:
     """The manifest's name if the file is one, else None."""
     name, dot, extension = file_name.rpartition(".")
     return name if dot and extension == "json" and _PAIR.fullmatch(name) else None
+
+
+def session_folder(session_id: str) -> str:
+    """Where the files of a client's session lie. With its dot, no release takes the top folder for a context's."""
+    return f"clients.sessions/{component(session_id)}"
 
 
 def marker_folder(context_id: str) -> str:

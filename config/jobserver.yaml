@@ -287,6 +287,9 @@ api:
   # Largest number of open connections, those of other servers included; further ones are answered 503 and
   # closed. Each takes about 15 KB.
   max_connections: 4096
+  # Largest number of Livy sessions and batches, JDBC connections and Spark Connect sessions that one user has
+  # at a time.
+  max_sessions: 1000
 
 # Who may use the REST API. Without a users file everybody may, under the name `anonymous`.
 access:

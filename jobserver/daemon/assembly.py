@@ -17,6 +17,7 @@ from checkpoint.files import FileStore
 from ha.coordination import Coordination, ServerInfo
 from ha.deaths import LocalDeaths, WatchDeaths
 from jobserver.daemon import from_settings
+from jobserver.daemon.session_rounds import SessionRounds
 from jobserver.daemon.timeline import TimelineWriter
 from jobserver.model import BinaryRef, ContextRecord
 from jobserver.model.errors import JobServerError
@@ -38,6 +39,7 @@ from jobserver.service.objects import Objects
 from jobserver.service.owners import Owners
 from jobserver.service.saved import Saved
 from jobserver.service.service import Service
+from jobserver.service.sessions import Sessions
 from jobserver.service.tokens import Tokens
 from jobserver.service.vitals import Vitals, WriteWatch
 from jobserver.service.watching import JobWatch
@@ -99,6 +101,7 @@ class Core:
     silent_drivers: SilentDrivers
     writes: WriteWatch
     timeline: TimelineWriter
+    session_rounds: SessionRounds
 
 
 def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
@@ -167,6 +170,9 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
         silent_drivers=silent_drivers,
         writes=writes,
         timeline=timeline,
+        session_rounds=SessionRounds(
+            ports.store, service.sessions, lambda: ports.coordination.leader == ports.me.id
+        ),
     )
 
 
@@ -187,8 +193,9 @@ def _service(
     switchover = Switchover(
         store, registry, coordination, owners, ready_timeout=settings.driver.start_timeout
     )
+    jobs = _jobs(settings, ports, owners, contexts, binaries)
     return Service(
-        jobs=_jobs(settings, ports, owners, contexts, binaries),
+        jobs=jobs,
         watch=JobWatch(store, files, owners),
         contexts=contexts,
         objects=Objects(store, owners, patience=settings.contexts.sync_timeout),
@@ -196,6 +203,7 @@ def _service(
         data=DataFiles(files, store.now),
         scorecards=Scorecards(files),
         saved=Saved(store),
+        sessions=Sessions(store, files, contexts, jobs, most=settings.api.max_sessions, new_id=ports.new_id),
         tokens=Tokens(files, secret.encode(), store.now),
         switchover=switchover,
         vitals=Vitals(me, store, coordination, files, registry, pool, writes, ports.trouble),

@@ -64,6 +64,7 @@ class Removed:
     versions: int = 0
     binaries: int = 0
     operations: int = 0
+    sessions: int = 0
     unfinished: list[str] = field(default_factory=list)
     """One sentence for each kind that was left to the next pass, with the reason."""
 
@@ -78,13 +79,14 @@ class Removed:
             + self.versions
             + self.binaries
             + self.operations
+            + self.sessions
         )
 
     def __str__(self) -> str:
         return (
             f"{self.jobs} jobs, {self.results} results, {self.logs} logs, {self.contexts} contexts, "
             f"{self.versions} replaced uploads, {self.binaries} binaries' bytes, {self.operations} audited operations"
-        )
+        ) + (f", {self.sessions} sessions" if self.sessions else "")
 
 
 def cut(now: datetime, age: float | None) -> datetime | None:
@@ -137,6 +139,8 @@ class Pruner:
             removed.results = await self._store.count(queries.old_results(before))
         if (before := await self._contexts_before(now)) is not None:
             removed.contexts = await self._store.count(queries.old_contexts(before))
+        if (before := await self._sessions_before(now)) is not None:
+            removed.sessions = await self._store.count(queries.old_sessions(before))
         removed.versions = await self._store.count(self._old_versions(now))
         if (before := cut(now, limits.audit_age)) is not None:
             removed.operations = await self._store.count(queries.old_operations(before))
@@ -150,6 +154,7 @@ class Pruner:
         for what, work in (
             ("results", self._prune_results),
             ("logs", self._prune_logs),
+            ("sessions", self._prune_sessions),  # while the jobs that are too many still tell their time
             ("jobs", self._prune_jobs),
             ("contexts", self._prune_contexts),
             ("replaced uploads", self._prune_versions),
@@ -174,6 +179,20 @@ class Pruner:
 
         for query in await self._old_jobs(self._now()):
             removed.jobs += await self._remove_all(query, remove, goes_on)
+
+    async def _prune_sessions(self, removed: Removed, goes_on: Callable[[], bool]) -> None:
+        async def remove(ids: Collection[Any]) -> int:
+            await self._remove_files(
+                layout.session_folder(one) for one in ids
+            )  # those that came after the cleanup
+            while await self._store.delete_entries(ids, self._pace.batch) == self._pace.batch:
+                await self._pause(self._pace.pause)
+                if not goes_on():
+                    return 0
+            return await self._store.delete_sessions(ids)
+
+        if (before := await self._sessions_before(self._now())) is not None:
+            removed.sessions += await self._remove_all(queries.old_sessions(before), remove, goes_on)
 
     async def _prune_results(self, removed: Removed, goes_on: Callable[[], bool]) -> None:
         async def remove(ids: Collection[str]) -> int:
@@ -246,6 +265,15 @@ class Pruner:
             place = await self._store.job_beyond(self._limits.jobs_count)
             found += [queries.jobs_up_to(place)] if place is not None else []
         return found
+
+    async def _sessions_before(self, now: datetime) -> datetime | None:
+        """The time before which jobs are too old or too many. An ended session stays as long as a job of that moment would."""
+        bounds = [cut(now, self._limits.jobs_age)]
+        if self._limits.jobs_count is not None and (
+            place := await self._store.job_beyond(self._limits.jobs_count)
+        ):
+            bounds.append(place.at)
+        return max(filter(None, bounds), default=None)
 
     async def _contexts_before(self, now: datetime) -> datetime | None:
         """The time before which ended contexts are too old or too many."""

@@ -28,8 +28,9 @@ from jobserver.daemon.preloading import preload
 from jobserver.daemon.retention import Pace, Pruner
 from jobserver.daemon.watchdog import Watchdog
 from jobserver.daemon.wiring import Parts, wire
-from jobserver.model.errors import CoordinationUnavailable
+from jobserver.model.errors import CoordinationUnavailable, OutcomeUnknown, StoreUnavailable
 from jobserver.settings import Settings, database_url
+from jobserver.store import schema
 from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
@@ -89,6 +90,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         url = database_url(settings.database, os.environ)
         store = await Metadata.open(url, timeout=settings.database.timeout, server=settings.server.id)
         stack.push_async_callback(store.close)
+        await add_tables(store)
         await store.check()
         watchdog = Watchdog(settings.ha.watchdog_timeout)
         watchdog.start()
@@ -131,6 +133,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
             "troubles": parts.troubles.run(),
             "writes": core.writes.run(),
             "timeline": core.timeline.run(),
+            "sessions": core.session_rounds.run(),
             "removal": remove_ended_checkpoints(core),
             "disk": clear_disk(from_settings.drivers_folder(settings), interval),
         }
@@ -142,6 +145,17 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         gc.set_threshold(YOUNG_OBJECTS)
         log.info("server %s serves at %s", core.ports.me.id, core.ports.me.url)
         yield parts
+
+
+async def add_tables(store: Metadata) -> None:
+    """Upgrades a schema that lacks nothing but new tables. Older servers do not notice that, so no operator has to decide."""
+    if schema.lacks_only_tables(await store.schema_current()):
+        try:
+            await store.upgrade()
+        except (StoreUnavailable, OutcomeUnknown) as error:  # the check that follows says what to do
+            log.warning("the tables of this release could not be added: %s", error.message)
+        else:
+            log.info("the tables of schema %s were added to the database", schema.newest_revision())
 
 
 def http_runner(app: web.Application, leave_timeout: float) -> web.AppRunner:

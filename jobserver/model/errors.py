@@ -6,6 +6,7 @@ JobServerError                      http  whose fault    retry helps
 │   │   ├── BadConfig               400   body is no HOCON object, or a needed key is missing
 │   │   ├── BadBinary               400   bytes are not of the type that was named
 │   │   ├── ContextExists           400   a context of that name has not ended
+│   │   ├── SessionExists           400   a client's session of that name has not ended
 │   │   ├── InvalidJobType          400   the binary's kind does not run in this context
 │   │   ├── JobLoadingFailed        400   code was found and could not be loaded
 │   │   └── ValidationFailed        400   the job's own `validate` refused
@@ -13,11 +14,13 @@ JobServerError                      http  whose fault    retry helps
 │   ├── NotFound                    404   nothing has that name or id
 │   ├── NotAcceptable               406   it exists, but in no form that the client accepts
 │   ├── ContextStopping             409   the context is being stopped
+│   ├── SessionEnded                409   the client's session has ended; the message says why
 │   ├── ObjectRefused               409   a named object is not what the request needs, or its refresh failed
 │   ├── MoveRefused                 409   a planned move cannot be made now; nothing has changed
 │   ├── FaultRefused                409   drills are not enabled, or what one wants to break is not here
 │   ├── TooLarge                    413   the database takes no statement of that size
 │   ├── UnsupportedBinaryType       415   content type is missing or unknown
+│   ├── TooManySessions             429   the user has as many living sessions as the settings allow
 │   └── KeyReused                   422   same Idempotency-Key, another request
 ├── Unavailable                     503   dependency     yes, after `retry_after` seconds
 │   ├── QueueFull                   503   all slots are taken, and the queue is full
@@ -73,6 +76,10 @@ class ContextExists(BadRequest):
     """A context of that name has not ended."""
 
 
+class SessionExists(BadRequest):
+    """A session of that name has not ended."""
+
+
 class InvalidJobType(BadRequest):
     """The kind of binary does not fit the context."""
 
@@ -116,6 +123,18 @@ class ContextStopping(CallerError):
     """The context is being stopped."""
 
     http_status = 409
+
+
+class SessionEnded(CallerError):
+    """The session takes no more work; the message is the reason of its end."""
+
+    http_status = 409
+
+
+class TooManySessions(CallerError):
+    """The user must end a session before opening another."""
+
+    http_status = 429
 
 
 class ObjectRefused(CallerError):

@@ -19,6 +19,7 @@ from jobserver.model import (
     FenceRow,
 )
 from jobserver.model.errors import (
+    BadRequest,
     ContextInitFailed,
     JobServerError,
     NotFound,
@@ -136,10 +137,25 @@ class Contexts:
 
     async def insert(self, name: str, settings: Mapping[str, Any], *, adhoc: bool) -> ContextRecord:
         """Inserts the row of a new context, which nobody owns yet. Raises BadRequest, ContextExists."""
+        context = self._record(name, settings, adhoc=adhoc)
+        source = restore_source(context.settings)
+        await self._store.create_context(context, restored_from=source.context_id if source else None)
+        return context
+
+    async def checked(self, name: str, settings: Mapping[str, Any], *, adhoc: bool) -> ContextRecord:
+        """The row of a session's own context, for the caller to insert. Raises BadRequest."""
+        context = self._record(name, settings, adhoc=adhoc)
+        if restore_source(context.settings):
+            raise BadRequest(
+                "a session's own context cannot start from a checkpoint: create the context first, and join it"
+            )
+        await self._check_code(context.settings)
+        return context
+
+    def _record(self, name: str, settings: Mapping[str, Any], *, adhoc: bool) -> ContextRecord:
         settings = {**self._defaults, **settings}
         self._check(settings)
-        source = restore_source(settings)
-        context = ContextRecord(
+        return ContextRecord(
             id=self._new_id(),
             name=name,
             settings=settings,
@@ -147,8 +163,6 @@ class Contexts:
             adhoc=adhoc,
             started_at=self._store.now(),
         )
-        await self._store.create_context(context, restored_from=source.context_id if source else None)
-        return context
 
     def start_in_background(self, context: ContextRecord) -> None:
         """Has a server own the context, and does not wait. For contexts of single jobs: the job tells of a failure."""
@@ -232,6 +246,14 @@ class Contexts:
             await self._kept.keep(context.id)
         await self._store.request_stop(context.id)
         return await self._stop(context, now() + self._deletion_timeout, force=force)
+
+    async def stop(self, context_id: str) -> bool:
+        """Like `delete`, by id. True also for a context that had ended before."""
+        context = await self._store.context(context_id)
+        if context is None or context.state.final:
+            return True
+        await self._store.request_stop(context_id)
+        return await self._stop(context, now() + self._deletion_timeout, force=False)
 
     async def reset(self, *, wait: bool) -> None:
         """Stops all contexts. With `wait`, it returns after their end, and starts those of the settings again."""

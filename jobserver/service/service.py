@@ -13,6 +13,7 @@ from jobserver.service.jobs import Jobs
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.saved import Saved
+from jobserver.service.sessions import Sessions
 from jobserver.service.tokens import Tokens
 from jobserver.service.vitals import Vitals
 from jobserver.service.watching import JobWatch
@@ -31,6 +32,7 @@ class Service:
     data: DataFiles
     scorecards: Scorecards
     saved: Saved
+    sessions: Sessions
     tokens: Tokens
     switchover: Switchover
     vitals: Vitals

@@ -1,7 +1,4 @@
-"""The cluster's tokens: one file for each in the checkpoint store, and a copy of all in each server's memory.
-
-They are not in SQL, because servers of the release before do not start on a newer schema: there would be no way back.
-"""
+"""The cluster's tokens: one file for each in the checkpoint store, and a copy of all in each server's memory."""
 
 from __future__ import annotations
 

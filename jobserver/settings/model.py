@@ -372,6 +372,8 @@ class ApiSettings(Section):
     max_connections: Annotated[int, Field(ge=16, le=1_000_000)] = 4096
     """Largest number of open connections, those of other servers included; further ones are answered 503 and closed. Each takes
     about 15 KB."""
+    max_sessions: Annotated[int, Positive] = 1000
+    """Largest number of Livy sessions and batches, JDBC connections and Spark Connect sessions that one user has at a time."""
 
     @model_validator(mode="before")
     @classmethod

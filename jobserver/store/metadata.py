@@ -43,6 +43,7 @@ from jobserver.store.old_rows import OldRows
 from jobserver.store.probe import probe
 from jobserver.store.rows import storable
 from jobserver.store.saved import SavedItems
+from jobserver.store.sessions import SessionRows
 from jobserver.store.transfer import Transfer
 
 
@@ -54,6 +55,7 @@ class Metadata:
         self._server = server
         self._needed = KnownNeeds()
         self.saved = SavedItems(database)
+        self.sessions = SessionRows(database)
         self.callbacks = Callbacks(database)
         self.audit = AuditLog(database, server)
         self.old_rows = OldRows(database)

@@ -1,4 +1,4 @@
-"""Finds and deletes old rows: ended jobs and contexts, replaced uploads, audited operations, and bytes that nobody needs.
+"""Finds and deletes old rows: ended jobs, sessions and contexts, replaced uploads, audited operations, and unneeded bytes.
 
 `daemon/retention.py` decides how old is too old, and bounds each batch. Batches are found by an index, so that one costs the same
 however long the past is. A batch is read first and then deleted by its keys: what has ended stays ended in between, and the write
@@ -36,6 +36,7 @@ from jobserver.store.engine.statement import Statement
 from jobserver.store.engine.transaction import Work
 from jobserver.store.guards import among
 from jobserver.store.rows import instant, micros
+from jobserver.store.sessions import Stage
 from jobserver.store.tables import (
     audit,
     binaries,
@@ -46,6 +47,8 @@ from jobserver.store.tables import (
     fences,
     job_history,
     jobs,
+    session_entries,
+    sessions,
 )
 
 Keys = Select[Any]
@@ -169,6 +172,15 @@ def old_contexts(before: datetime, after: Place | None = None) -> Select[Any]:
             contexts.c.ended_at >= at, or_(contexts.c.ended_at > at, contexts.c.id > after.job_id)
         )
     return query.order_by(contexts.c.ended_at, contexts.c.id)
+
+
+def old_sessions(before: datetime) -> Keys:
+    """Sessions that ended before that time and are cleaned up, the first to end first."""
+    return (
+        select(sessions.c.id)
+        .where(among(sessions.c.state, {Stage.CLEANED}), sessions.c.ended_at < micros(before))
+        .order_by(sessions.c.ended_at)
+    )
 
 
 def old_versions(before: datetime | None, most: int | None) -> Keys:
@@ -325,6 +337,24 @@ class OldRows:
     async def delete_contexts(self, ids: Collection[str]) -> int:
         """Deletes ended contexts that have no jobs, with their fences. Returns how many there were."""
         return await self._database.write(_delete_contexts(ids))
+
+    async def delete_entries(self, ids: Collection[str], limit: int) -> int:
+        """Deletes up to `limit` entries of these sessions. Returns how many there were."""
+        session, number = session_entries.c.session_id, session_entries.c.number
+        first = select(session, number).where(session.in_(ids)).order_by(session, number).limit(limit)
+
+        def run(connection: Connection) -> int:
+            found = connection.execute(first).all()
+            for session_id, last in {row.session_id: row.number for row in found}.items():
+                connection.execute(delete(session_entries).where(session == session_id, number <= last))
+            return len(found)
+
+        return await self._database.write(run)
+
+    async def delete_sessions(self, ids: Collection[str]) -> int:
+        """Deletes sessions by their row."""
+        deleting = delete(sessions).where(sessions.c.id.in_(ids))
+        return await self._database.write(lambda connection: connection.execute(deleting).rowcount)
 
     async def delete_versions(self, ids: Collection[int]) -> int:
         """Deletes uploads by their row."""

@@ -1,6 +1,10 @@
 """The version of the schema: reads it, upgrades it, and refuses one that this release does not know.
 
 If two servers upgrade at once, the second waits and finds the work done.
+
+A server refuses to start where Alembic's table names a revision that it does not know. So a revision that only adds tables is not
+named there, and is recognized by its tables. Servers of the release before then start as ever: in the middle of an upgrade, and
+when operators go back.
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ from alembic import command
 from alembic.config import Config
 from alembic.migration import MigrationContext
 from alembic.script import ScriptDirectory
-from sqlalchemy import Connection, inspect
+from sqlalchemy import Connection, inspect, text
 from sqlalchemy.schema import AddConstraint
 
 from jobserver.model.errors import SettingsRefused, StoreUnavailable, WrongSchema
@@ -26,10 +30,28 @@ _LOCK = "SELECT GET_LOCK(CONCAT('jobserver-upgrade-', DATABASE()), %s)"
 _UNLOCK = "SELECT RELEASE_LOCK(CONCAT('jobserver-upgrade-', DATABASE()))"
 _MIGRATIONS = Path(__file__).with_name("migrations")
 
+NAMED = "0003"
+"""The revision that Alembic's table names: the oldest whose servers can work with today's tables."""
+_ADDITIONS = {"0004": "session_counters"}
+"""The revisions after it, each with the table that it makes last."""
+
 
 def revision_of(connection: Connection) -> str | None:
     """The revision of the store behind the connection, None when it was never upgraded."""
+    named = _named(connection)
+    if named != NAMED:
+        return named
+    look = inspect(connection)
+    return max((revision for revision, table in _ADDITIONS.items() if look.has_table(table)), default=named)
+
+
+def _named(connection: Connection) -> str | None:
     return MigrationContext.configure(connection).get_current_revision()
+
+
+def lacks_only_tables(revision: object) -> bool:
+    """Whether the schema of this release is that revision with more tables."""
+    return revision in (NAMED, *_ADDITIONS) and revision != newest_revision()
 
 
 @cache
@@ -109,10 +131,13 @@ def _upgrade(connection: Connection) -> None:
     revision = revision_of(connection)
     if revision is not None and not _known(revision):
         raise _unknown(revision)
+    if (revision, _named(connection)) == (newest_revision(), NAMED):
+        return
     config = Config()
     config.set_main_option("script_location", str(_MIGRATIONS).replace("%", "%%"))
     config.attributes["connection"] = connection
     command.upgrade(config, "head")
+    connection.execute(text("UPDATE alembic_version SET version_num = :named"), {"named": NAMED})
 
 
 def _unknown(revision: str) -> WrongSchema:

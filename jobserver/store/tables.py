@@ -199,3 +199,71 @@ audit = Table(
     Column("server", exact(255), nullable=False),
     Index("ix_audit_at", "at", "id"),
 )
+
+# Sessions and their entries name contexts and jobs without a foreign key: retention removes those by rules of their own, and in
+# release 190e955 it knows nothing of sessions.
+sessions = Table(
+    "sessions",
+    metadata,
+    Column("id", exact(36), primary_key=True),
+    Column("dialect", exact(16), nullable=False),
+    # NULL only within the transaction that inserts the row.
+    Column("number", BigInteger, nullable=True),
+    Column("name", exact(255), nullable=True),
+    # The name while the session lives, NULL after.
+    Column("active_name", exact(255), nullable=True),
+    Column("principal", exact(255), nullable=False),
+    Column("context_id", exact(36), nullable=False),
+    Column("context_name", exact(255), nullable=False),
+    Column("owns_context", Boolean(create_constraint=False), nullable=False),
+    Column("state", exact(16), nullable=False),
+    Column("created_at", instant(), nullable=False),
+    Column("used_at", instant(), nullable=False),
+    Column("ttl_from", instant(), nullable=False),
+    Column("idle_from", instant(), nullable=False),
+    Column("heartbeat_from", instant(), nullable=False),
+    Column("ended_at", instant(), nullable=True),
+    Column("ending", exact(16), nullable=True),
+    Column("entries", BigInteger, nullable=False),
+    Column("revision", BigInteger, nullable=False),
+    Column("idempotency_key", exact(255), nullable=True),
+    Column("request_digest", exact(64), nullable=True),
+    Column("limits", document(), nullable=False),
+    Column("reason", document(), nullable=True),
+    Column("document", document(), nullable=False),
+    UniqueConstraint("dialect", "number", name="uq_sessions_number"),
+    UniqueConstraint("dialect", "active_name", name="uq_sessions_active_name"),
+    UniqueConstraint("dialect", "principal", "idempotency_key", name="uq_sessions_key"),
+    Index("ix_sessions_name", "dialect", "name", "number"),
+    Index("ix_sessions_state", "state", "ended_at"),
+)
+
+session_entries = Table(
+    "session_entries",
+    metadata,
+    Column(
+        "session_id",
+        exact(36),
+        ForeignKey("sessions.id", name="fk_session_entries_session", ondelete="CASCADE"),
+        primary_key=True,
+    ),
+    Column("number", BigInteger, primary_key=True, autoincrement=False),
+    Column("entry_key", exact(255), nullable=False),
+    Column("kind", exact(32), nullable=False),
+    Column("job_id", exact(36), nullable=True),
+    Column("created_at", instant(), nullable=False),
+    Column("revision", BigInteger, nullable=False),
+    Column("request_digest", exact(64), nullable=True),
+    Column("document", document(), nullable=False),
+    UniqueConstraint("session_id", "entry_key", name="uq_session_entries_key"),
+    Index("ix_session_entries_kind", "session_id", "kind", "number"),
+    Index("ix_session_entries_job", "job_id"),
+)
+
+# Values that only grow: the last number of each dialect, which outlives its session, and the time of the leader's last round.
+session_counters = Table(
+    "session_counters",
+    metadata,
+    Column("name", exact(16), primary_key=True),
+    Column("value", BigInteger, nullable=False),
+)

@@ -116,7 +116,7 @@ def _take_in(engine: Engine, file: TextIO) -> Counts:
             end = said
         if end is None:
             raise BadRequest("the file ends before its last line: it is not whole, nothing was imported")
-        if dict(end) != {name: counts[name] for name in TABLES}:
+        if {**dict.fromkeys(TABLES, 0), **dict(end)} != {name: counts[name] for name in TABLES}:
             raise BadRequest("the file's rows are not as many as its last line says: nothing was imported")
     return dict(end)
 
@@ -137,7 +137,9 @@ def _check_header(line: str) -> None:
         raise BadRequest(
             f"the file is no export of this version ({FORMAT}): make it with `jobserver db export`"
         )
-    if header.get("schema") != schema.newest_revision():
+    if header.get("schema") != schema.newest_revision() and not schema.lacks_only_tables(
+        header.get("schema")
+    ):
         raise BadRequest(
             f"the file has rows of schema {header.get('schema')}, this release works with {schema.newest_revision()}: "
             f"export with the same release that imports"

@@ -59,6 +59,23 @@ def test_an_upgrade_task_by_task_fails_no_request(
     judge(load)
 
 
+def test_a_task_of_the_release_before_starts_on_the_upgraded_schema_and_takes_the_context_back(
+    agents: Agents, live: Live, load: Load, before: Release, today: Release
+) -> None:
+    host = next(name for name in agents.servers if name != live.agreed(CONTEXT)["owner"])
+    agents.end(host)
+    agents.upgrade_schema(before)
+    agents.start(host, before)
+    agents.ready(host)
+    own(live, host, keep_driver=False)
+    load.goes_on()
+    drain(live, host)
+    agents.end(host)
+    agents.start(host, today)
+    agents.ready(host)
+    judge(load)
+
+
 def at_work(agents: Agents, live: Live, load: Load) -> tuple[dict[str, Any], str]:
     """The context and a job that runs in it. Clients ask the other servers from now on."""
     before = live.running(CONTEXT)

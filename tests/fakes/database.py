@@ -39,6 +39,8 @@ class FakeStore:
     removing: set[str] = field(default_factory=set)
     needs: set[tuple[str, str]] = field(default_factory=set)
     saved: SavedTables = field(default_factory=SavedTables)
+    sessions: Any = None
+    """The engine of `tests/fakes/sessions.py`, from its first use on."""
 
     def holds(self, fence: Fence) -> bool:
         row = self.fences.get(fence.context_id)

@@ -3,10 +3,11 @@
 A sample is a file `<release>.tar.xz`: all files of a small cluster that `jobserver up` ran. Tests open copies of each with the
 code of today: `tests/unit/test_frozen_samples.py` and `tests/integration/test_frozen_cluster.py`.
 
-Whoever raises the format of manifests or adds a migration runs `python -m tests.frozen.sample <release>` and adds the line of
+Whoever raises the format of manifests or changes a table runs `python -m tests.frozen.sample <release>` and adds the line of
 that release to `SAMPLES`. Until the release its sample is made anew when the format changes again. The others stay as they are.
 
 Tokens and scorecards are single files of the checkpoint store. Each of their formats has one here: `token_1`, `scorecard_1.json`.
+A schema that only adds tables has an export with rows of these: `export_0004.jsonl`.
 """
 
 from __future__ import annotations

@@ -47,6 +47,7 @@ _READS = frozenset(
         "due_callbacks",
         "callback_of_job",
         "newest_operations",
+        "read_sessions",
     )
 )
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import json
+import sqlite3
 from collections.abc import AsyncIterator, Set
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -18,13 +20,16 @@ from checkpoint.manifest import FORMAT, Kind
 from checkpoint.stores.local import LocalFiles
 from jobserver import settings
 from jobserver.api.requests.principals import read_users
+from jobserver.daemon.serving import add_tables
 from jobserver.model import BinaryType, ContextRecord, JobRecord
 from jobserver.model.drills import scorecard_of
+from jobserver.model.sessions import Dialect, Ending, TimeLimits
 from jobserver.model.tokens import digest_of, token_of
 from jobserver.store import schema
 from jobserver.store.engine.database import Database
 from jobserver.store.metadata import Metadata
 from jobserver.store.rows import context_values, job_values, micros
+from jobserver.store.transfer import TABLES
 from tests.frozen import FOLDER, SAMPLES, Sample, rows
 
 
@@ -49,9 +54,24 @@ async def store(copy: Path) -> AsyncIterator[Metadata]:
 
 def test_the_formats_of_today_have_a_sample() -> None:
     newest = SAMPLES[-1]
-    assert (newest.manifest, newest.schema) == (FORMAT, schema.newest_revision()), (
-        "see tests/frozen/__init__.py"
-    )
+    assert (newest.manifest, newest.schema) == (FORMAT, schema.NAMED), "see tests/frozen/__init__.py"
+    added = [revision for revision in schema.revisions() if revision > schema.NAMED]
+    assert [revision for revision in added if not (FOLDER / f"export_{revision}.jsonl").exists()] == []
+
+
+async def test_stored_sessions_are_read_and_go_on(tmp_path: Path) -> None:
+    store = await Metadata.open(f"sqlite:///{tmp_path}/new.db", timeout=5)
+    await store.upgrade()
+    with (FOLDER / "export_0004.jsonl").open() as file:
+        await store.transfer.take_in(file)
+    living, ended = [await store.sessions.find(Dialect.LIVY, which) for which in ("größe", 2)]
+    assert (living.user, living.limits, living.document) == ("ann", TimeLimits(None, 3600, 60), {"a": [1]})
+    assert (ended.ending, ended.reason) == (Ending.EXPIRED, "The session was idle for 3600 s.")
+    entry = await store.sessions.entries.find(living.id, "first")
+    assert (entry.kind, entry.job_id, entry.document) == ("statement", "j1", {"code": "1 + 1"})
+    assert (await store.sessions.entries.append(replace(entry, key="next"))).number == 1
+    assert (await store.sessions.open(replace(ended, id="next"))).number == 3
+    await store.close()
 
 
 def test_a_stored_token_is_recognized() -> None:
@@ -79,10 +99,30 @@ def test_settings_and_users_of_a_release_are_taken(copy: Path) -> None:
     assert list(read_users(copy / "users.yaml")) == ["ann"]
 
 
-async def test_the_schema_of_the_newest_release_needs_no_upgrade(tmp_path: Path) -> None:
+async def test_a_server_starts_on_the_newest_release_and_leaves_the_way_back_open(tmp_path: Path) -> None:
     SAMPLES[-1].unpack(tmp_path)
     store = await Metadata.open(f"sqlite:///{tmp_path}/jobserver.db", timeout=5)
+    await add_tables(store)
     await store.check()
+    await store.close()
+    with contextlib.closing(sqlite3.connect(tmp_path / "jobserver.db")) as database:
+        # what servers of that release look at before they start
+        assert database.execute("SELECT * FROM alembic_version").fetchall() == [(SAMPLES[-1].schema,)]
+
+
+async def test_an_export_of_a_release_is_imported(sample: Sample, copy: Path) -> None:
+    database = Database.open(f"sqlite:///{copy}/jobserver.db", timeout=5)
+    written = await rows.dump(database)
+    await database.close()
+    counts = {name: len(found) for name, found in written.items()}
+    lines = [
+        {"jobserver-export": 1, "schema": sample.schema},
+        *({"table": name, "row": row} for name in TABLES for row in written.get(name, ())),
+        {"end": counts},
+    ]
+    store = await Metadata.open(f"sqlite:///{copy}/new.db", timeout=5)
+    await store.upgrade()
+    assert await store.transfer.take_in(io.StringIO("\n".join(map(json.dumps, lines)))) == counts
     await store.close()
 
 

@@ -28,6 +28,7 @@ from jobserver.model import (
 )
 from jobserver.model.history import Operation
 from jobserver.model.listing import JobQuery
+from jobserver.model.sessions import Clocks, Dialect, Ending, Entry, Session
 from jobserver.service.binaries import Binaries
 from jobserver.store.metadata import Metadata
 
@@ -324,9 +325,8 @@ async def test_a_leader_that_leads_no_more_stops_between_two_batches(world: Worl
     for number in range(6):
         await world.job(fence, f"j{number}", 0)
     world.today = day(100)
-    answers = iter([True] * 5)
-    removed = await world.pruner(Limits(jobs_age=DAY)).prune(lambda: next(answers, False))
-    assert 0 < removed.jobs < 6
+    removed = await world.pruner(Limits(jobs_age=DAY)).prune(lambda: not world.pauses)
+    assert removed.jobs == 2
 
 
 async def test_a_checkpoint_store_that_is_away_keeps_the_rows_and_is_told(
@@ -375,3 +375,30 @@ async def test_others_write_while_a_long_past_is_removed(world: World) -> None:
         written += 1
     assert (await pruning).jobs == 15
     assert written > 3, "a write for each batch at least"
+
+
+@pytest.mark.parametrize("limits", [Limits(jobs_age=7 * DAY), Limits(jobs_count=1)])
+async def test_ended_sessions_stay_as_long_as_jobs_and_living_ones_outlast_theirs(world, limits):
+    fence, rows = await world.context("c"), world.store.sessions
+    for name, at in (("old", 2), ("new", 5)):
+        await world.job(fence, name, at)
+    for name, ended in (("old", 1), ("new", 5), ("living", None)):
+        session = await rows.open(
+            Session(name, Dialect.BATCH, 0, "ann", "c", "c", T0, T0, Clocks(T0, T0, T0))
+        )
+        for key in "abcde":
+            await rows.entries.append(Entry(name, 0, key, T0, {}, job_id="old"))
+        if ended:
+            await rows.end(session, Ending.CLOSED, "", day(ended))
+            await rows.cleaned(name)
+    world.today = day(10)
+    assert (
+        await world.pruner(limits).count()
+        == await world.pruner(limits).prune()
+        == Removed(jobs=1, sessions=1)
+    )
+    assert [len(await rows.entries.listed(name, None, 0, None)) for name in ("old", "new", "living")] == [
+        0,
+        5,
+        5,
+    ]

@@ -13,6 +13,7 @@ from sqlalchemy.sql import Executable
 
 from jobserver.model import ContextState, Fence, JobRecord, JobSpec, JobState
 from jobserver.model.listing import JobQuery, Place
+from jobserver.model.sessions import Dialect
 from jobserver.store import (
     audit,
     binaries,
@@ -25,6 +26,8 @@ from jobserver.store import (
     old_rows,
     saved,
     schema,
+    session_entries,
+    sessions,
     tables,
 )
 from jobserver.store.engine.database import Database
@@ -82,6 +85,9 @@ LOOKED_UP: dict[str, tuple[Select, str]] = {
     "old jobs": (old_rows.old_jobs(THEN).limit(200), "ix_jobs_submitted"),
     "surplus jobs": (old_rows.jobs_up_to(PLACE).limit(200), "ix_jobs_submitted"),
     "unused bytes": (old_rows.unused_bytes(THEN).limit(200), "ix_binary_files_state"),
+    "old sessions": (old_rows.old_sessions(THEN).limit(200), "ix_sessions_state"),
+    "living sessions": (sessions.listing(Dialect.JDBC, "ann", None).order_by(None), "ix_sessions_state"),
+    "entries at work": (session_entries.UNFINISHED, "ix_session_entries_job"),
     "old contexts": (old_rows.old_contexts(THEN).limit(200), "ix_contexts_ended"),
 }
 """Queries with another one inside: the outer goes by its index, in its order."""

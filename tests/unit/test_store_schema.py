@@ -140,8 +140,7 @@ async def test_an_upgrade_that_fails_leaves_nothing_behind(
     assert names == []
 
 
-def test_an_older_known_schema_names_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(schema, "newest_revision", lambda: "0004")
+def test_an_older_known_schema_names_the_command() -> None:
     with pytest.raises(
         WrongSchema, match="older schema 0003, this release needs 0004: run `jobserver db upgrade`"
     ):

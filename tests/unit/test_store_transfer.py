@@ -32,6 +32,7 @@ from jobserver.model import (
 from jobserver.model.errors import BadRequest, WrongSchema
 from jobserver.model.history import Operation
 from jobserver.model.saved import SavedConfig, SavedQuery
+from jobserver.model.sessions import Clocks, Dialect, Ending, Entry, Session
 from jobserver.store.metadata import Metadata
 from jobserver.store.transfer import TABLES
 
@@ -103,6 +104,10 @@ async def live_through(store: Metadata, past: dict[str, Any]) -> None:
             await store.finish_job(fence, outcome, JobState.FINISHED, at)
     await store.saved.put_config(SavedConfig(past["name"], past["config"], "eve", at, at))
     await store.saved.put_query(SavedQuery(past["name"], past["error"], "eve", at, at))
+    session = Session("a", Dialect.JDBC, 0, "eve", "c1", "ctx", at, at, Clocks(at, at, at), past["name"])
+    await store.sessions.open(session)
+    await store.sessions.entries.append(Entry("a", 0, past["name"], at, past["config"]))
+    await store.sessions.end(session, Ending.FAILED, past["error"], at)
     await store.audit.add(Operation(at, "eve", "kill", past["name"], past["config"]))
 
 

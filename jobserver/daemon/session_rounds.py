@@ -1,0 +1,113 @@
+"""The chore for clients' sessions. Every server writes down which were used; the leader ends those that are over, and cleans up.
+
+The leader notes each round in SQL. A long gap between two rounds means that there was no leader or no database, so that clients
+may have asked in vain: that time does not count against any session.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from datetime import timedelta
+
+from jobserver.model.errors import JobServerError
+from jobserver.model.sessions import Ending, Session, TimeLimits, expiry, loss_of_context
+from jobserver.service.sessions import Hook, Sessions
+from jobserver.store.metadata import Metadata
+
+log = logging.getLogger(__name__)
+
+EVERY = 2.0
+"""Seconds between two rounds."""
+GRACE = timedelta(seconds=3 * EVERY)
+"""How long a session outlives its limit, as other servers write its uses late. A longer gap between rounds is an outage."""
+AT_ONCE = 32
+"""Most sessions that are cleaned up at the same time, and most that their dialects look after."""
+
+
+class SessionRounds:
+    """One server's rounds. `leads` tells whether it is the leader."""
+
+    def __init__(self, store: Metadata, sessions: Sessions, leads: Callable[[], bool]) -> None:
+        self._store = store
+        self._sessions = sessions
+        self._leads = leads
+        self._places = {ended: asyncio.Semaphore(AT_ONCE) for ended in (False, True)}
+        self.under_way: dict[str, asyncio.Task[None]] = {}
+        """What is being done for a session, by its id. No round waits for it: a driver may take long."""
+
+    async def run(self) -> None:
+        """Runs until it is cancelled."""
+        try:
+            while True:
+                await asyncio.sleep(EVERY)
+                try:
+                    await self.round()
+                except JobServerError as error:
+                    log.warning("the sessions of clients could not be looked after: %s", error.message)
+                except Exception:
+                    # nothing else ends sessions, so the rounds must go on
+                    log.exception("the sessions of clients could not be looked after")
+        finally:
+            for task in self.under_way.values():
+                task.cancel()
+
+    async def round(self) -> None:
+        """One round. A session that it ends is cleaned up by the next. Raises the errors of the store."""
+        await self._sessions.write_touches()
+        if not self._leads():
+            return
+        found = await self._store.sessions.not_cleaned()
+        for session in found:
+            hook = self._sessions.clean_up if session.ended else self._sessions.tending.get(session.dialect)
+            if hook is not None and session.id not in self.under_way:
+                self.under_way[session.id] = asyncio.create_task(self._call(hook, session))
+        if living := [session for session in found if not session.ended]:
+            await self._end_with_contexts(living)
+        if limited := [session for session in living if session.limits != TimeLimits()]:
+            await self._expire(limited)
+
+    async def _call(self, hook: Hook, session: Session) -> None:
+        try:
+            async with self._places[session.ended]:
+                await hook(session)
+        except JobServerError as error:
+            log.warning("session %s could not be looked after: %s", session.label, error.message)
+        except Exception:
+            # the boundary of a task; the next round tries again
+            log.exception("session %s could not be looked after", session.label)
+        finally:
+            del self.under_way[session.id]
+
+    async def _end_with_contexts(self, living: Sequence[Session]) -> None:
+        active = {context.id for context in await self._store.active_contexts()}
+        for session in living:
+            if session.context_id not in active and (
+                reason := loss_of_context(session, await self._store.context(session.context_id))
+            ):
+                await self._end(session, Ending.CONTEXT_ENDED, reason)
+
+    async def _expire(self, limited: Sequence[Session]) -> None:
+        rows, now = self._store.sessions, self._store.now()
+        gap = now - await rows.last_round()
+        if gap > GRACE:
+            # the usual time of one round still counts: else no session would ever end while rounds are slow
+            await rows.note_round(now, pause=gap - timedelta(seconds=EVERY))
+            limited = [session for session in await rows.not_cleaned() if not session.ended]
+        else:
+            await rows.note_round(now)
+        working = await rows.entries.working()
+        for session in limited:
+            if reason := expiry(session, now - GRACE, working=session.id in working):
+                # a job that came meanwhile saves a session, except from its time to live
+                final = expiry(session, now - GRACE, working=True) is not None
+                await self._end(session, Ending.EXPIRED, reason, unless_used=not final)
+            elif session.id in working:
+                self._sessions.touch(session, work=True)
+
+    async def _end(self, session: Session, ending: Ending, reason: str, *, unless_used: bool = False) -> None:
+        if await self._store.sessions.end(
+            session, ending, reason, self._store.now(), unless_used=unless_used
+        ):
+            log.info("session %s of %s has ended: %s", session.label, session.user, reason)

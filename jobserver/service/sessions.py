@@ -1,0 +1,334 @@
+"""Opens, finds and ends the sessions of clients, for every dialect. Any server does this: all that counts is in SQL.
+
+A dialect checks the permission (`jobs:start`, and `contexts:start` for a context of its own); here it is checked whose a session
+is. Every method may raise StoreUnavailable: then nothing was changed. Writes repeat themselves when their answer is lost, and
+raise OutcomeUnknown only if SQL stays away: repeat the call with the same key.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from typing import Any, TypeVar
+
+from checkpoint import layout
+from checkpoint.errors import CheckpointError, Missing
+from checkpoint.files import FileStore
+from checkpoint.sealing import persist, seal
+from jobserver.model import ContextRecord, ContextState, JobRecord
+from jobserver.model.errors import (
+    ContextStopping,
+    JobServerError,
+    NotFound,
+    StoreUnavailable,
+    TimedOut,
+    TooManySessions,
+)
+from jobserver.model.proxy_users import belonging_to, with_proxy_user
+from jobserver.model.sessions import Clocks, Dialect, Document, Ending, Entry, Session, TimeLimits
+from jobserver.model.users import Caller
+from jobserver.service.contexts import Contexts
+from jobserver.service.jobs import Jobs
+from jobserver.service.saved import note
+from jobserver.store.metadata import Metadata
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+Hook = Callable[[Session], Awaitable[None]]
+
+
+@dataclass(frozen=True, slots=True)
+class OwnContext:
+    """A context that is made with a session and ends with it. `adhoc`: it also ends after its first job."""
+
+    settings: Mapping[str, Any]
+    proxy_user: str | None = None
+    adhoc: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Opening:
+    """What a client asks for. `context`: a living one by name, or its own. Names and keys have up to 255 characters."""
+
+    dialect: Dialect
+    context: str | OwnContext
+    name: str | None = None
+    document: Document = field(default_factory=dict)
+    limits: TimeLimits = field(default_factory=TimeLimits)
+    idempotency_key: str | None = None
+    request_digest: str | None = None
+
+
+class Sessions:
+    """The sessions of all dialects, and their entries. `most`: living sessions of one user."""
+
+    def __init__(
+        self,
+        store: Metadata,
+        files: FileStore,
+        contexts: Contexts,
+        jobs: Jobs,
+        *,
+        most: int,
+        new_id: Callable[[], str],
+    ) -> None:
+        self._store = store
+        self._files = files
+        self._most = most
+        self._contexts = contexts
+        self._jobs = jobs
+        self._new_id = new_id
+        self._cleanups: dict[Dialect, Hook] = {}
+        self.tending: dict[Dialect, Hook] = {}
+        self._touched: dict[tuple[str, bool], datetime] = {}
+
+    async def open(self, caller: Caller, opening: Opening) -> Session:
+        """A new session, or the one that has the caller's idempotency key. Does not wait for its context.
+
+        A context of its own is made in the same write, so a refusal leaves nothing behind. Raises NotFound and ContextStopping
+        (of the context), SessionExists (the name), TooManySessions, KeyReused, BadRequest.
+        """
+        key, digest = opening.idempotency_key, opening.request_digest
+        if before := await self._store.sessions.of_key(opening.dialect, caller.name, key, digest):
+            return before
+        await self._check_room(caller.name)
+        session_id, now = self._new_id(), self._store.now()
+        context = await self._context_for(opening, session_id)
+        wanted = Session(
+            id=session_id,
+            dialect=opening.dialect,
+            number=0,
+            user=caller.name,
+            context_id=context.id,
+            context_name=context.name,
+            created_at=now,
+            used_at=now,
+            clocks=Clocks(now, now, now),
+            name=opening.name,
+            owns_context=isinstance(opening.context, OwnContext),
+            limits=opening.limits,
+            document=opening.document,
+            idempotency_key=key,
+            request_digest=digest,
+        )
+        session = await self._store.sessions.open(wanted, context if wanted.owns_context else None)
+        if session.id == session_id:
+            if session.owns_context:
+                self._contexts.start_in_background(context)
+            await note(self._store, caller.name, "open session", session.label, {"context": context.name})
+        return session
+
+    async def _check_room(self, user: str) -> None:
+        """Guards against clients that never close. Requests that come at the same moment may all find the last place."""
+        _, living = await self._store.sessions.listed(None, user, None, 0, 0)
+        if living >= self._most:
+            raise TooManySessions(
+                f"{user} has {living} sessions, and api.max_sessions allows {self._most}: end some first"
+            )
+
+    async def _context_for(self, opening: Opening, session_id: str) -> ContextRecord:
+        if isinstance(own := opening.context, OwnContext):
+            name = f"{opening.dialect}-{session_id[-12:]}"
+            name = name if own.proxy_user is None else belonging_to(own.proxy_user, name)
+            settings = with_proxy_user(own.settings, own.proxy_user)
+            return await self._contexts.checked(name, settings, adhoc=own.adhoc)
+        context = await self._store.latest_context(own)
+        if context is None or context.state.final:
+            raise NotFound(f"context {own} not found")
+        if context.state is ContextState.STOPPING:
+            raise ContextStopping(f"context {own} is being stopped")
+        return context
+
+    async def find(
+        self, caller: Caller, dialect: Dialect, which: int | str, *, heartbeat: bool = True
+    ) -> Session:
+        """The session with this number or name, also an ended one; of a name, the newest. Counts as a heartbeat of its user.
+
+        Raises NotFound, also for another user's.
+        """
+        session = await self._store.sessions.find(dialect, which)
+        if session is None or not session.open_to(caller):
+            raise NotFound(f"{caller.name} has no {dialect} session {which}")
+        if heartbeat and caller.name == session.user:
+            self.touch(session)
+        return session
+
+    async def of_job(self, job: JobRecord) -> Session | None:
+        """The session that has run the job: by its entry, or, as entries may be forgotten, by `session` in its configuration."""
+        found = await self._store.sessions.of_job(job.id)
+        if found is not None or job.spec.binaries or job.spec.sql:
+            return found
+        return await self._store.sessions.by_id(str(json.loads(job.spec.config).get("session")))
+
+    async def listed(
+        self,
+        caller: Caller,
+        dialect: Dialect | None = None,
+        *,
+        ended_since: datetime | None = None,
+        start: int = 0,
+        limit: int = 100,
+    ) -> tuple[list[Session], int]:
+        """A page of the living sessions that are open to the caller, oldest first, and how many there are in all.
+
+        With `ended_since` also those that have ended since then, unless their client closed them.
+        """
+        user = None if caller.unrestricted else caller.name
+        return await self._store.sessions.listed(dialect, user, ended_since, start, limit)
+
+    async def change(self, session: Session, change: Callable[[Document], Document]) -> Session:
+        """Replaces the document by what `change` makes of it; also after the session's end. Raises NotFound.
+
+        If another write came between, or an answer was lost, `change` is called again with the newest document. That may hold its
+        own change already, so it should set values and not count.
+        """
+        while True:
+            changed = replace(session, document=change(session.document), revision=session.revision + 1)
+            if await self._store.sessions.rewrite(changed):
+                return changed
+            session = await self._again(session)
+
+    async def _again(self, session: Session) -> Session:
+        found = await self._store.sessions.by_id(session.id)
+        if found is None:
+            raise NotFound(f"session {session.label} is no longer on record")
+        return found
+
+    # Entries
+
+    async def append(
+        self,
+        session: Session,
+        document: Document,
+        *,
+        kind: str = "",
+        key: str | None = None,
+        job_id: str | None = None,
+        request_digest: str | None = None,
+    ) -> Entry:
+        """Adds the next entry, which counts as work. If the session has one with this key, that one is returned as it is.
+
+        The job need not exist yet. While it waits or runs the session is not idle, and it is killed at the session's end. Raises
+        SessionEnded, KeyReused (the same key with another digest), TooLarge, BadRequest.
+        """
+        key = self._new_id() if key is None else key
+        wanted = Entry(session.id, 0, key, self._store.now(), document, kind, job_id, 0, request_digest)
+        return await self._store.sessions.entries.append(wanted)
+
+    async def entry(self, session: Session, which: int | str) -> Entry | None:
+        """The entry with this number or key."""
+        return await self._store.sessions.entries.find(session.id, which)
+
+    async def entries(
+        self, session: Session, *, kind: str | None = None, start: int = 0, limit: int | None = None
+    ) -> list[Entry]:
+        """The entries from the number `start` on, in their order; all, or those of one kind."""
+        return await self._store.sessions.entries.listed(session.id, kind, start, limit)
+
+    async def unfinished(self, session: Session) -> list[Entry]:
+        """The entries whose jobs wait or run, in their order."""
+        return await self._store.sessions.entries.unfinished(session)
+
+    async def change_entry(self, entry: Entry, change: Callable[[Entry], Entry]) -> Entry:
+        """Like `change`, for the `document`, `kind` and `job_id` of an entry. Raises NotFound."""
+        while True:
+            changed = replace(change(entry), revision=entry.revision + 1)
+            if await self._store.sessions.entries.rewrite(changed):
+                return changed
+            found = await self._store.sessions.entries.find(entry.session_id, entry.number)
+            if found is None:
+                raise NotFound(f"entry {entry.number} of the session is no longer on record")
+            entry = found
+
+    async def forget(self, entry: Entry) -> None:
+        """Removes an entry that nobody needs any more. Its number is not used again."""
+        await self._store.sessions.entries.remove(entry)
+
+    # Large bytes
+
+    async def put_file(self, session: Session, name: str, data: bytes) -> None:
+        """Keeps bytes until the session's end. A name is for the same bytes for ever, so their digest makes a good one."""
+        await _in_store(lambda: seal(self._files, _path(session, name), data))
+
+    async def file(self, session: Session, name: str) -> bytes:
+        """The bytes that were kept under the name. Raises NotFound."""
+        return await _in_store(lambda: self._files.read(_path(session, name)))
+
+    # Use
+
+    def on_round(self, dialect: Dialect, hook: Hook) -> None:
+        """Names what the leader calls every few seconds for each living session of the dialect. Call it on every server."""
+        self.tending[dialect] = hook
+
+    def touch(self, session: Session, *, work: bool = False) -> None:
+        """Notes a heartbeat, and with `work` that the session is not idle. No I/O: `write_touches` follows within seconds."""
+        if not session.ended:
+            self._touched[session.id, work] = self._store.now()
+
+    async def write_touches(self) -> None:
+        """Writes what `touch` has noted. What cannot be written is kept for the next call."""
+        if noted := dict(self._touched):
+            await self._store.sessions.touch(noted)
+            self._touched = {key: at for key, at in self._touched.items() if noted.get(key) != at}
+
+    # The end
+
+    def on_end(self, dialect: Dialect, cleanup: Hook) -> None:
+        """Names what frees the things that an ended session has in a driver. Call it on every server.
+
+        It is called after the session's jobs were killed and its own context has ended, on any server, and again until it has
+        returned once without an error. The context may be asleep or gone.
+        """
+        self._cleanups[dialect] = cleanup
+
+    async def end(
+        self, caller: Caller, session: Session, ending: Ending = Ending.CLOSED, reason: str | None = None
+    ) -> Session:
+        """Ends a session and waits for its cleanup; the leader repeats one that fails.
+
+        The first end counts. But a client that closes an ended session makes it CLOSED, and its reason stays.
+        """
+        reason = reason or f"The session was ended by {caller.name}."
+        if await self._store.sessions.end(session, ending, reason, self._store.now()):
+            await note(self._store, caller.name, "end session", session.label, {"reason": reason})
+        ended = await self._again(session)
+        await self.clean_up(ended)
+        return ended
+
+    async def clean_up(self, session: Session) -> None:
+        """Frees all that an ended session holds, and records that. A failure is only logged."""
+        try:
+            await self._stop_work(session)
+            if cleanup := self._cleanups.get(session.dialect):
+                await cleanup(session)
+            await _in_store(lambda: self._files.remove(layout.session_folder(session.id)))
+            await self._store.sessions.cleaned(session.id)
+        except JobServerError as error:
+            log.warning("session %s is not cleaned up yet: %s", session.label, error.message)
+
+    async def _stop_work(self, session: Session) -> None:
+        # the last first: else each killed job would let the next one start
+        for entry in reversed(await self.unfinished(session)):
+            with contextlib.suppress(NotFound):  # it has ended meanwhile
+                await self._jobs.kill(entry.job_id or "")
+        if session.owns_context and not await self._contexts.stop(session.context_id):
+            raise TimedOut(f"its context {session.context_name} is still stopping")
+
+
+def _path(session: Session, name: str) -> str:
+    return f"{layout.session_folder(session.id)}/{layout.component(name)}"
+
+
+async def _in_store(work: Callable[[], T]) -> T:
+    try:
+        return await asyncio.to_thread(persist, work)
+    except Missing as error:
+        raise NotFound(f"a file of the session is not in the checkpoint store: {error}") from error
+    except CheckpointError as error:
+        raise StoreUnavailable(f"the files of the session cannot be used now: {error}") from error

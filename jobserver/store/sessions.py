@@ -1,0 +1,300 @@
+"""The sessions of clients. Any server writes them, so there is no fence: each write has its condition, and may be repeated."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict
+from datetime import datetime, timedelta
+from enum import StrEnum
+from typing import Any
+
+from sqlalchemy import ColumnElement, Row, Select, and_, bindparam, case, func, insert, or_, select, update
+
+from jobserver.model import ContextRecord
+from jobserver.model.errors import SessionExists
+from jobserver.model.sessions import Clocks, Dialect, Ending, Session, TimeLimits
+from jobserver.store import contexts
+from jobserver.store.engine.change import Change, Step, changed_one, ignoring_duplicates, never, one
+from jobserver.store.engine.database import Database
+from jobserver.store.engine.statement import Statement
+from jobserver.store.guards import among
+from jobserver.store.rows import Values, instant, json_text, micros, text_of_json
+from jobserver.store.session_entries import (
+    SessionEntries,
+    bounded,
+    check_fits,
+    check_same,
+    findable,
+    read_back,
+)
+from jobserver.store.tables import session_counters as counters
+from jobserver.store.tables import session_entries, sessions
+
+
+class Stage(StrEnum):
+    """The column `state`. Only a session that is cleaned up may be removed."""
+
+    LIVING = "LIVING"
+    ENDED = "ENDED"
+    CLEANED = "CLEANED"
+
+
+_ROUND = "round"
+"""The counter that holds the time of the leader's last round."""
+
+_LIVES = among(sessions.c.state, {Stage.LIVING})
+_THE_SESSION = update(sessions).where(sessions.c.id == bindparam("session"))
+_THE_COUNTER = counters.c.name == bindparam("counter")
+
+
+def _forward(column: ColumnElement[int]) -> ColumnElement[int]:
+    return case((column < bindparam("at"), bindparam("at")), else_=column)
+
+
+def _paused(column: ColumnElement[int]) -> ColumnElement[int]:
+    moved = column + bindparam("pause")
+    return case((moved < bindparam("at"), moved), else_=_forward(column))
+
+
+_INSERT = Statement(
+    insert(sessions).inline().values({column.name: bindparam(column.name) for column in sessions.c})
+)
+# The counter is locked before it is made: an insertion that meets the row takes a shared lock, and two of these would deadlock.
+_LOCK_COUNTER = Statement(update(counters).where(_THE_COUNTER).values(value=counters.c.value))
+_MAKE_COUNTER = Statement(ignoring_duplicates(insert(counters)).values(name=bindparam("counter"), value=0))
+_COUNT = Statement(update(counters).where(_THE_COUNTER).values(value=counters.c.value + 1))
+_NUMBER = Statement(
+    _THE_SESSION.values(number=select(counters.c.value).where(_THE_COUNTER).scalar_subquery())
+)
+
+_REWRITE = Statement(
+    _THE_SESSION.where(sessions.c.revision + 1 == bindparam("new_revision")).values(
+        revision=bindparam("new_revision"), document=bindparam("new_document")
+    )
+)
+_HEARING = _THE_SESSION.where(_LIVES).values(
+    used_at=_forward(sessions.c.used_at), heartbeat_from=_forward(sessions.c.heartbeat_from)
+)
+_HEARD = Statement(_HEARING)
+_WORKED = Statement(_HEARING.values(idle_from=_forward(sessions.c.idle_from)))
+_PAUSE = Statement(
+    update(sessions)
+    .where(_LIVES)
+    .values({name: _paused(sessions.c[name]) for name in ("ttl_from", "idle_from", "heartbeat_from")})
+)
+_NOTE_ROUND = Statement(update(counters).where(_THE_COUNTER).values(value=_forward(counters.c.value)))
+
+_ENDING = _THE_SESSION.where(_LIVES).values(
+    state=Stage.ENDED.value,
+    active_name=None,
+    ended_at=bindparam("at"),
+    ending=bindparam("how"),
+    reason=bindparam("why"),
+)
+_END = Statement(_ENDING)
+_END_UNUSED = Statement(_ENDING.where(sessions.c.idle_from == bindparam("idle")))
+_CLOSE = Statement(_THE_SESSION.values(ending=Ending.CLOSED.value))
+_CLEANED = Statement(
+    _THE_SESSION.where(among(sessions.c.state, {Stage.ENDED})).values(state=Stage.CLEANED.value)
+)
+
+
+class SessionRows:
+    """One server's access to them. Errors are those of `Metadata`."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self.entries = SessionEntries(database)
+
+    async def open(self, session: Session, context: ContextRecord | None = None) -> Session:
+        """Stores the session under the next number of its dialect, and `context` in the same transaction.
+
+        Returns it, or the one that has its id or idempotency key. Raises SessionExists, KeyReused, BadRequest.
+        """
+        numbering = {"session": session.id, "counter": session.dialect.value}
+        steps = (
+            Step(_INSERT, _values(session)),
+            *(Step(statement, numbering) for statement in (_LOCK_COUNTER, _MAKE_COUNTER, _COUNT, _NUMBER)),
+            *(contexts.create(context).steps if context else ()),
+        )
+        await self._database.write_repeated(Change(steps, changed_one, never))
+        found = await read_back(self.by_id(session.id)) or await self.of_key(
+            session.dialect, session.user, session.idempotency_key, session.request_digest
+        )
+        if found is None:
+            raise SessionExists(f"a session named {session.name} exists: end it, or take another name")
+        return found
+
+    async def by_id(self, session_id: str) -> Session | None:
+        """The session with that id."""
+        return await self._newest(sessions.c.id == session_id) if findable(session_id) else None
+
+    async def find(self, dialect: Dialect, which: int | str) -> Session | None:
+        """The session with this number, or the newest with this name."""
+        column = sessions.c.number if isinstance(which, int) else sessions.c.name
+        return (
+            await self._newest(sessions.c.dialect == dialect.value, column == which)
+            if findable(which)
+            else None
+        )
+
+    async def of_key(
+        self, dialect: Dialect, user: str, key: str | None, digest: str | None
+    ) -> Session | None:
+        """The session that the user has opened under this idempotency key. Raises KeyReused."""
+        if key is None or not findable(key):
+            return None
+        found = await self._newest(
+            sessions.c.dialect == dialect.value,
+            sessions.c.principal == user,
+            sessions.c.idempotency_key == key,
+        )
+        if found is not None:
+            check_same(found.request_digest, digest)
+        return found
+
+    async def of_job(self, job_id: str) -> Session | None:
+        """The session that has an entry with this job."""
+        having = select(session_entries.c.session_id).where(session_entries.c.job_id == job_id)
+        return await self._newest(sessions.c.id.in_(having)) if findable(job_id) else None
+
+    async def listed(
+        self, dialect: Dialect | None, user: str | None, ended_since: datetime | None, start: int, limit: int
+    ) -> tuple[list[Session], int]:
+        """A page of `listing`, and how many sessions it has in all."""
+        query = listing(dialect, user, ended_since)
+        counting = query.with_only_columns(func.count(sessions.c.id)).order_by(None)
+        page = await self._read(query.offset(bounded(start)).limit(bounded(limit))) if limit > 0 else []
+        return page, await self._database.read(lambda connection: connection.execute(counting).scalar_one())
+
+    async def not_cleaned(self) -> list[Session]:
+        """The living sessions, and the ended ones that are still to be cleaned up."""
+        return await self._read(select(sessions).where(among(sessions.c.state, {Stage.LIVING, Stage.ENDED})))
+
+    async def rewrite(self, session: Session) -> bool:
+        """Stores the session's document, if the stored revision is the one before its own."""
+        values = {"new_revision": session.revision, "new_document": json_text(dict(session.document))}
+        return await self._database.write_repeated(one(_REWRITE, {"session": session.id, **values}))
+
+    async def touch(self, uses: Mapping[tuple[str, bool], datetime]) -> None:
+        """Records when sessions were used. A key is a session's id, and whether the use was work or only a heartbeat."""
+        # in the order of their ids, so that the locks of two servers do not cross
+        steps = tuple(
+            Step(_WORKED if work else _HEARD, {"session": session_id, "at": micros(at)})
+            for (session_id, work), at in sorted(uses.items())
+        )
+        await self._database.write(Change(steps, changed_one))
+
+    async def last_round(self) -> datetime:
+        """When a leader last looked at the clocks; 1970 if none ever did."""
+        query = select(counters.c.value).where(counters.c.name == _ROUND)
+        return instant(await self._database.read(lambda connection: connection.scalar(query) or 0))
+
+    async def note_round(self, at: datetime, pause: timedelta | None = None) -> None:
+        """Records a round. The clocks of living sessions do not count `pause`, but none is moved beyond `at`."""
+        values = {"counter": _ROUND, "at": micros(at), "pause": pause and pause // timedelta(microseconds=1)}
+        statements = [*([_PAUSE] if pause else []), _MAKE_COUNTER, _NOTE_ROUND]
+        await self._database.write(Change(tuple(Step(each, values) for each in statements), changed_one))
+
+    async def end(
+        self, session: Session, ending: Ending, reason: str, at: datetime, *, unless_used: bool = False
+    ) -> bool:
+        """Ends a living session and frees its name. False if it had ended; CLOSED then replaces its ending all the same.
+
+        With `unless_used` it is left alone if it has worked since it was read.
+        """
+        values = {
+            "session": session.id,
+            "at": micros(at),
+            "how": ending.value,
+            "why": json_text(reason),
+            "idle": micros(session.clocks.idle),
+        }
+        change = one(_END_UNUSED if unless_used else _END, values)
+        if ending is Ending.CLOSED and not unless_used:
+            change = change.then(Step(_CLOSE, values))
+        return await self._database.write_repeated(change)
+
+    async def cleaned(self, session_id: str) -> None:
+        """Records that an ended session holds nothing any more."""
+        await self._database.write_repeated(one(_CLEANED, {"session": session_id}))
+
+    async def _newest(self, *conditions: ColumnElement[bool]) -> Session | None:
+        query = select(sessions).where(*conditions).order_by(sessions.c.number.desc()).limit(1)
+        return next(iter(await self._read(query)), None)
+
+    async def _read(self, query: Select[Any]) -> list[Session]:
+        return await self._database.read(lambda connection: list(map(_session_of, connection.execute(query))))
+
+
+def listing(dialect: Dialect | None, user: str | None, ended_since: datetime | None) -> Select[Any]:
+    """Living sessions, and those that ended since then without being closed; oldest first. None: of every dialect, or user."""
+    shown = _LIVES
+    if ended_since is not None:
+        ended = among(sessions.c.state, {Stage.ENDED, Stage.CLEANED})
+        lately = and_(
+            ended, sessions.c.ended_at >= micros(ended_since), sessions.c.ending != Ending.CLOSED.value
+        )
+        shown = or_(shown, lately)
+    query = select(sessions).where(shown).order_by(sessions.c.created_at, sessions.c.number, sessions.c.id)
+    if dialect is not None:
+        # as an expression, which no index serves: those that begin with the dialect lead through all of its past
+        query = query.where(func.lower(sessions.c.dialect) == dialect.value)
+    return query if user is None else query.where(sessions.c.principal == user)
+
+
+def _values(session: Session) -> Values:
+    check_fits("the name of a session", session.name)
+    check_fits("the user's name", session.user)
+    check_fits("the name of a context", session.context_name)
+    check_fits("the Idempotency-Key", session.idempotency_key)
+    return {
+        **dict.fromkeys(("number", "ended_at", "ending", "reason")),
+        "id": session.id,
+        "dialect": session.dialect.value,
+        "name": session.name,
+        "active_name": session.name,
+        "principal": session.user,
+        "context_id": session.context_id,
+        "context_name": session.context_name,
+        "owns_context": session.owns_context,
+        "state": Stage.LIVING.value,
+        "created_at": micros(session.created_at),
+        "used_at": micros(session.used_at),
+        "ttl_from": micros(session.clocks.ttl),
+        "idle_from": micros(session.clocks.idle),
+        "heartbeat_from": micros(session.clocks.heartbeat),
+        "entries": 0,
+        "revision": 0,
+        "idempotency_key": session.idempotency_key,
+        "request_digest": session.request_digest,
+        "limits": json_text(asdict(session.limits)),
+        "document": json_text(dict(session.document)),
+    }
+
+
+def _session_of(row: Row[Any]) -> Session:
+    limits = json.loads(row.limits)
+    return Session(
+        id=row.id,
+        dialect=Dialect(row.dialect),
+        number=row.number,
+        user=row.principal,
+        context_id=row.context_id,
+        context_name=row.context_name,
+        created_at=instant(row.created_at),
+        used_at=instant(row.used_at),
+        clocks=Clocks(instant(row.ttl_from), instant(row.idle_from), instant(row.heartbeat_from)),
+        name=row.name,
+        owns_context=row.owns_context,
+        limits=TimeLimits(limits["ttl"], limits["idle"], limits["heartbeat"]),
+        document=json.loads(row.document),
+        revision=row.revision,
+        entries=row.entries,
+        ended_at=None if row.ended_at is None else instant(row.ended_at),
+        ending=None if row.ending is None else Ending(row.ending),
+        reason=text_of_json(row.reason),
+        idempotency_key=row.idempotency_key,
+        request_digest=row.request_digest,
+    )

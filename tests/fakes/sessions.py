@@ -1,0 +1,65 @@
+"""The sessions of the metadata store in memory: the real statements on an SQLite without files or threads.
+
+They meet two other tables, which the fake store keeps as dictionaries: they read the states of jobs, and insert contexts.
+"""
+
+from __future__ import annotations
+
+import weakref
+
+from sqlalchemy import StaticPool, create_engine, delete, select
+
+from jobserver.model import FenceRow
+from jobserver.model.errors import OutcomeUnknown
+from jobserver.store import tables
+from jobserver.store.rows import context_of
+
+REPEATS = 10
+"""How often a write whose answers are lost is sent again."""
+
+
+class SessionDatabase:
+    """Stands for `Database` below `SessionRows`. Its operations are `read_sessions` and `write_sessions`."""
+
+    def __init__(self, store, call):
+        self._store = store
+        self._call = call
+
+    async def read(self, work):
+        return await self._call("read_sessions", lambda: self._run(work))
+
+    async def write(self, work):
+        return await self._call("write_sessions", lambda: self._run(work))
+
+    async def write_repeated(self, work):
+        for _ in range(REPEATS):
+            try:
+                return await self.write(work)
+            except OutcomeUnknown:
+                continue
+        return await self.write(work)
+
+    def _run(self, work):
+        store = self._store
+        if store.sessions is None:
+            store.sessions = _engine()
+            weakref.finalize(store, store.sessions.dispose)
+        with store.sessions.begin() as connection:
+            connection.exec_driver_sql("DELETE FROM jobs")
+            if jobs := [(job.id, job.state.value) for job in store.jobs.values()]:
+                connection.exec_driver_sql("INSERT INTO jobs VALUES (?, ?)", jobs)
+            result = work(connection)
+            for row in connection.execute(select(tables.contexts)).all():
+                store.contexts[row.id] = context_of(row)
+                store.fences[row.id] = FenceRow(row.id, 0, "", "", "")
+                connection.execute(delete(tables.contexts))
+            return result
+
+
+def _engine():
+    engine = create_engine("sqlite://", poolclass=StaticPool, connect_args={"check_same_thread": False})
+    real = [tables.sessions, tables.session_entries, tables.session_counters, tables.contexts, tables.fences]
+    with engine.begin() as connection:
+        tables.metadata.create_all(connection, real)
+        connection.exec_driver_sql("CREATE TABLE jobs (id, state)")
+    return engine
