@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
 
-.PHONY: setup demo drill fences test spark35 sim reuse deployment hosts check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences test spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -59,6 +59,10 @@ deployment: setup $(if $(FROM),build/$(FROM)/dist)
 # The cluster of docs/machines.md with Spark and HDFS, on hosts made of namespaces. It needs root.
 hosts: setup
 	$(PYTEST) --capture=no -vv tests/hosts $(PART)
+
+# Airflow, notebooks, dbt, JDBC and Spark Connect clients on one cluster. They are installed at their first use. One part: PART="-k dbt"
+clients: setup
+	$(PYTEST) tests/clients $(PART)
 
 # An archive of another commit by today's recipe
 build/%/dist:

@@ -1,0 +1,1 @@
+"""The real clients of Livy, JDBC and Spark Connect on one real cluster, with deaths in between: `make clients`."""
