@@ -18,6 +18,7 @@ from aiohttp import web
 
 from jobserver.api import (
     binaries,
+    clients,
     cluster,
     contexts,
     cors,
@@ -75,6 +76,9 @@ HANDLERS: dict[Route, Handler] = {
     Route.DELETE_JOB: jobs.delete_job,
     Route.DELETE_JOBS: jobs.delete_jobs,
     Route.GET_JOB_HISTORY: history.job_history,
+    Route.LIST_CLIENTS: clients.list_clients,
+    Route.GET_CLIENT: clients.get_client,
+    Route.DELETE_CLIENT: clients.delete_client,
     Route.LIST_TOKENS: tokens.list_tokens,
     Route.POST_TOKEN: tokens.post_token,
     Route.DELETE_TOKEN: tokens.delete_token,

@@ -38,11 +38,13 @@ async def job_submission(call: Call) -> Answer:
     """GET /jobs/<id>/submission: who has submitted what, which the job's configuration need not say."""
     job = await call.service.jobs.find(call.name)
     spec = job.spec
-    what = (
+    what: dict[str, Any] = (
         {"cp": [binary.name for binary in spec.binaries]}
         if spec.sql is None
         else {"sql": spec.sql.text, "args": json.loads(spec.sql.args)}
     )
+    if session := await call.service.sessions.of_job(job):
+        what["session"] = session.label
     return json_answer(
         {"principal": job.principal, **what, "pool": spec.pool.value, "onFailover": spec.on_failover.value}
     )

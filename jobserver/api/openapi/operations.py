@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from jobserver.api import (
     binaries,
+    clients,
     cluster,
     contexts,
     drills,
@@ -256,6 +257,20 @@ OPERATIONS: dict[Route, Operation] = {
         ),
         (406,),
         headers=("Range",),
+    ),
+    Route.LIST_CLIENTS: Operation(
+        "clients",
+        "Your sessions of Livy, JDBC and Spark Connect, oldest first; with the permission `*` everybody's.",
+        (Reply(200, "Sessions.", array(ref("Client"))),),
+        parameters=(clients.LIMIT, clients.SINCE),
+    ),
+    Route.GET_CLIENT: Operation(
+        "clients",
+        "One session by its id, with its last `jobs`.",
+        (Reply(200, "The session.", ref("Client")),),
+    ),
+    Route.DELETE_CLIENT: Operation(
+        "clients", "Ends a session, its jobs, and a context of its own.", (Reply(200, "Ended.", _OK),)
     ),
     Route.LIST_TOKENS: Operation(
         "tokens",

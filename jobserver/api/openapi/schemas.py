@@ -153,6 +153,15 @@ SCHEMAS: dict[str, Schema] = {
         }
     ),
     "Counts": record({"total": WHOLE, "done": WHOLE, "active": WHOLE, "failed": WHOLE}),
+    "Client": record(
+        {
+            **dict.fromkeys(("id", "dialect", "user", "context", "createdAt", "usedAt"), TEXT),
+            **dict.fromkeys(("name", "endedAt", "reason"), nullable(TEXT)),
+            "ownsContext": {"type": "boolean"},
+            "unfinishedJobs": WHOLE,
+        },
+        jobs=array(TEXT),
+    ),
     "Token": record(
         {
             "id": TEXT,
@@ -198,7 +207,11 @@ SCHEMAS: dict[str, Schema] = {
         damage=array(TEXT),
     ),
     "Submission": record(
-        {"principal": TEXT, "pool": TEXT, "onFailover": TEXT}, cp=array(TEXT), sql=TEXT, args=ARGS
+        {"principal": TEXT, "pool": TEXT, "onFailover": TEXT},
+        cp=array(TEXT),
+        sql=TEXT,
+        args=ARGS,
+        session=TEXT,
     ),
     "Me": record({"name": nullable(TEXT), "permissions": array(TEXT)}),
     "Pass": record({"pass": TEXT, "servers": array(TEXT)}),

@@ -11,6 +11,7 @@ import { button, card, checkbox, pill, row, soft, toneOf, warning } from "./widg
 
 export function clusterView({ signal }) {
   const [servers, contexts, health] = [h("ul.servers", { "aria-label": "Servers" }), h("div"), h("div.stack")];
+  const withReasons = reasonsToStayAwake(signal);
   const trouble = follow(signal, async () => {
     const cluster = await (may("cluster:read") ? get("cluster", { signal }) : onlyContexts(signal));
     update(
@@ -18,7 +19,7 @@ export function clusterView({ signal }) {
       cluster.servers.map((server) => living(server, cluster)),
       cluster.gone?.map(gone),
     );
-    update(contexts, contextList(cluster));
+    update(contexts, contextList({ ...cluster, contexts: cluster.contexts.map(withReasons) }));
     const troubles = [
       ...cluster.servers.flatMap((server) => server.unreachable ?? []).map(({ text }) => text),
       ...cluster.contexts.flatMap((context) => context.trouble ?? []),
@@ -36,6 +37,25 @@ export function clusterView({ signal }) {
     card("Contexts", contexts, may("contexts:start") && button("New context", askCreate)),
     may("cluster:read") && timelineCard(signal),
   ];
+}
+
+/** Returns what adds `keptAwakeBy` to a context. Only its owner knows that, so it is asked rarely, and the list never waits for it. */
+function reasonsToStayAwake(signal) {
+  const [asked, reasons] = [new Map(), new Map()];
+  let turn = Promise.resolve(); // one at a time: frozen owners must not take all connections of the browser
+  return (context) => {
+    const { id, name, asleep, keptAwakeBy } = context;
+    if (asleep || keptAwakeBy || !may("contexts:read")) return context;
+    if (Date.now() - (asked.get(id) ?? 0) > 15_000) {
+      asked.set(id, Infinity);
+      turn = turn.then(async () => {
+        const told = await get(path`contexts/${name}`, { signal }).catch(() => ({}));
+        reasons.set(id, told.keptAwakeBy);
+        asked.set(id, Date.now());
+      });
+    }
+    return { ...context, keptAwakeBy: reasons.get(id) };
+  };
 }
 
 async function onlyContexts(signal) {

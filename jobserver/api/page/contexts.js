@@ -34,7 +34,10 @@ export function contextList({ contexts, servers }) {
     contexts,
     {
       Context: ({ name }) => h("strong", name),
-      State: (context) => row(stateOf(context), context.trouble && pill("in trouble", "bad")),
+      State: (context) => [
+        row(stateOf(context), context.trouble && pill("in trouble", "bad")),
+        context.keptAwakeBy?.length > 0 && h("small", `Kept awake by ${context.keptAwakeBy.join("; ")}`),
+      ],
       Owner: ({ owner, epoch }) => [owner ?? "nobody", " ", h("small", `epoch ${epoch}`)],
       Standbys: ({ standbys }) => (standbys.length ? row(standbys.map(standbyOf)) : soft("none")),
       "": (context) =>

@@ -3,12 +3,13 @@
 import { action } from "./dialogs.js";
 import { fill, h, update } from "./dom.js";
 import { problem, Refusal } from "./errors.js";
-import { moment, parse, path, withQuery } from "./format.js";
+import { moment, parse, path, textOf, withQuery } from "./format.js";
 import { hasEnded, killButton, reusedPill, timeTaken, titleOf } from "./jobs.js";
 import { jobOutput } from "./output.js";
 import { PARQUET } from "./queries.js";
 import { exactly, follow, get } from "./requests.js";
 import { rowsView } from "./rows.js";
+import { sessionLink } from "./sessions.js";
 import { may } from "./user.js";
 import { card, code, heading, nothing, pill, row, save, soft, toneOf, warning } from "./widgets.js";
 
@@ -20,7 +21,9 @@ export async function jobView({ id, signal }) {
     ["config", "submission"].map((part) => get(`${address}/${part}`, { signal, read: exactly })),
   );
   const [head, state, attempts] = [h("div"), h("div"), h("ol.timeline")];
-  const { sql } = submission;
+  // a session's job has its statement in its configuration
+  const { code: cell, text, ...others } = config;
+  const [statement, settings] = submission.session ? [cell ?? text, others] : [submission.sql, config];
   const output = jobOutput(id, signal);
   const trouble = follow(
     signal,
@@ -44,8 +47,8 @@ export async function jobView({ id, signal }) {
     trouble,
     h(
       "div.columns",
-      h("div.stack", sql && card("Statement", code(sql)), state, output.element),
-      h("aside.stack", card("Attempts", attempts), card("Configuration", code(JSON.stringify(config, null, 2)))),
+      h("div.stack", statement && card("Statement", code(statement)), state, output.element),
+      h("aside.stack", card("Attempts", attempts), card("Configuration", code(JSON.stringify(settings, null, 2)))),
     ),
   ];
 }
@@ -63,7 +66,7 @@ async function readJob(response) {
   return { ...parse(`${text.slice(0, text.indexOf(',"result":'))}}`), tooLong: true };
 }
 
-function headOf(job, { principal, cp, sql, args, pool, onFailover }) {
+function headOf(job, { principal, cp, sql, args, pool, onFailover, session }) {
   const { context, classPath: main, jobId } = job;
   const again = sql
     ? withQuery("#/ask", { context, sql, args: JSON.stringify(args) })
@@ -71,13 +74,14 @@ function headOf(job, { principal, cp, sql, args, pool, onFailover }) {
   return [
     heading(
       [titleOf(job), pill(job.status), job.reused && reusedPill()],
-      may("jobs:start") && h("a.button", { href: again }, "Edit and run again"),
+      may("jobs:start") && !session && h("a.button", { href: again }, "Edit and run again"),
       killButton(job),
     ),
     h(
       "p.soft",
       "In ",
       h("a", { href: withQuery("#/jobs", { context }) }, context),
+      session && [" · session ", sessionLink(session)],
       " · started ",
       moment(job.startTime),
       ` by ${principal} · ${timeTaken(job)} · `,
@@ -137,6 +141,10 @@ function outcomeOf({ jobId, status, result, tooLong }) {
 }
 
 function resultOf(result) {
+  const [kind, ...more] = Object.keys(result?.constructor === Object ? result : {});
+  if (kind === "text/plain" && !more.length) return code(textOf(result[kind])); // these two are outputs of notebooks
+  if (kind === "image/png" && !more.length)
+    return h("img", { src: `data:image/png;base64,${result[kind]}`, alt: "The statement's picture", style: "max-width: 100%" });
   const isFrame = result?.schema?.every?.((column) => column?.name && column.type) && result.rows?.every?.(Array.isArray);
   if (!isFrame) return code(typeof result === "string" ? result : JSON.stringify(result, null, 2));
   return [result.truncated && warning("The query has more rows than this job has kept."), rowsView(result)];

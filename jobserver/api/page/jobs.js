@@ -8,9 +8,17 @@ import { may } from "./user.js";
 import { button, card, form, list, pill, row, switches } from "./widgets.js";
 
 const STATES = ["all", "running", "queued", "restarting", "finished", "error", "killed"];
+const TITLES = new Map([
+  ["sql", "SQL query"],
+  ["livy statement", "Livy statement"],
+  ["livy session end", "End of a Livy session"],
+  ["livy batch", "Livy batch"],
+  ["jobserver.Jdbc", "JDBC statement"],
+  ["jobserver.Connect", "Spark Connect operation"],
+]);
 
 export const hasEnded = (job) => ["FINISHED", "ERROR", "KILLED"].includes(job.status);
-export const titleOf = (job) => (job.classPath === "sql" ? "SQL query" : job.classPath);
+export const titleOf = (job) => TITLES.get(job.classPath) ?? job.classPath;
 export const timeTaken = (job) =>
   duration(hasEnded(job) ? parseFloat(job.duration) : (Date.now() - new Date(job.startTime)) / 1000);
 export const reusedPill = () => h("span", { title: "An earlier answer: its data has not changed since." }, pill("reused"));

@@ -12,6 +12,7 @@ import { problem } from "./errors.js";
 import { jobView } from "./job.js";
 import { jobsView } from "./jobs.js";
 import { runView } from "./run.js";
+import { sessionsView } from "./sessions.js";
 import { forget, identify, loginView, may, user } from "./user.js";
 import { button, nothing, pill, row, warning } from "./widgets.js";
 
@@ -21,6 +22,7 @@ const VIEWS = [
   { name: "ask", title: "Ask", needs: ["jobs:start"], show: askView },
   { name: "run", title: "Run", needs: ["jobs:start", "binaries:read", "binaries:upload"], show: runView },
   { name: "jobs", title: "Jobs", needs: ["jobs:read"], show: (place) => (place.id ? jobView(place) : jobsView(place)) },
+  { name: "sessions", title: "Sessions", needs: ["jobs:read"], show: sessionsView },
   { name: "drills", title: "Drills", needs: ["cluster:read"], show: drillsView },
   { name: "audit", title: "Audit", needs: ["cluster:read"], show: auditView },
 ];

@@ -43,6 +43,9 @@ class Route(StrEnum):
     DELETE_JOB = "delete_job"
     DELETE_JOBS = "delete_jobs"
     GET_JOB_HISTORY = "get_job_history"
+    LIST_CLIENTS = "list_clients"
+    GET_CLIENT = "get_client"
+    DELETE_CLIENT = "delete_client"
     LIST_TOKENS = "list_tokens"
     POST_TOKEN = "post_token"
     DELETE_TOKEN = "delete_token"
@@ -147,6 +150,14 @@ _TABLE: dict[str, tuple[str, dict[tuple[str, _Shape], Route]]] = {
             ("DELETE", ()): Route.DELETE_JOBS,
             ("GET", ("*", "history")): Route.GET_JOB_HISTORY,
             ("GET", ("*", "submission")): Route.GET_SUBMISSION,
+        },
+    ),
+    "clients": (
+        "GET, DELETE",
+        {
+            ("GET", ()): Route.LIST_CLIENTS,
+            ("GET", _ONE): Route.GET_CLIENT,
+            ("DELETE", _ONE): Route.DELETE_CLIENT,
         },
     ),
     "tokens": (
@@ -298,6 +309,9 @@ NEEDS: dict[Route, str | None] = {
     Route.DELETE_JOB: "jobs:delete",
     Route.DELETE_JOBS: "jobs:delete",
     Route.GET_JOB_HISTORY: "jobs:read",
+    Route.LIST_CLIENTS: "jobs:read",
+    Route.GET_CLIENT: "jobs:read",
+    Route.DELETE_CLIENT: "jobs:delete",
     Route.LIST_TOKENS: ANY_USER,
     Route.POST_TOKEN: ANY_USER,
     Route.DELETE_TOKEN: ANY_USER,

@@ -12,9 +12,13 @@ from jobserver.api import ApiLimits
 from jobserver.api.requests.principals import UsersFile
 from jobserver.model.drills import Check, Score, Scorecard, Verdict
 from jobserver.model.proxy_users import ProxyUsers
-from jobserver.model.users import PasswordHash
+from jobserver.model.sessions import Dialect
+from jobserver.model.users import Caller, PasswordHash
+from jobserver.service.sessions import Opening
 from test_page.tab import PASSWORD, shows, there_are
 from tests.contract.conftest import served
+from tests.fakes.cluster import until
+from tests.fakes.driver import FakeDriver
 from tests.fakes.one_server import one_server
 
 ATTEMPTS = """async (server) => {
@@ -133,3 +137,37 @@ async def test_the_query_box_aims_at_the_context_that_was_meant(behind, new_tab,
         await tab.page.reload()
         assert await tab.field("Context").input_value() == ""
         await tab.page.goto("about:blank")  # the server is about to close
+
+
+async def test_a_session_leads_to_its_statement_and_is_ended_with_it(rest, behind, new_tab):
+    context, sessions = await rest.context(), behind.service.sessions
+    session = await sessions.open(Caller("ann"), Opening(Dialect.LIVY, context, "<b>notes</b>"))
+    path = f"/jobs?cp={await rest.upload()}&mainClass=contract_jobs.Sleeping&context={context}"
+    job = (await rest("POST", path, '{"code": "sales.count()"}')).json["jobId"]
+    await sessions.append(session, {}, job_id=job)
+    tab = await new_tab(f"{rest.base}/#/sessions")
+    await shows(tab.row("livy-1"), "<b>notes</b>", "Livy", "ann", context, "1 job")
+    await tab.picture("sessions")
+    await tab.follow("livy-1")
+    await tab.follow(job)
+    await shows(tab.card("Statement"), "sales.count()")
+    await there_are(0, tab.page.get_by_role("link", name="Edit and run again"))
+    await tab.follow("livy-1")
+    await tab.click("End")
+    await shows(tab.dialog, f"The context {context} goes on.")
+    await tab.confirm("End")
+    assert behind.store.jobs[job].state == "KILLED"
+    await tab.follow("Sessions")
+    await shows(tab.main, "No sessions")
+    await tab.click("also ended")
+    await shows(tab.row("livy-1"), "was ended by anonymous")
+
+
+async def test_a_context_that_cannot_sleep_says_what_keeps_it_awake(rest, behind, new_tab, monkeypatch):
+    held = {"busy": [], "unsaved": ["added files: a.py"]}
+    monkeypatch.setattr(FakeDriver, "_on_rest", lambda *_: held)
+    name = await rest.context("?idle-timeout=1s")
+    [keeper] = behind.server.registry.owned()
+    await until(lambda: keeper.idleness.kept_awake_by, "kept awake", 60.0)
+    tab = await new_tab(rest.base)
+    await shows(tab.row(name), "Kept awake by added files: a.py")

@@ -1,0 +1,69 @@
+"""The sessions of Livy, JDBC and Spark Connect clients, as operators and the page see them. `/sessions` is Livy's own path."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sized
+from typing import Any
+
+from jobserver.api.envelopes import Answer, instant, json_answer, ok
+from jobserver.api.requests.calls import Call
+from jobserver.api.requests.parameters import Moment, Whole
+from jobserver.model.errors import NotFound
+from jobserver.model.sessions import Dialect, Ending, Session
+
+LIMIT = Whole("limit", "Most sessions to list.", lowest=0)
+SINCE = Moment("since", "Also sessions that have ended then or later, unless their client closed them.")
+LAST_ENTRIES = 20
+"""Among so many entries of a session its last jobs are looked for."""
+
+_LABEL = re.compile(rf"({'|'.join(Dialect)})-([0-9]{{1,18}})")
+
+
+async def list_clients(call: Call) -> Answer:
+    """GET /clients"""
+    sessions, _ = await call.service.sessions.listed(
+        call.caller, ended_since=SINCE.read(call.query), limit=call.limits.length(LIMIT.read(call.query))
+    )
+    working = await call.service.store.sessions.entries.working()
+    return json_answer([_shown(session, working) for session in sessions])
+
+
+async def get_client(call: Call) -> Answer:
+    """GET /clients/<id>"""
+    session = await _named(call)
+    entries = await call.service.sessions.entries(session, start=session.entries - LAST_ENTRIES)
+    jobs = dict.fromkeys(entry.job_id for entry in reversed(entries) if entry.job_id)
+    working = await call.service.store.sessions.entries.working()
+    return json_answer({**_shown(session, working), "jobs": list(jobs)})
+
+
+async def delete_client(call: Call) -> Answer:
+    """DELETE /clients/<id>"""
+    await call.service.sessions.end(call.caller, await _named(call), Ending.KILLED)
+    return ok()
+
+
+async def _named(call: Call) -> Session:
+    label = _LABEL.fullmatch(call.name)
+    if label is None:
+        raise NotFound("no such session: GET /clients lists their ids, which look like livy-7")
+    # an open page must not keep the session of a closed notebook alive
+    return await call.service.sessions.find(call.caller, Dialect(label[1]), int(label[2]), heartbeat=False)
+
+
+def _shown(session: Session, working: Mapping[str, Sized]) -> dict[str, Any]:
+    return {
+        "id": session.label,
+        "dialect": session.dialect,
+        # the other dialects keep their handles there
+        "name": session.name if session.dialect in (Dialect.LIVY, Dialect.BATCH) else None,
+        "user": session.user,
+        "context": session.context_name,
+        "ownsContext": session.owns_context,
+        "createdAt": instant(session.created_at),
+        "usedAt": instant(session.used_at),
+        "unfinishedJobs": len(working.get(session.id, ())),
+        "endedAt": session.ended_at and instant(session.ended_at),
+        "reason": session.reason,
+    }
