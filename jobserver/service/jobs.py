@@ -35,6 +35,7 @@ from jobserver.model.errors import (
     NotFound,
     Outdated,
     OwnerUnavailable,
+    QueueFull,
     StoreUnavailable,
     Superseded,
     TimedOut,
@@ -59,6 +60,8 @@ KILLS_AT_ONCE = 16
 """How many jobs of a context are killed at the same time."""
 KILL_WAIT = 10.0
 """Seconds that a kill waits for an owner."""
+NO_LIMIT = 2**31 - 1
+"""A length that no queue reaches."""
 LONGEST_NAME = 255
 """Longest name of a context, in characters."""
 
@@ -162,6 +165,21 @@ class Jobs:
                 news.id,
             )
         return Submitted(news, news.outcome)
+
+    async def accept(self, record: JobRecord, *, limited: bool = True) -> JobRecord:
+        """Accepts a queued job whose id the caller has chosen, and tells the owner. Several servers may do so at once.
+
+        Not `limited`: also if the queue is full. Raises as `Metadata.insert_job`.
+        """
+        job = await self._store.insert_job(record, queue_limit=self._queue_limit if limited else NO_LIMIT)
+        with contextlib.suppress(JobServerError):  # a takeover or a sweep finds it, too
+            await self._owners.ask(Follow(job.context_id, job.id, 0.0, Until.ACCEPTED))
+        return job
+
+    async def check_room(self, context_id: str, name: str) -> None:
+        """Raises QueueFull if the context, which has this name, would refuse a job now."""
+        if len(await self._store.unfinished_jobs(context_id)) >= self._queue_limit:
+            raise QueueFull(f"Too many running jobs ({self._queue_limit}) for job context '{name}'")
 
     async def _accept(self, submission: Submission, until: Until, deadline: float) -> Accepted:
         """The new job, or the one that the same request has made before.
