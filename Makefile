@@ -96,9 +96,9 @@ lock: setup
 	$(BIN)/uv pip compile pyproject.toml --universal --python-version 3.11 --all-extras --upgrade \
 	  --no-header --no-emit-index-url --quiet --output-file requirements.lock
 
-# config/ and the tables of docs/settings.md are made from jobserver/settings/model.py.
+# config/ is made from jobserver/settings/model.py.
 settings: setup
-	$(BIN)/python -m jobserver.settings.document config docs/settings.md
+	$(BIN)/python -m jobserver.settings.document config
 
 pictures: setup
 	PAGE_PICTURES=build/pictures $(PYTEST) tests/integration/test_page

@@ -1,6 +1,6 @@
-"""The commented default settings file, the JSON schema and the tables of the manual, all made from the model.
+"""The commented default settings file and the JSON schema, both made from the model.
 
-`python -m jobserver.settings.document DIRECTORY PAGE` writes them; tests compare the files with the model.
+`python -m jobserver.settings.document DIRECTORY` writes them; tests compare the files with the model.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from jobserver.settings.loading import defaults
 from jobserver.settings.model import Section, Settings
 
 WIDTH = 110
-BEGIN, END = "<!-- made by make settings -->\n", "<!-- end -->\n"
 HEAD = """\
 # Settings of a server. Every key is shown with its default; leave out what you do not change.
 # Durations carry a unit (300ms, 4s, 2m, 1h, 3d), sizes too (512KiB, 30MiB, 1GiB). Unknown keys are refused.
@@ -52,31 +51,11 @@ def schema() -> str:
     return json.dumps(Settings.model_json_schema(), indent=2, sort_keys=True) + "\n"
 
 
-def page(older: str) -> str:
-    """The manual's page with a table for each section between its marks. Raises ValueError when it has no marks."""
-    before, begin, rest = older.partition(BEGIN)
-    _, end, after = rest.partition(END)
-    if not end:
-        raise ValueError(f"the page has no lines {BEGIN.strip()} and {END.strip()}")
-    values = defaults().model_dump(mode="json")
-    tables = [_section_table(name, getattr(defaults(), name), values[name]) for name in Settings.model_fields]
-    return before + begin + "\n".join(tables) + end + after
-
-
-def _section_table(name: str, section: Section, values: dict[str, Any]) -> str:
-    lines = [f"### {name}", "", section.__doc__ or "", "", "| key | default | meaning |", "|---|---|---|"]
-    for key, field in type(section).model_fields.items():
-        value = yaml.safe_dump(values[key], default_flow_style=True).removesuffix("...\n").strip()
-        lines.append(f"| `{name}.{key}` | `{value}` | {' '.join((field.description or '').split())} |")
-    return "\n".join(lines) + "\n"
-
-
-def write(directory: Path, manual: Path) -> None:
-    """Writes both files of the directory, and the tables of the manual's page."""
+def write(directory: Path) -> None:
+    """Writes both files of the directory."""
     directory.joinpath("jobserver.yaml").write_text(default_file(), encoding="utf-8")
     directory.joinpath("schema.json").write_text(schema(), encoding="utf-8")
-    manual.write_text(page(manual.read_text(encoding="utf-8")), encoding="utf-8")
 
 
 if __name__ == "__main__":
-    write(Path(sys.argv[1]), Path(sys.argv[2]))
+    write(Path(sys.argv[1]))

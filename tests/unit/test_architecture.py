@@ -25,8 +25,6 @@ from jobserver.settings.units import Duration
 
 ROOT = Path(__file__).parent.parent.parent
 PICTURED = "docs/how-it-works.md"
-SETTINGS = "docs/settings.md"
-"""Where every setting is explained, and of every duration in which range it is safe."""
 DOCUMENTS = sorted(
     str(path.relative_to(ROOT))
     for folder in (".", "docs", "deploy/*")
@@ -114,16 +112,19 @@ def modules(line: str) -> Iterator[str]:
 
 
 def test_every_setting_is_explained_to_operators() -> None:
-    explained = document(SETTINGS)
-    keys = [key for key in known_keys() if "." in key]
-    assert [key for key in keys if f"`{key}`" not in explained] == []
+    assert [key for key in known_keys() if "." in key and not explanation(key)] == []
+
+
+def explanation(key: str) -> str:
+    """What config/jobserver.yaml says above the key."""
+    section, name = key.split(".")
+    return " ".join((Settings.model_fields[section].annotation.model_fields[name].description or "").split())
 
 
 def test_every_duration_has_a_safe_range_and_its_default_lies_in_it() -> None:
-    rows = [line for line in document(SETTINGS).splitlines() if line.startswith("| `")]
     span = re.compile(r"\b(\d+(?:ms|s|m|h|d)) to (\d+(?:ms|s|m|h|d)|`null`)")
     for key, default in durations().items():
-        explained = next(row for row in rows if f"`{key}`" in row.split("|")[1])
+        explained = explanation(key)
         found = span.search(explained)
         assert found, f"{key} has no range such as '1s to 1m' in: {explained}"
         least, most = seconds_of(found[1]), math.inf if found[2] == "`null`" else seconds_of(found[2])

@@ -13,12 +13,11 @@ from jobserver.daemon.predefined_contexts import check_predefined
 from jobserver.model.errors import SettingsRefused
 from jobserver.model.units import bytes_of, duration_text, seconds_of, size_text
 from jobserver.settings import Settings, defaults, load, secret_of, settings_of
-from jobserver.settings.document import default_file, page, schema
+from jobserver.settings.document import default_file, schema
 from jobserver.settings.environment import filled
 from jobserver.settings.loading import known_keys
 
 CONFIG = Path(__file__).parents[2] / "config"
-MANUAL = Path(__file__).parents[2] / "docs" / "settings.md"
 
 
 def refusal(values):
@@ -43,15 +42,6 @@ def test_the_default_file_is_the_one_made_from_the_model():
 
 def test_the_schema_is_the_one_made_from_the_model():
     assert (CONFIG / "schema.json").read_text() == schema()
-
-
-def test_the_tables_of_the_manual_are_those_made_from_the_model():
-    assert MANUAL.read_text() == page(MANUAL.read_text()), "run `make settings`"
-
-
-def test_a_page_without_a_place_for_the_tables_is_refused():
-    with pytest.raises(ValueError, match="no lines"):
-        page("# Settings\n")
 
 
 def test_the_default_file_shows_every_key():
