@@ -1,12 +1,18 @@
 """Names and paths of a checkpoint (pure): where everything lies, and what a listed name means.
 
-    <context>/marker/<epoch>-<token>             <context>/manifest/<epoch>-<seq>.json
-    <context>/objects/<object>/<epoch>-<seq>/…   <context>/progress/<job>/<attempt>-<seq>/…
-    <context>/queries/<epoch>-<seq>              <context>/streaming/<name>/…
-    binaries/<sha256>                            results/<job>/<attempt>/<start>
-    logs/<job>/<attempt>/<start>                 data/<name>
-    probes/<server>/…                            drills.scorecards/<id>
-    clients.sessions/<session>/…
+    <context>/marker/<epoch>-<token>              this epoch has begun
+    <context>/manifest/<epoch>-<seq>.json         what exists
+    <context>/objects/<object>/<epoch>-<seq>/…    data of one version: Parquet, or pickles of RDDs
+    <context>/progress/<job>/<attempt>-<seq>/…    saved progress above 64 KiB
+    <context>/streaming/<name>/…                  what Spark keeps of a streaming query
+    <context>/queries/<epoch>-<seq>               frequent queries, for standbys to rehearse
+    binaries/<sha256>   data/<name>               uploaded code; data files
+    results/<job>/<attempt>/<start>               large results
+    logs/<job>/<attempt>/<start>                  output of jobs
+    access.tokens/<id>                            hash, user, permissions and end of a client's token
+    clients.sessions/<session>/…                  large bytes of a client's session
+    drills.scorecards/<id>                        scorecards of drills
+    probes/<server>/…                             written to see whether the store takes data
 
 Numbers are zero-padded, so that names sort as their numbers do. Any text may name an object, a job or a token: see
 `component`. A manifest's name is `<epoch>-<seq>`, without ".json".

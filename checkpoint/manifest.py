@@ -7,6 +7,15 @@ A manifest is full, or a delta that refers to its predecessor by name and digest
     {…}
     ]}}
 
+A line's end follows. The keys of the manifest are:
+
+    context_id, epoch, seq    as in the file's name
+    base                      name and digest of the manifest before it
+    full                      whether it holds everything (one of 16 does), or what changed, with `removed` and `forgotten`
+    objects                   a line for each: kind, version, strategy, schema, and files with their lengths and digests, or a
+                              value of up to 64 KiB
+    progress                  of jobs, by attempt
+
 `names` has the objects' names in the order of the lines. So a reader parses only the lines that it needs, and splits them when it
 needs the first: a takeover proves them and does not take them apart.
 

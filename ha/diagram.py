@@ -1,4 +1,4 @@
-"""Draws the ownership machine as a picture in Mermaid, from its table. Pure. `docs/how-it-works.md` shows the picture.
+"""Draws the ownership machine as a picture in Mermaid, from its table. Pure. The picture is `docs/pictures/ownership.mmd`.
 
 Each rule is called with every kind of state and event that it treats differently. So the picture has exactly the moves that the
 machine can make.

@@ -1,4 +1,4 @@
-"""Draws the tables of `lifecycle` as Mermaid diagrams, which `docs/how-it-works.md` shows. Pure."""
+"""Draws the tables of `lifecycle` as Mermaid diagrams, which are kept in `docs/pictures`. Pure."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The documents say what the code does: pictures, settings, commands and files that they name.
 
-With REWRITE_DIAGRAMS=1 in the environment the pictures in docs/how-it-works.md are drawn anew instead of compared.
+With REWRITE_DIAGRAMS=1 in the environment the pictures in docs/pictures/*.mmd are drawn anew instead of compared.
 """
 
 from __future__ import annotations
@@ -24,7 +24,6 @@ from jobserver.settings.loading import known_keys
 from jobserver.settings.units import Duration
 
 ROOT = Path(__file__).parent.parent.parent
-PICTURED = "docs/how-it-works.md"
 DOCUMENTS = sorted(
     str(path.relative_to(ROOT))
     for folder in (".", "docs", "deploy/*")
@@ -40,16 +39,10 @@ def document(name: str) -> str:
 
 @pytest.mark.parametrize("name", PICTURES)
 def test_the_pictures_show_the_tables(name: str) -> None:
-    text = document(PICTURED)
-    begin, end = f"<!-- drawn: {name} -->\n", "<!-- end -->"
-    assert begin in text
-    before, _, rest = text.partition(begin)
-    old, _, after = rest.partition(end)
-    drawn = f"```mermaid\n{PICTURES[name]()}```\n"
+    file, drawn = ROOT / "docs" / "pictures" / f"{name}.mmd", PICTURES[name]()
     if REWRITE:
-        (ROOT / PICTURED).write_text(before + begin + drawn + end + after, encoding="utf-8")
-        return
-    assert old == drawn, "run the tests once with REWRITE_DIAGRAMS=1"
+        file.write_text(drawn, encoding="utf-8")
+    assert file.read_text(encoding="utf-8") == drawn, "run the tests once with REWRITE_DIAGRAMS=1"
 
 
 def test_every_rule_of_the_ownership_machine_is_an_arrow() -> None:
