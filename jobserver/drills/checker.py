@@ -2,6 +2,19 @@
 
 A promise has failed only if something was seen that contradicts it. What has merely not happened yet is unknown: slow is not
 lost. A request without an answer may have been carried out or not, but not twice.
+
+The checks of a scorecard fail in these cases:
+
+* `answers`: an answer was wrong, or an error. Only `stop-store` and `out-of-memory` may cause errors, which must name the
+  fault.
+* `requests`: a server failed a request during a planned move, even if a repetition succeeded.
+* `jobs`: an acknowledged job is lost or wrong, has ended twice, or a key has made two jobs.
+* `updates`, `rewrites`: an acknowledged update of this or an earlier drill is missing, or there twice.
+* `progress`: a step that was acknowledged to the long job is not in its result.
+* `superseded`: an owner wrote for a job after a higher epoch had begun.
+* `epochs`, `owner`: an epoch fell, or had two owners or drivers; two servers go on owning the context.
+* `leftovers`: a process or Spark's files of a replaced driver are there a minute after `--patience`; in the last row,
+  `clean-up`, also the context's node in ZooKeeper or its checkpoint.
 """
 
 from __future__ import annotations

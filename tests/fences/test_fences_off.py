@@ -1,4 +1,13 @@
-"""Drills can fail: in a real cluster with one fence switched off, the drill that is aimed at it reports the loss."""
+"""Drills can fail: in a real cluster with one fence switched off, the drill that is aimed at it reports the loss.
+
+* SQL compares no epoch: `freeze-both` reports `superseded`, as the woken owner has started jobs.
+* Markers are not read: `freeze-both` reports `progress`, as the woken driver has acknowledged steps that are lost.
+* The sweep takes what is new: `kill-writer` reports `answers`, as the files of an update were removed under it.
+
+With the first two goes the regular look by which an owner or a driver finds that it was replaced: when it wakes, that look is
+mostly quicker than its first write. The fences against a late adoption and a late attempt matter only when a single message is held
+back, which no drill does. The simulation switches those off (`tests/sim/aims.py`).
+"""
 
 from __future__ import annotations
 

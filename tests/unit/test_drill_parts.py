@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict, replace
-from pathlib import Path
 from random import Random
 from xml.etree import ElementTree
 
@@ -86,12 +85,10 @@ def test_a_seed_decides_the_order_and_each_round_has_every_drill():
     assert sorted(order(1)) == sorted((number, drill.name) for number in (1, 2) for drill in DRILLS)
 
 
-def test_without_names_the_drills_are_listed_as_in_the_manual():
+def test_without_names_the_drills_are_listed_with_their_promises():
     listed = CliRunner().invoke(app, ["drill"], catch_exceptions=False).stdout
-    manual = (Path(__file__).parents[2] / "docs" / "drills.md").read_text()
     for drill in DRILLS:
         assert f"{drill.name} {drill.breaks} {drill.promise}" in " ".join(listed.split())
-        assert f"| `{drill.name}` | {drill.breaks} | {drill.promise} |" in manual
 
 
 def test_a_misspelt_drill_is_refused_with_the_near_one():

@@ -36,7 +36,11 @@ def serve(
 def task(
     config: Annotated[Path, typer.Option(envvar="JOBSERVER_CONFIG", help="Settings file.", dir_okay=False)],
 ) -> None:
-    """Keep one server running, as a task of a scheduler. SIGTERM ends both."""
+    """Keep one server running, as a task of a scheduler. SIGTERM ends both.
+
+    It completes the environment for the settings: SERVER_ID is $HOST, ADVERTISE is http://$HOST:$PORT0, and DATA_DIR is
+    $MESOS_SANDBOX/data.
+    """
     from jobserver.cli.serve import log_to_stderr
     from jobserver.daemon import task
 
