@@ -1,4 +1,11 @@
-"""The cluster of docs/machines.md on hosts, set up from the files and commands that the page shows."""
+"""The cluster of docs/machines.md on hosts, set up from the files and commands that the page shows.
+
+Four hosts are made of Linux namespaces, each with its own address, processes, `/srv` and firewall. Tests cut their links and power
+while clients work. They need root, iproute2, nftables and util-linux, and are skipped with a sentence elsewhere.
+
+Unlike the page, `make test` has drivers without Spark, a shared directory for HDFS, and sessions of 10 s. `make hosts` has one
+waiting driver in all, smaller heaps and longer time limits, and its `hdfs` runs Hadoop's classes from the minicluster jar.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +34,10 @@ FILES = dict(
 )
 STEPS = dict(re.findall(r"^```sh\n# on [\w, ]+: (\w+)\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL))
 SERVERS = ("h1", "h2", "h3")
+FILES |= {
+    f"h{n}.yaml": FILES["h1.yaml"].replace("id: h1, host: 10.0.0.1", f"id: h{n}, host: 10.0.0.{n}")
+    for n in (2, 3)
+}
 CONNECT_TIMEOUT = 2.0
 SHORT_LIVED = "export JAVA_TOOL_OPTIONS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djava.io.tmpdir=/srv'\n"
 
