@@ -1,4 +1,10 @@
-"""A session on an Apache Kyuubi server, over its REST API (v1), with the same kind of connection as our own servers get."""
+"""A session on an Apache Kyuubi server, over its REST API (v1), with the same kind of connection as our own servers get.
+
+With `KYUUBI_URL=http://localhost:10099` (`http://user:password@…` for a login) the clients of `make bench BENCH=queries` ask that
+server the same statements in turns, and the table gets a column for it. They open eight sessions there, cache a million rows as a
+temporary view, and close the sessions at the end. For a fair comparison run its engine on the same machine, with `local[2]` and
+the same Spark. This client follows Kyuubi's documentation, and is tested against a fake of that API only.
+"""
 
 from __future__ import annotations
 

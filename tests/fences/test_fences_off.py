@@ -5,8 +5,8 @@
 * The sweep takes what is new: `kill-writer` reports `answers`, as the files of an update were removed under it.
 
 With the first two goes the regular look by which an owner or a driver finds that it was replaced: when it wakes, that look is
-mostly quicker than its first write. The fences against a late adoption and a late attempt matter only when a single message is held
-back, which no drill does. The simulation switches those off (`tests/sim/aims.py`).
+mostly quicker than its first write. The fences against a late adoption and a late attempt matter only when a single message is
+held back, which no drill does. The simulation switches those off (`tests/sim/aims.py`).
 """
 
 from __future__ import annotations
