@@ -32,6 +32,7 @@ from jobserver.service.contexts import Contexts
 from jobserver.service.data_files import DataFiles
 from jobserver.service.drain import Drainer, Rebalancer
 from jobserver.service.drills import Scorecards
+from jobserver.service.endpoints import Endpoints
 from jobserver.service.jobs import Jobs
 from jobserver.service.kept_checkpoints import KeptCheckpoints
 from jobserver.service.moves import Switchover
@@ -199,6 +200,7 @@ def _service(
         watch=JobWatch(store, files, owners),
         contexts=contexts,
         objects=Objects(store, owners, patience=settings.contexts.sync_timeout),
+        endpoints=Endpoints(store, owners, jobs, ports.connect, patience=settings.ha.takeover_timeout),
         binaries=binaries,
         data=DataFiles(files, store.now),
         scorecards=Scorecards(files),

@@ -101,6 +101,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         stack.push_async_callback(parts.links.stop)
         stack.push_async_callback(core.pool.close)
         stack.callback(core.standbys.close)
+        stack.push_async_callback(core.service.endpoints.close)
         for name in await preload(
             core.service.binaries, settings.binaries.preload, ApiLimits(uploads=settings.server.dir)
         ):

@@ -5,18 +5,20 @@ from __future__ import annotations
 import base64
 import logging
 import secrets
+import socket
 import threading
 from collections.abc import Callable
 from typing import Any
 
 from jobserver.driver.binding import BindingRefused, ContextRef, Role
 from jobserver.driver.driver import Driver
+from jobserver.driver.endpoints.endpoints import EndpointRefused
 from jobserver.driver.jobs.attempts import AttemptRefused
 from jobserver.driver.jobs.orders import attempt_ref, run_order
 from jobserver.driver.listener import Connection
 from jobserver.driver.objects.orders import ObjectOrderRefused
 from jobserver.driver.threads.unkillable import UnkillableThreads
-from jobserver.model import ObjectDeed, ObjectOrder
+from jobserver.model import ErrorInfo, ObjectDeed, ObjectOrder
 from jobserver.model.protocol import Message, ProtocolError, Refused, Request
 
 log = logging.getLogger(__name__)
@@ -26,6 +28,7 @@ Answer = dict[str, Any] | None
 
 _SLOW = frozenset(
     {Request.ACTIVATE, Request.WARM, Request.BIND, Request.FILL, Request.OBJECT, Request.FLUSH, Request.REST}
+    | {Request.ENDPOINT, Request.AWAIT_OPERATION}
 )
 """Requests that are handled in a thread of their own."""
 
@@ -58,6 +61,10 @@ class Commands:
             Request.OBJECT: self._object,
             Request.FLUSH: self._flush,
             Request.REST: self._rest,
+            Request.ENDPOINT: self._endpoint,
+            Request.TUNNEL: self._tunnel,
+            Request.AWAIT_OPERATION: self._await_operation,
+            Request.END_OPERATION: self._end_operation,
             Request.PING: self._ping,
             Request.SHUTDOWN: self._shutdown,
             Request.ACTIVATE: self._activate,
@@ -87,7 +94,7 @@ class Commands:
                 self._refuse(connection, message, Refused.UNKNOWN, text)
                 return
             answer = handler(connection, message)
-        except (AttemptRefused, BindingRefused, ObjectOrderRefused) as refused:
+        except (AttemptRefused, BindingRefused, EndpointRefused, ObjectOrderRefused) as refused:
             self._refuse(connection, message, refused.code, str(refused))
         except NotOwner:
             self._refuse(connection, message, Refused.NOT_OWNER, "another connection is the owner's")
@@ -223,6 +230,28 @@ class Commands:
     def _rest(self, connection: Connection, message: Message) -> Answer:
         self._owner_only(connection)
         return self._driver.rest(float(message["seconds"]))
+
+    def _endpoint(self, connection: Connection, message: Message) -> Answer:
+        endpoints, question = self._driver.endpoints, message.get("question")
+        endpoint = endpoints.listening(message["endpoint"])
+        return {"secret": endpoints.secret, "answer": None if question is None else endpoint.answer(question)}
+
+    def _tunnel(self, connection: Connection, message: Message) -> Answer:
+        port = self._driver.endpoints.listening(message["endpoint"]).port
+        with socket.create_connection(("127.0.0.1", port)) as endpoint:
+            _reply(connection, message, {})
+            connection.tunnel_to(endpoint)
+        return None
+
+    def _await_operation(self, connection: Connection, message: Message) -> Answer:
+        return {
+            "running": self._driver.endpoints.forwarded.runs(message["job_id"], float(message["seconds"]))
+        }
+
+    def _end_operation(self, connection: Connection, message: Message) -> Answer:
+        error = message["error"]
+        self._driver.endpoints.forwarded.end(message["job_id"], None if error is None else ErrorInfo(**error))
+        return {}
 
     def _ping(self, connection: Connection, message: Message) -> Answer:
         return {

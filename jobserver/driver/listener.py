@@ -103,6 +103,27 @@ class Connection:
             yield from frames.messages(data)
         raise EOFError
 
+    def tunnel_to(self, other: socket.socket) -> None:
+        """Pass bytes both ways until one side ends, and then end this connection. Call it in the thread that reads."""
+        other.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        back = threading.Thread(target=self._pass_on, args=(other,), name="tunnel", daemon=True)
+        with contextlib.suppress(OSError):
+            self._socket.recv(1)  # the peer reads no more frames
+            back.start()
+            while data := self._socket.recv(PIECE):
+                other.sendall(data)
+        with contextlib.suppress(OSError):
+            other.shutdown(socket.SHUT_RDWR)
+        self.close()
+        if back.is_alive():
+            back.join()
+
+    def _pass_on(self, other: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            while (data := other.recv(PIECE)) and self._write(data):
+                pass
+        self.close()
+
     def close(self) -> None:
         """End the connection, also for threads that read or write it now."""
         self.open = False

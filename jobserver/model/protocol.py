@@ -50,6 +50,11 @@ rest       ``seconds``, as for flush. Answer: what speaks against ending the dri
 ping       nothing. Answer: ``epoch`` it is bound to, ``owner_lost`` (it had an owner, and that connection has ended),
            ``jvm_silence`` in seconds, number of ``running`` and ``abandoned`` jobs, ``store_trouble``: how
            often the checkpoint store had each `checkpoint.errors.Trouble`; ``no_executors``: null, or why tasks wait
+endpoint   ``endpoint`` (a name of `operations.py`), which starts at the first time; ``question`` for it, may be absent.
+           Answer: ``secret``, ``answer``. Refused: ``cannot``. Every server may send this request and the next three
+tunnel     ``endpoint``. After the answer the server sends one byte; from then on the connection leads to the endpoint's port
+await_op   ``job_id``, ``seconds``. Answer: ``running``: whether the job of an operation runs, or began to within that time
+end_op     ``job_id``, ``error`` or null: lets that job end so
 shutdown   ``reason``; the driver answers, ends its JVM and itself
 =========  =====================================================================================================
 
@@ -113,6 +118,10 @@ class Request(StrEnum):
     OBJECT = "object"
     FLUSH = "flush"
     REST = "rest"
+    ENDPOINT = "endpoint"
+    TUNNEL = "tunnel"
+    AWAIT_OPERATION = "await_op"
+    END_OPERATION = "end_op"
     PING = "ping"
     SHUTDOWN = "shutdown"
 

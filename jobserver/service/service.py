@@ -9,6 +9,7 @@ from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
 from jobserver.service.data_files import DataFiles
 from jobserver.service.drills import Faults, Scorecards
+from jobserver.service.endpoints import Endpoints
 from jobserver.service.jobs import Jobs
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
@@ -28,6 +29,7 @@ class Service:
     watch: JobWatch
     contexts: Contexts
     objects: Objects
+    endpoints: Endpoints
     binaries: Binaries
     data: DataFiles
     scorecards: Scorecards

@@ -222,6 +222,20 @@ class DriverLink:
             self._task.cancel()
             await asyncio.wait([self._task])  # to await it would hide whether it or this task was cancelled
 
+    async def become_tunnel(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Gives the connection to the caller, after the driver has answered `tunnel`. Raises LinkBroken."""
+        if self._closed is not None or self._task is None:
+            raise LinkBroken(self._closed or "not connected")
+        self._closed = "it has become a tunnel"  # so the end of the reading task leaves the connection open
+        self._task.cancel()
+        self._writer.write(b"\0")
+        try:
+            await asyncio.wait([self._task])
+        except asyncio.CancelledError:
+            self._writer.close()
+            raise
+        return self._reader, self._writer
+
     async def _read(self) -> None:
         why = "the driver closed the connection"
         frames = Frames()

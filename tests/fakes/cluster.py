@@ -225,6 +225,7 @@ class FakeCluster:
                 await server.registry.leave()
                 await server.coordination.stop()
             await server.pool.close()
+            await server.service.endpoints.close()
         for driver in self.launcher.drivers:
             driver.kill()
 

@@ -13,6 +13,7 @@ from checkpoint.errors import Missing
 from checkpoint.manifest import Kind
 from jobserver.driver.code.uploads import Source, Uploads
 from jobserver.driver.config import DriverConfig
+from jobserver.driver.endpoints.endpoints import Endpoints
 from jobserver.driver.job_process.channel import Channel
 from jobserver.driver.job_process.statements import words_in
 from jobserver.driver.jobs.environment import JobNamedObjects, recipe_of, sealer
@@ -40,6 +41,7 @@ from jobserver.driver.spark.shipping import Shipping
 from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_entered
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import BinaryType, SqlQuery
+from jobserver.model.operations import ENDPOINTS
 from sparkjobserver.api import JobEnvironment
 
 
@@ -86,6 +88,7 @@ class ContextJobs:
         self._judge = Judge(spark)
         self._reuse: Reuse | None = None
         self.repeats = Repeats()
+        self.endpoints = Endpoints(spark, lambda: self.served.registry, self._enter)
         self.streaming = StreamingJobs()
         settings, values = dict(spark.context.getConf().getAll()), config.dir / "values"
         self.processes = JobProcesses(spark, values, settings, self._answer)
@@ -142,6 +145,8 @@ class ContextJobs:
         served, limit = self.served, self._config.result_limit
         if order.sql is not None:
             return self._sql_job(attempt, order, order.sql)
+        if order.main_class in ENDPOINTS and not order.binaries:
+            return self.endpoints.job(attempt, order)
         if any(binary.type is BinaryType.JAR for binary in order.binaries):
             known = self._jars.session(order.binaries)
             attempt.session = self._session(attempt, known.java)

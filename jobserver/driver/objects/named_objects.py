@@ -109,6 +109,13 @@ class Registry:
         """The named DataFrame that SQL means by a name in lower case; None while it is being built for the first time."""
         return self._lookup.find_frame(lower_name)
 
+    def frame_columns(self, lower_name: str) -> tuple[str, str | None] | None:
+        """The true name of that DataFrame, and its schema as JSON. Restores nothing."""
+        versions = self._versions
+        with versions.lock:
+            name = versions.frame_spelt(lower_name)
+            return None if name is None else (name, (versions.held(name) or versions.stored[name]).schema)
+
     def hold(self, path: str, ref: AttemptRef) -> None:
         """Keep sweeps from removing a path of the context's folder while the attempt runs."""
         with self._versions.lock:

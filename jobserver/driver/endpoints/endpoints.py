@@ -1,0 +1,96 @@
+"""Starts each endpoint of a driver when its first client comes, and makes the jobs of their operations."""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from jobserver.driver.endpoints.forwarded import Forwarded, Listening
+from jobserver.driver.endpoints.jdbc import JdbcEndpoint
+from jobserver.driver.endpoints.names import Names
+from jobserver.driver.jobs.orders import RunOrder
+from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.spark.root import Spark
+from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.model.operations import JDBC, operation_of
+from jobserver.model.protocol import Refused
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+LISTENING: dict[str, Callable[[Spark, str, Names], Listening]] = {}
+"""What starts the endpoints that have a port, given the secret that they must ask of their clients."""
+
+
+class EndpointRefused(Exception):
+    """The endpoint cannot start. The text says why."""
+
+    code = Refused.CANNOT
+
+
+@dataclass(frozen=True, slots=True)
+class OperationJob:
+    """See `orders.RunnableJob`. All its work is done while the pieces of its result are taken."""
+
+    pieces: Iterator[str]
+
+    def validate(self) -> list[str]:
+        """See `orders.RunnableJob`."""
+        return []
+
+    def run(self) -> Iterator[str]:
+        """See `orders.RunnableJob`."""
+        return self.pieces
+
+
+class Endpoints:
+    """Thread-safe. `registry` returns the context's named objects. `enter` lets the calling thread use Spark for an attempt."""
+
+    def __init__(
+        self, spark: Spark, registry: Callable[[], Registry], enter: Callable[[RunningAttempt], None]
+    ) -> None:
+        self._spark = spark
+        self._registry = registry
+        self._enter = enter
+        self._starting = threading.RLock()
+        self._started: dict[str, Any] = {}
+        self.secret = secrets.token_hex(32)
+        self.forwarded = Forwarded()
+
+    def listening(self, name: str) -> Listening:
+        """The endpoint of that name, which has a port. Raises EndpointRefused."""
+        if name not in LISTENING:
+            raise EndpointRefused(f"this driver has no endpoint {name}")
+        try:
+            return self._once(name, lambda: LISTENING[name](self._spark, self.secret, self._names()))
+        except Exception as error:  # Spark's failures have no common class
+            log.exception("endpoint %s could not start", name)
+            raise EndpointRefused(str(error)) from error
+
+    def job(self, attempt: RunningAttempt, order: RunOrder) -> OperationJob:
+        """The job of an operation."""
+        return OperationJob(self._pieces(attempt, order))
+
+    def _pieces(self, attempt: RunningAttempt, order: RunOrder) -> Iterator[str]:
+        operation, names = operation_of(order.config), self._names()
+        with names.used_by(attempt, operation.session):
+            if order.main_class == JDBC:
+                yield from self._once(JDBC, lambda: JdbcEndpoint(self._spark, names)).run(attempt, operation)
+            else:
+                self.forwarded.run(self.listening(order.main_class), attempt, operation)
+                yield "null"
+
+    def _names(self) -> Names:
+        return self._once("names", lambda: Names(self._spark, self._registry(), self._enter))
+
+    def _once(self, name: str, start: Callable[[], T]) -> T:
+        if name not in self._started:
+            with self._starting:
+                if name not in self._started:
+                    self._started[name] = start()
+        started: T = self._started[name]
+        return started

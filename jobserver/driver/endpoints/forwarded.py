@@ -1,0 +1,91 @@
+"""The job that stands for an operation which a server forwards to one of Spark's own ports.
+
+Spark does the work; the job holds the slot, and passes a kill on. The server says how the operation has ended. If no server does,
+because it has died and the client has not come back, the job ends by itself once Spark has nothing of it running.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Callable
+from queue import Empty, SimpleQueue
+from typing import Any, Protocol
+
+from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.model import ErrorInfo
+from jobserver.model.operations import Operation
+
+LOOK = 0.1
+"""Seconds between two looks whether the job is being killed."""
+ABANDONED = 30.0
+"""Seconds for which the job waits for a server while its operation does not run in Spark."""
+
+
+class Listening(Protocol):
+    """An endpoint with a port on loopback. Any thread may call it."""
+
+    port: int
+
+    def answer(self, question: dict[str, Any]) -> Any:
+        """Answer a server's `Way.ask`."""
+
+    def is_running(self, operation: Operation) -> bool:
+        """Whether Spark works on the operation, or its client still reads the rows."""
+
+    def cancel(self, operation: Operation) -> None:
+        """Have Spark end the operation. Does nothing if Spark does not know it."""
+
+
+class Forwarded:
+    """The operations whose jobs run now. Thread-safe."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._begun = threading.Condition()
+        self._ends: dict[str, SimpleQueue[ErrorInfo | None]] = {}
+
+    def runs(self, job_id: str, seconds: float) -> bool:
+        """Whether the job runs, or begins to within so many seconds."""
+        with self._begun:
+            return self._begun.wait_for(lambda: job_id in self._ends, seconds)
+
+    def end(self, job_id: str, error: ErrorInfo | None) -> None:
+        """Let the job end, if it runs. The first call counts."""
+        if end := self._ends.get(job_id):
+            end.put(error)
+
+    def run(self, endpoint: Listening, attempt: RunningAttempt, operation: Operation) -> None:
+        """Return when the operation has ended well. Raises JobFailed."""
+        job_id = attempt.ref.job_id
+        with self._begun:
+            end = self._ends[job_id] = SimpleQueue()
+            self._begun.notify_all()
+        try:
+            error = self._await_end(end, endpoint, attempt, operation)
+        finally:
+            if self._ends.get(job_id) is end:  # else it is that of a later attempt
+                del self._ends[job_id]
+        if error is not None:
+            endpoint.cancel(operation)
+            raise JobFailed(error)
+
+    def _await_end(
+        self,
+        end: SimpleQueue[ErrorInfo | None],
+        endpoint: Listening,
+        attempt: RunningAttempt,
+        operation: Operation,
+    ) -> ErrorInfo | None:
+        seen_at = self._clock()
+        while not attempt.killing:
+            with contextlib.suppress(Empty):
+                return end.get(timeout=LOOK)
+            if endpoint.is_running(operation):
+                seen_at = self._clock()
+            elif self._clock() - seen_at > ABANDONED:
+                text = f"The client has not come back for this operation within {ABANDONED:g} s; it may have been done"
+                return ErrorInfo(text, "jobserver.OperationAbandoned")
+        return ErrorInfo("the job was killed")

@@ -1,0 +1,149 @@
+"""The Spark session of one JDBC connection, and its state: what another driver needs to make the same session.
+
+The state is read from the session, not collected from statements. So it does not grow with their number, a variable keeps its
+value, and no write can be among what is repeated. It is JSON:
+
+* ``version`` counts the changes. ``settings``: those that differ from a new session's. ``schema``: the parts of the current one.
+* ``views``: temporary views with their texts. ``variables``: the statements that give each its type and value.
+* ``made``: pairs of what cannot be read back (jars, functions, views of files) and the statement that made it, in their order.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from itertools import chain
+from typing import Any
+
+from py4j.protocol import Py4JJavaError
+from pyspark.errors import PySparkException
+
+from jobserver.driver.job_process.statements import paths_in
+from jobserver.driver.spark.root import MAJOR, Spark
+from jobserver.model.sql_effects import Effect, effect_of
+
+State = dict[str, Any]
+SPARK_ERRORS = (PySparkException, Py4JJavaError)
+
+
+class JdbcSession:
+    """`java`: a new Java session; `catalog`: its `JdbcCatalog.java`. Statements may run at the same time."""
+
+    def __init__(self, spark: Spark, java: Any, catalog: Any) -> None:
+        self._spark = spark
+        self.java = java
+        self.catalog = catalog
+        self._lock = threading.Lock()
+        self._defaults = json.loads(catalog.held())[0]
+        self._made: dict[str, str | None] = {}
+        self._identities: dict[str, int] = {}
+        self.state: State = {}
+
+    def sql(self, text: str) -> Any:
+        """The Java DataFrame of a statement; a command has been carried out."""
+        added = paths_in(text)
+        self._spark.added.check(added)
+        frame = self.java.sql(text)
+        self._spark.added.note(added)
+        if added:
+            with self._lock:
+                self._made[f"file {', '.join(added)}"] = text
+        return frame
+
+    @contextlib.contextmanager
+    def using(self, settings: Mapping[str, str]) -> Iterator[None]:
+        """These settings hold in the block."""
+        with contextlib.ExitStack() as stack:
+            for key, value in settings.items():
+                conf = self.java.conf()
+                undo = (
+                    partial(conf.set, key, conf.get(key)) if conf.contains(key) else partial(conf.unset, key)
+                )
+                conf.set(key, value)
+                stack.callback(undo)
+            yield
+
+    def note(self, text: str) -> None:
+        """Bring `state` up to date after this statement."""
+        with self._lock:
+            found = self._read(text if effect_of(text) is Effect.STATE else None)
+            if any(self.state.get(key) != value for key, value in found.items()):
+                self.state = {**found, "version": self.state["version"] + 1}
+
+    def restore(self, state: State) -> list[str]:
+        """Make the session as the state says. Returns what could not be made, each with the reason; that leaves the state."""
+        lost = []
+        for what, make in self._steps(state):
+            try:
+                make()
+            except (*SPARK_ERRORS, ValueError) as error:
+                reason = message_of(error).partition("\n")[0]
+                lost.append(f"{what} ({reason})")
+        self.state = {**self._read(None), "version": state["version"] + bool(lost)}
+        return lost
+
+    def _steps(self, state: State) -> Iterator[tuple[str, Callable[[], Any]]]:
+        for key, value in state.get("settings", {}).items():
+            yield f"setting {key}", partial(self.java.conf().set, key, value)
+        if schema := state.get("schema"):
+            yield f"schema {schema[-1]}", partial(self.sql, f"USE {'.'.join(map(_quoted, schema))}")
+        for name, (columns, text, properties) in state.get("views", {}).items():
+            yield (
+                f"view {name}",
+                partial(self.catalog.restoreView, name, columns, text, [*chain(*properties.items())]),
+            )
+        for name, statements in state.get("variables", {}).items():
+            yield f"variable {name}", partial(self._repeat, *statements)
+        for what, text in state.get("made", []):
+            yield what, partial(self._repeat, text)
+
+    def _repeat(self, *statements: str | None) -> None:
+        for text in statements:
+            if text is None:
+                raise ValueError("it was made by a statement that may not run twice")
+            self.sql(text)
+            self._read(text)
+
+    def _read(self, maker: str | None) -> State:
+        """The state without its version. `maker`: the statement that has made whatever is new."""
+        settings, schema, views, functions = json.loads(self.catalog.held())
+        identities = {f"view {name}": view for name, view in views.items() if isinstance(view, int)}
+        identities |= {f"function {name}": identity for name, identity in functions.items()}
+        for what in self._identities.keys() - identities.keys():
+            del self._made[what]
+        self._made |= {what: maker for what, _ in identities.items() - self._identities.items()}
+        self._identities = identities
+        return {
+            "settings": dict(settings.items() - self._defaults.items()),
+            "schema": schema,
+            "views": {name: view for name, view in views.items() if not isinstance(view, int)},
+            "variables": dict(self._variables()) if MAJOR >= 4 else {},
+            "made": [[what, text] for what, text in self._made.items()],
+        }
+
+    def _variables(self) -> Iterator[tuple[str, list[str]]]:
+        manager = self.java.sessionState().catalogManager().tempVariableManager()
+        if manager.isEmpty():
+            return
+        field = manager.getClass().getDeclaredField("variables")
+        field.setAccessible(True)
+        pairs = field.get(manager).iterator()
+        while pairs.hasNext():
+            pair = pairs.next()
+            name, value = _quoted(pair._1()), pair._2().currentValue()
+            declare = f"DECLARE {name} {value.dataType().sql()} DEFAULT {pair._2().defaultValueSQL()}"
+            yield pair._1(), [declare, f"SET VAR {name} = {value.sql()}"]
+
+
+def message_of(error: Exception) -> str:
+    """What Spark says of an error, without its plan and its stack."""
+    if not isinstance(error, Py4JJavaError):
+        return str(error).partition(";\n'")[0].partition("\n\nJVM stacktrace")[0].strip()
+    return str(error.java_exception.getMessage() or error.java_exception.toString()).partition("\n\tat ")[0]
+
+
+def _quoted(name: str) -> str:
+    return f"`{name.replace('`', '``')}`"

@@ -1,0 +1,119 @@
+/*
+ * Reads what the session of a JDBC connection holds and sees, as JSON: by Py4J that would take a call for every value.
+ */
+package jobserver;
+
+import java.util.*;
+import org.apache.spark.sql.catalyst.FunctionIdentifier;
+import org.apache.spark.sql.catalyst.TableIdentifier;
+import org.apache.spark.sql.catalyst.catalog.*;
+import org.apache.spark.sql.internal.SessionState;
+import org.apache.spark.sql.types.*;
+import scala.Option;
+import scala.collection.JavaConverters;
+
+public final class JdbcCatalog {
+    private final SessionState state;
+    private final SessionCatalog catalog;
+
+    public JdbcCatalog(SessionState state) {
+        this.state = state;
+        this.catalog = state.catalog();
+    }
+
+    /** Settings, the current catalog and schema, temporary views, and a number for each temporary function. */
+    public String held() {
+        List schema = new ArrayList(Arrays.asList(this.state.catalogManager().currentNamespace()));
+        schema.add(0, this.state.catalogManager().currentCatalog().name());
+        Map views = new HashMap();
+        for (Object name : list(this.catalog.getTempViewNames())) {
+            TemporaryViewRelation view = (TemporaryViewRelation) this.catalog.getRawTempView((String) name).get();
+            CatalogTable table = view.tableMeta();
+            if (view.plan().isDefined()) { // it has no text: the number tells it from another of its name
+                views.put(name, Integer.valueOf(System.identityHashCode(view.plan().get())));
+            } else {
+                Map properties = JavaConverters.mapAsJavaMap(table.properties());
+                views.put(name, new Object[] {table.schema().json(), table.viewText().get(), properties});
+            }
+        }
+        Map functions = new HashMap();
+        for (Object one : list(this.catalog.listTemporaryFunctions())) {
+            Object info = this.catalog.lookupFunctionInfo((FunctionIdentifier) one);
+            functions.put(((FunctionIdentifier) one).funcName(), Integer.valueOf(System.identityHashCode(info)));
+        }
+        Map settings = JavaConverters.mapAsJavaMap(this.state.conf().getAllConfs());
+        return NamedTables.json(new Object[] {settings, schema, views, functions});
+    }
+
+    /** Puts back a view that `held` has told. Spark looks at its text only when it is read, so the order does not matter. */
+    public void restoreView(String name, String columns, String text, List properties) {
+        String[] pairs = (String[]) properties.toArray(new String[0]);
+        CatalogTable view = NamedTables.view(null, name, (StructType) DataType.fromJson(columns), text, pairs);
+        this.catalog.createTempView(name, new TemporaryViewRelation(view, Option.empty()), true);
+    }
+
+    public String currentSchema() {
+        return this.catalog.getCurrentDatabase();
+    }
+
+    public String schemas() {
+        return NamedTables.json(list(this.catalog.listDatabases()));
+    }
+
+    public String functions() {
+        Set names = new TreeSet();
+        for (Object one : list(this.catalog.listFunctions(this.catalog.getCurrentDatabase()))) {
+            names.add(((FunctionIdentifier) ((scala.Tuple2) one)._1()).funcName());
+        }
+        return NamedTables.json(names);
+    }
+
+    /** The names of a schema's tables and views. The empty schema has the temporary views. */
+    public String names(String schema) {
+        if (schema.isEmpty()) {
+            return NamedTables.json(list(this.catalog.getTempViewNames()));
+        }
+        return NamedTables.json(list(this.catalog.externalCatalog().listTables(schema)));
+    }
+
+    /** Its type, its comment and its columns; null if it is gone. */
+    public String table(String schema, String name) {
+        TableIdentifier which = new TableIdentifier(name, Option.apply(schema.isEmpty() ? null : schema));
+        try {
+            CatalogTable table = this.catalog.getTempViewOrPermanentTableMetadata(which);
+            return NamedTables.json(new Object[] {table.tableType().name(), orNull(table.comment()), described(table.schema())});
+        } catch (Exception error) {
+            if (error instanceof org.apache.spark.sql.catalyst.analysis.NoSuchTableException) {
+                return "null";
+            }
+            throw new IllegalStateException(error.getMessage(), error);
+        }
+    }
+
+    public String columns(org.apache.spark.sql.Dataset frame) {
+        return NamedTables.json(described(frame.schema()));
+    }
+
+    private static List described(StructType schema) {
+        List columns = new ArrayList();
+        for (StructField field : schema.fields()) {
+            Map column = new LinkedHashMap();
+            column.put("name", field.name());
+            column.put("type", field.dataType() instanceof UserDefinedType ? "string" : field.dataType().catalogString());
+            column.put("nullable", Boolean.valueOf(field.nullable()));
+            if (field.getComment().isDefined()) {
+                column.put("comment", field.getComment().get());
+            }
+            columns.add(column);
+        }
+        return columns;
+    }
+
+    private static Object orNull(Option value) {
+        return value.isDefined() ? value.get() : null;
+    }
+
+    private static List list(scala.collection.Seq all) {
+        return JavaConverters.seqAsJavaList(all);
+    }
+}

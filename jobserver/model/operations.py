@@ -1,0 +1,33 @@
+"""An operation: one query or command of a JDBC or Spark Connect client, which runs as a job. Pure.
+
+Such a job has no binaries. Its main class names the endpoint, and its configuration holds the operation.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field
+from typing import Any
+
+JDBC, CONNECT = "jdbc statement", "connect operation"
+ENDPOINTS = frozenset({JDBC, CONNECT})
+"""The names of the endpoints, which are the main classes of their jobs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """`session`: tells the client's session from all others. `text`: what runs, for people. `details`: the endpoint's own."""
+
+    session: str
+    text: str
+    details: dict[str, Any] = field(default_factory=dict)
+
+    def config(self) -> dict[str, Any]:
+        """The configuration of its job."""
+        return asdict(self)
+
+
+def operation_of(config: str) -> Operation:
+    """The operation in a job's configuration. Keys of later releases are ignored."""
+    plain = json.loads(config)
+    return Operation(plain["session"], plain["text"], plain["details"])
