@@ -35,6 +35,8 @@ from jobserver.api import (
     visitors,
 )
 from jobserver.api.envelopes import Answer, Streamed, error_answer, internal_error, text_answer
+from jobserver.api.jdbc import calls as jdbc
+from jobserver.api.jdbc.results import Results
 from jobserver.api.metrics import COUNTERS, Metrics
 from jobserver.api.openapi.operations import OPERATIONS
 from jobserver.api.requests.calls import Call
@@ -97,6 +99,8 @@ HANDLERS: dict[Route, Handler] = {
     Route.TIMELINE: history.list_timeline,
     Route.ME: visitors.me,
     Route.PAGE_PASS: visitors.page_pass,
+    Route.JDBC: jdbc.post_call,
+    Route.JDBC_BY_SETTING: jdbc.post_call,
     Route.LIST_DATA: binaries.list_data,
     Route.POST_DATA: binaries.post_data,
     Route.DELETE_DATA: binaries.delete_data,
@@ -162,6 +166,7 @@ def make_app(
     """
     bounds = limits or ApiLimits()
     app = web.Application(client_max_size=min(bounds.max_config, bounds.max_body))
+    app[jdbc.RESULTS] = Results()
     app[COUNTERS] = Metrics(service.vitals)
     api = _Api(service, bounds, app[COUNTERS], principals or Everybody())
     app.on_shutdown.append(api.end_lasting)

@@ -63,6 +63,10 @@ class Operation:
 _OK = ref("Success")
 _UPLOAD = {name: {"type": "string", "format": "binary"} for name in MEDIA_TYPES}
 _BYTES = {"application/octet-stream": {"type": "string", "format": "binary"}}
+_THRIFT = {"application/x-thrift": {"type": "string", "format": "binary"}}
+_THRIFT_REPLY = tuple(
+    Reply(200, "The call's answer, or its error.", form, kind) for kind, form in _THRIFT.items()
+)
 _NOT_MODIFIED = Reply(304, "The client has this answer already.", headers=("ETag",))
 _SAVE_CONFIG = Operation(
     "configs",
@@ -336,6 +340,20 @@ OPERATIONS: dict[Route, Operation] = {
         "server",
         "For the page: a pass with which other servers take its requests, in the header `X-Page-Pass`.",
         (Reply(200, "The pass, and the servers that the page can reach.", ref("Pass")),),
+    ),
+    Route.JDBC: Operation(
+        "jobs",
+        "One call of a JDBC client to this context, in the protocol of HiveServer2.",
+        _THRIFT_REPLY,
+        (408, 413),
+        body=_THRIFT | _BYTES,
+    ),
+    Route.JDBC_BY_SETTING: Operation(
+        "jobs",
+        "One call of a JDBC client that names its context by the setting `spark.jobserver.context`.",
+        _THRIFT_REPLY,
+        (408, 413),
+        body=_THRIFT | _BYTES,
     ),
     Route.LIST_DATA: Operation(
         "data", "Paths of data files, as jobs open them.", (Reply(200, "Paths.", array(schemas.TEXT)),)

@@ -22,6 +22,7 @@ import yaml
 from jobserver.api.requests.rejections import not_allowed, not_authenticated, token_expired
 from jobserver.api.requests.routes import ANY_USER
 from jobserver.model.errors import SettingsRefused
+from jobserver.model.tokens import FORM
 from jobserver.model.users import NOBODY, PERMISSIONS, Caller, User, users_of
 from jobserver.service.tokens import Tokens
 from jobserver.settings.yaml_files import TextLoader, fault_in
@@ -98,6 +99,9 @@ class UsersFile:
         if found is None:
             return None
         name, password = found
+        # many clients have a field for a password, and none for a token
+        if FORM.fullmatch(password) and (holder := await self._by_token(password)):
+            return holder if holder.name == name else None
         digest = hashlib.blake2b(
             f"{name}:{password}".encode("utf-8", "surrogatepass"), key=self._key
         ).digest()

@@ -64,6 +64,8 @@ class Route(StrEnum):
     TIMELINE = "timeline"
     ME = "me"
     PAGE_PASS = "page_pass"
+    JDBC = "jdbc"
+    JDBC_BY_SETTING = "jdbc_by_setting"
     LIST_DATA = "list_data"
     POST_DATA = "post_data"
     DELETE_DATA = "delete_data"
@@ -201,6 +203,8 @@ _TABLE: dict[str, tuple[str, dict[tuple[str, _Shape], Route]]] = {
             ("PUT", ()): Route.RESET_DATA,
         },
     ),
+    "jdbc": ("POST", {("POST", _ONE): Route.JDBC}),
+    "cliservice": ("POST", {("POST", ()): Route.JDBC_BY_SETTING}),
     "healthz": ("GET", {("GET", ()): Route.HEALTH}),
     "statusz": ("GET", {("GET", ()): Route.STATUSZ}),
     "metricz": ("GET", {("GET", ()): Route.METRICZ}),
@@ -330,6 +334,8 @@ NEEDS: dict[Route, str | None] = {
     Route.TIMELINE: "cluster:read",
     Route.ME: ANY_USER,
     Route.PAGE_PASS: ANY_USER,
+    Route.JDBC: "jobs:start",
+    Route.JDBC_BY_SETTING: "jobs:start",
     Route.LIST_DATA: "data:read",
     Route.POST_DATA: "data:upload",
     Route.DELETE_DATA: "data:delete",

@@ -1,0 +1,80 @@
+"""Reads the results of statements line by line. Those that are being fetched are kept in memory, of large ones a part."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from dataclasses import dataclass, field
+from typing import Any
+
+from jobserver.model import JobRecord
+from jobserver.model.errors import StoreUnavailable
+from jobserver.model.jdbc import LAST_LINE, head_in
+from jobserver.service.watching import JobWatch, Output
+
+WINDOW = 4 * 2**20
+"""Bytes that are read at once: one segment of a stored result."""
+PAGE = 2**20
+"""A fetch gets no further row once it has so many bytes, so that it holds up no other request."""
+KEPT = 16
+"""Results that one server keeps."""
+
+
+@dataclass(slots=True)
+class Result:
+    """`head`: its schema, and perhaps a state. Its rows lie from byte `start` to byte `end`."""
+
+    output: Output
+    head: dict[str, Any] = field(default_factory=dict)
+    start: int = 0
+    _window: tuple[int, bytes] = (0, b"")
+
+    @property
+    def end(self) -> int:
+        return self.output.size - len(LAST_LINE) + 1
+
+    async def lines(self, at: int, most: int) -> tuple[list[bytes], int]:
+        """At most so many lines from a byte on, and the byte after them. Raises NotFound, StoreUnavailable."""
+        lines: list[bytes] = []
+        begin, data = self._window if self._window[0] <= at else (at, b"")
+        stop = min(self.end, at + PAGE)
+        while at < stop and len(lines) < most:
+            if (found := data.find(b"\n", at - begin)) >= 0:
+                lines.append(data[at - begin : found])
+                at = begin + found + 1
+            else:
+                rest = data[at - begin :]
+                begin, data = self._window = at, rest + await self._read(at + len(rest))
+        return lines, at
+
+    async def _read(self, start: int) -> bytes:
+        end = min(start - start % WINDOW + WINDOW, self.output.size)
+        if data := b"".join([piece async for piece in self.output.read(start, end)]):
+            return data
+        raise StoreUnavailable("the stored result is damaged: its last row has no end")
+
+
+class Results:
+    """The results that this server has read last. They never change."""
+
+    def __init__(self) -> None:
+        self._kept: OrderedDict[str, Result] = OrderedDict()
+
+    def kept(self, job_id: str) -> Result | None:
+        """The job's result, if it is in memory."""
+        if result := self._kept.get(job_id):
+            self._kept.move_to_end(job_id)
+        return result
+
+    async def read(self, watch: JobWatch, job: JobRecord) -> Result:
+        """The result of a finished job. Raises NotFound, StoreUnavailable."""
+        result = Result(await watch.result(job))
+        (line,), result.start = await result.lines(0, 1)
+        result.head = head_in(line)
+        self._kept[job.id] = result
+        if len(self._kept) > KEPT:
+            self._kept.popitem(last=False)
+        return result
+
+    def forget(self, job_id: str) -> None:
+        """Nobody will fetch it any more."""
+        self._kept.pop(job_id, None)

@@ -1,0 +1,184 @@
+"""Thrift's binary protocol, as far as a server needs it. Structs are dictionaries by the numbers of their fields. Pure.
+
+Thrift's own library needs generated classes, and writes a column value by value; here it takes one `struct.pack`.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from jobserver.model.errors import BadRequest
+
+T = TypeVar("T")
+STOP, BOOL, BYTE, DOUBLE, I16, I32, I64, STRING, STRUCT, MAP, SET, LIST = (
+    0,
+    2,
+    3,
+    4,
+    6,
+    8,
+    10,
+    11,
+    12,
+    13,
+    14,
+    15,
+)
+_FORMATS = {BOOL: "?", BYTE: "b", DOUBLE: "d", I16: "h", I32: "i", I64: "q"}
+_CALL, _REPLY, _EXCEPTION = b"\x80\x01\x00\x01", b"\x80\x01\x00\x02", b"\x80\x01\x00\x03"
+_UNKNOWN_METHOD = 1
+MOST_VALUES, DEEPEST = 10_000, 16
+"""Limits of a request. Those of real clients have some tens of values."""
+
+
+class Fields(dict[int, Any]):
+    """A struct that a client has sent. Methods raise BadRequest if a field has another type."""
+
+    def of(self, number: int, kind: type[T]) -> T:
+        """A field; the type's empty value if it is absent."""
+        value = self.get(number, kind())
+        if not isinstance(value, kind):
+            raise BadRequest(f"field {number} of the call has the wrong type")
+        return value
+
+    def text(self, number: int) -> str:
+        """A field that is a string."""
+        return as_text(self.of(number, bytes))
+
+    def texts(self, number: int) -> dict[str, str]:
+        """A field that is a map of strings."""
+        return {as_text(key): as_text(value) for key, value in self.of(number, dict).items()}
+
+
+def as_text(value: Any) -> str:
+    """Raises BadRequest unless the value is a string in UTF-8."""
+    try:
+        return str(value, "utf-8")
+    except (TypeError, UnicodeDecodeError) as error:
+        raise BadRequest("a text of the call is no string in UTF-8") from error
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A call with its one argument. `sequence`: its number on the connection; clients in Python always send 0."""
+
+    name: str
+    sequence: int
+    fields: Fields
+
+
+def read_call(body: bytes) -> Message:
+    """Raises BadRequest."""
+    reader = _Reader(body)
+    try:
+        if reader.take(4) != _CALL:
+            raise ValueError("it does not begin like one")
+        return Message(as_text(reader.value(STRING)), reader.value(I32), reader.value(STRUCT).of(1, Fields))
+    except (ValueError, TypeError) as error:
+        raise BadRequest(f"the body must be one call in Thrift's binary protocol: {error}") from error
+
+
+class _Reader:
+    def __init__(self, body: bytes) -> None:
+        self._body = body
+        self._at = 0
+        self._values = 0
+
+    def take(self, count: int) -> bytes:
+        if not 0 <= count <= len(self._body) - self._at:
+            raise ValueError("it ends too early")
+        self._at += count
+        return self._body[self._at - count : self._at]
+
+    def value(self, kind: int, depth: int = 0) -> Any:
+        self._values += 1
+        if self._values > MOST_VALUES or depth > DEEPEST:
+            raise ValueError("it has too many values, or is nested too deeply")
+        if form := _FORMATS.get(kind):
+            return struct.unpack(f">{form}", self.take(struct.calcsize(form)))[0]
+        if kind == STRING:
+            return self.take(self.value(I32))
+        if kind == STRUCT:
+            fields = Fields()
+            while (inner := self.value(BYTE)) != STOP:
+                number = self.value(I16)
+                fields[number] = self.value(inner, depth + 1)
+            return fields
+        if kind == MAP:
+            key, inner = self.take(2)
+            return {self.value(key, depth + 1): self.value(inner, depth + 1) for _ in range(self.value(I32))}
+        if kind in (LIST, SET):
+            inner = self.value(BYTE)
+            return [self.value(inner, depth + 1) for _ in range(self.value(I32))]
+        raise ValueError(f"there is no type {kind}")
+
+
+@dataclass(frozen=True, slots=True)
+class Written:
+    """A value with its type, where Python's does not tell it."""
+
+    kind: int
+    data: bytes
+
+
+Struct = dict[int, Any]
+"""To be written. Values: bool, int (32 bits), str, bytes, a struct, a list of structs, Written; None is left out."""
+
+
+def long(value: int) -> Written:
+    """A number of 64 bits."""
+    return Written(I64, struct.pack(">q", value))
+
+
+def list_of(kind: int, values: Sequence[Any]) -> Written:
+    """A list of numbers, of booleans, or of strings that are given as bytes."""
+    head = struct.pack(">bi", kind, len(values))
+    if kind == STRING:
+        return Written(LIST, head + b"".join([len(value).to_bytes(4) + value for value in values]))
+    return Written(LIST, head + struct.pack(f">{len(values)}{_FORMATS[kind]}", *values))
+
+
+def map_of(kind: int, values: dict[str, Any]) -> Written:
+    """A map from strings to values of that type."""
+    pairs = (written(key).data + written(value).data for key, value in values.items())
+    return Written(MAP, struct.pack(">bbi", STRING, kind, len(values)) + b"".join(pairs))
+
+
+def written(value: Any) -> Written:
+    """See `Struct`."""
+    match value:
+        case Written():
+            return value
+        case bool():
+            return Written(BOOL, bytes([value]))
+        case int():
+            return Written(I32, struct.pack(">i", value))
+        case str():
+            return written(value.encode("utf-8", "replace"))
+        case bytes():
+            return Written(STRING, len(value).to_bytes(4) + value)
+        case list():
+            return Written(
+                LIST, struct.pack(">bi", STRUCT, len(value)) + b"".join(written(one).data for one in value)
+            )
+    fields = ((number, written(one)) for number, one in value.items() if one is not None)
+    return Written(
+        STRUCT, b"".join(struct.pack(">bh", one.kind, number) + one.data for number, one in fields) + b"\0"
+    )
+
+
+def reply(call: Message, answer: Struct) -> bytes:
+    """The message that answers a call."""
+    return _message(_REPLY, call, {0: answer})
+
+
+def unknown_method(call: Message) -> bytes:
+    """The message that says that there is no such call."""
+    return _message(_EXCEPTION, call, {1: f"this server has no call {call.name}", 2: _UNKNOWN_METHOD})
+
+
+def _message(kind: bytes, call: Message, content: Struct) -> bytes:
+    return kind + b"".join(written(part).data for part in (call.name, call.sequence, content))

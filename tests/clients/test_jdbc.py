@@ -1,0 +1,237 @@
+"""beeline, hive-jdbc, PyHive with SQLAlchemy and impyla. A failover takes long, so all four go through the same one."""
+
+import contextlib
+import subprocess
+import threading
+from pathlib import Path
+
+import pyspark
+import pytest
+
+from tests.clients.balancer import Fault
+from tests.clients.cluster import PASSWORD, PATIENCE
+from tests.clients.interpreter import ClientError
+
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{Path(pyspark.__file__).with_name('jars')}/*"]
+SPARK_4 = not pyspark.__version__.startswith("3.")
+TYPES = """select true, 1y, 2s, 3, 4l, 0.1f, 0.5d, 1.50, 'a', x'00ff', date'2026-01-02', timestamp'2026-01-02 03:04:05.123456',
+    timestamp_ntz'2026-01-02 03:04:05.5', array(1), map('k', 1), struct(1 as a), interval 1 year, null""".replace(
+    "\n", ""
+)
+MILLION = "select id, id / 7, 'row ' || id from range(1000000)"
+ENDLESS = "select reflect('java.lang.Thread', 'sleep', 600000l) from range(1)"
+CONNECT = """
+    import impala.dbapi, pandas, sqlalchemy
+    engine = sqlalchemy.create_engine(
+        f"hive+http://ann:{token}@127.0.0.1:{port}/default", connect_args={"configuration": {"spark.jobserver.context": shop}}
+    )
+    alchemy = engine.connect()
+    pyhive = alchemy.connection.cursor()
+    impyla = impala.dbapi.connect(
+        "127.0.0.1", port, user="ann", password=token, auth_mechanism="PLAIN", use_http_transport=True, http_path=f"jdbc/{shop}"
+    ).cursor()
+
+    def rows(cursor, text):
+        cursor.execute(text)
+        return cursor.fetchall()
+"""
+MANY = """
+def make(spark, env, config):
+    frame = spark.range(3)
+    for n in range(1000):
+        env.named_objects.update(f"many_{n}", lambda: frame, strategy="none", storage_level="NONE")
+"""
+
+
+@contextlib.contextmanager
+def talking(command, home):
+    """A function that gives the program a line, and returns what follows `=> ` in the next line that begins so."""
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([*JAVA, f"-Duser.home={home}", *command], cwd=home, text=True, **pipes) as process:
+
+        def ask(line):
+            print(line, file=process.stdin, flush=True)
+            deadline = threading.Timer(PATIENCE, process.kill)
+            deadline.start()
+            try:
+                return next(told[3:].strip() for told in process.stdout if told.startswith("=> "))
+            finally:
+                deadline.cancel()
+
+        try:
+            yield ask
+        finally:
+            process.kill()
+
+
+@pytest.fixture
+def address(balancer, shop):
+    return f"jdbc:hive2://127.0.0.1:{balancer.port}/default;transportMode=http;httpPath=jdbc/{shop}"
+
+
+@pytest.fixture
+def jdbc(address, tmp_path):
+    with talking([Path(__file__).with_name("HiveJdbc.java"), address, "ann", PASSWORD], tmp_path) as ask:
+        yield ask
+
+
+@pytest.fixture
+def beeline(address, tmp_path):
+    program = ["-Djline.terminal=none", "org.apache.hive.beeline.BeeLine", "--outputformat=tsv2"]
+    with talking([*program, "-u", address, "-n", "bob", "-p", PASSWORD], tmp_path) as ask:
+        yield ask
+
+
+@pytest.fixture
+def python(live, shop, balancer, client):
+    started = client("jdbc")
+    started.run(CONNECT, port=balancer.port, shop=shop, token=live.token("ann"))
+    return started
+
+
+def running(live, shop, count):
+    return live.eventually(
+        lambda: live.get(f"/jobs?context={shop}&status=running"), lambda jobs: len(jobs) == count
+    )
+
+
+def test_hive_jdbc_lists_reads_all_types_cancels_and_repeats_no_write(jdbc, balancer, tmp_path):
+    assert jdbc("product") == "Spark SQL true"
+    assert "[default]" in jdbc("schemas")
+    assert jdbc("tables sale_") == "[[sales]]"
+    assert jdbc("columns sales") == "[[id, BIGINT], [region, STRING], [amount, BIGINT]]"
+    assert jdbc("functions coalesc%") == "[[coalesce]]"
+    assert "[DECIMAL, 3]" in jdbc("types")
+    assert jdbc("keys sales") == "[] []"
+    assert jdbc(TYPES) == (
+        "[[true, 1, 2, 3, 4, 0.1, 0.5, 1.50, a, [0, -1], 2026-01-02, 2026-01-02 03:04:05.123456, 2026-01-02 03:04:05.5, "
+        '[1], {"k":1}, {"a":1}, 1-0, null]]'
+    )
+    assert "TABLE_OR_VIEW_NOT_FOUND" in jdbc("select * from nowhere")
+    assert "SQLTimeoutException" in jdbc(f"briefly {ENDLESS}")
+    assert "cancelled" in jdbc(f"cancel {ENDLESS}")
+
+    (folder := tmp_path / "once").mkdir()
+    jdbc(f"create table once (n int) using parquet location '{folder}'")
+    lost = balancer.inject(Fault.CLOSED)
+    assert jdbc("insert into once values (1)") == "[]"
+    assert lost.met.is_set()
+    assert jdbc("select * from once") == "[[1]]"
+    jdbc("drop table once")
+
+
+def test_sqlalchemy_pandas_and_impyla_find_tables_and_columns(python):
+    assert "sales" in python.run("(seen := sqlalchemy.inspect(engine)).get_table_names()")
+    assert "sales" in python.run("seen.get_table_names('default')")
+    assert "default" in python.run("seen.get_schema_names()")
+    assert python.run("[column['name'] for column in seen.get_columns('sales')]") == [
+        "id",
+        "region",
+        "amount",
+    ]
+    assert python.run("seen.has_table('sales'), seen.has_table('nowhere')") == [True, False]
+    assert python.run("pandas.read_sql('select sum(amount) as n from sales', engine).n.tolist()") == [4500]
+    assert python.run("impyla.table_exists('sales'), impyla.database_exists('default')") == [True, True]
+    assert python.run("impyla.get_table_schema('sales')")[1] == ["region", "STRING"]
+
+
+@pytest.mark.parametrize("cursor", ["pyhive", "impyla"])
+def test_python_reads_all_types_and_a_million_rows_and_cancels(live, shop, python, cursor):
+    assert python.run(f"' '.join(map(str, rows({cursor}, text)[0]))", text=TYPES) == (
+        r"True 1 2 3 4 0.1 0.5 1.50 a b'\x00\xff' 2026-01-02 2026-01-02 03:04:05.123456 2026-01-02 03:04:05.500000 "
+        '[1] {"k":1} {"a":1} 1-0 None'
+    )
+    assert python.run(
+        f"rows({cursor}, text) == [(n, n / 7, f'row {{n}}') for n in range(10**6)]", text=MILLION
+    )
+    python.run(
+        "pyhive.execute(text, async_=True)" if cursor == "pyhive" else "impyla.execute_async(text)",
+        text=ENDLESS,
+    )
+    (job,) = running(live, shop, 1)
+    python.run("pyhive.cancel()" if cursor == "pyhive" else "impyla.cancel_operation()")
+    assert live.job(job["jobId"])["status"] == "KILLED"
+
+
+def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
+    live, shop, balancer, jdbc, beeline, python, tmp_path
+):
+    balancer.current = owner = live.owner(shop)
+    state = ["set factor=2", "create temp view north as select * from sales where region = 'north'"]
+    total = "select '=> ' || sum(amount) * ${factor} as total from north"
+    assert beeline(";\n".join([*state, total]) + ";") == "2000"
+    for text in state:
+        jdbc(text)
+        python.run("pyhive.execute(text), impyla.execute(text)", text=text)
+    jdbc("prepare select count(*) * ${factor} from north where region = ?")
+    jdbc(f"open {MILLION}")
+    first_half = int(jdbc("sum 500500"))
+    # these sleep only in the driver that will die
+    jdbc("select reflect('java.lang.System', 'setProperty', 'nap', '600000')")
+    nap = (
+        "reflect('java.lang.Thread', 'sleep', bigint(reflect('java.lang.System', 'getProperty', 'nap', '0')))"
+    )
+    python.run("impyla.execute_async(text)", text=f"select id, {nap} from north where id = 4")
+    write = f"insert overwrite directory '{tmp_path}/out' using json select {nap} as nap from range(1)"
+    python.run("pyhive.execute(text, async_=True)", text=write)
+    running(live, shop, 2)
+
+    live.kill_driver(shop)
+    live.kill_server(owner)
+
+    balancer.inject(Fault.CLOSED)
+    assert first_half + int(jdbc("sum 1000000")) == sum(range(10**6))
+    assert beeline(total + ";") == "2000"
+    assert jdbc("with north") == "[[500]]"
+    assert python.run("impyla.fetchall()") == [[4, "null"]]
+    with pytest.raises(ClientError, match="not run again"):
+        python.run("pyhive.fetchall()")
+    assert not list(tmp_path.glob("out/*.json"))
+    assert (
+        python.run("rows(impyla, text)[0][0], alchemy.exec_driver_sql(text).scalar()", text=total)
+        == ["=> 2000"] * 2
+    )
+    assert balancer.current != owner
+
+
+def test_a_thousand_names_are_listed(live, shop, python):
+    live.value(live.upload(MANY, name="many"), "many:make", shop, timeout=int(PATIENCE))
+    names = {f"many_{n}" for n in range(1000)}
+    assert names <= set(python.run("impyla.get_tables(); [row[2] for row in impyla]"))
+    assert names <= set(python.run("[row[1] for row in rows(impyla, 'show tables')]"))
+    assert python.run("rows(pyhive, 'select count(*) from many_999')") == [[3]]
+    for name in names:
+        assert live.ask("DELETE", f"/contexts/{shop}/objects/{name}").status == 200
+
+
+def test_a_move_keeps_all_kinds_of_state_and_tells_once_what_cannot_be_made_again(
+    live, shop, python, tmp_path
+):
+    def rows(text):
+        return python.run("rows(pyhive, text)", text=text)
+
+    for name in ("kept", "gone"):
+        (tmp_path / name).write_text('{"n": 5}')
+        rows(f"create temp view {name} using json options (path '{tmp_path / name}')")
+    rows("set time zone 'Asia/Tokyo'")
+    rows("create temp view dropped as select 1 as n")
+    rows("create temp view first as select n from dropped")
+    rows("alter view first as select n + 1 as n from kept")
+    rows("alter view first rename to second")
+    rows("drop view dropped")
+    query = "select n, current_timezone() from second"
+    if SPARK_4:
+        rows("declare chance double")
+        rows("set var chance = rand()")
+        rows("create temporary function twice(n double) returns double return n * 2")
+        query = "select n, current_timezone(), twice(chance) from second"
+    before = rows(query)
+    (tmp_path / "gone").unlink()
+
+    moved = live.ask("POST", f"/contexts/{shop}/switchover")
+    assert moved.status == 200, str(moved)
+
+    with pytest.raises(ClientError, match=r"did not run.*view gone"):
+        rows(query)
+    assert rows(query) == before
+    assert [name for _, name, temporary in rows("show views") if temporary] == ["kept", "second"]

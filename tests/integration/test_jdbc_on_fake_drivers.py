@@ -1,0 +1,209 @@
+"""Two whole servers with drivers without Spark: what a JDBC connection survives, and whose it is."""
+
+import contextlib
+import json
+import random
+
+import aiohttp
+import pytest
+
+from jobserver.api.jdbc import results, thrift
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.principals import UsersFile
+from jobserver.model import AttemptRef, JobState, OutcomeKind
+from jobserver.model.errors import BadRequest
+from jobserver.model.jdbc import LAST_LINE, first_line
+from jobserver.model.operations import operation_of
+from tests.contract.conftest import served
+from tests.contract.test_rest_access import basic, users
+from tests.fakes.cluster import FakeCluster, until
+from tests.fakes.driver import FakeDriver, FakeLauncher
+from tests.fakes.hive_client import HiveClient, HiveError, rows_in
+
+ROWS = [(n, None if n % 3 else "é\n" * n) for n in range(20)]
+SCHEMA = [{"name": "n", "type": "int"}, {"name": "text", "type": "string"}]
+CANCELED, FAILED, PENDING, TIMED_OUT = 3, 5, 7, 8
+
+
+class Answering(FakeDriver):
+    """Answers ROWS, but not to the first attempt of a text with `slowly`. A `set` is the connection's next state."""
+
+    def _on_run(self, message, writer):
+        answer, operation = super()._on_run(message, writer), operation_of(message["config"])
+        self.state, head = operation.details["state"], {"schema": SCHEMA}
+        if operation.text.startswith("set"):
+            head["state"] = {"version": self.state["version"] + 1, "by": operation.text}
+        if self.of_older_release:
+            self._end(AttemptRef(message["job_id"], 1), OutcomeKind.LOADING_FAILED)
+        elif "slowly" not in operation.text or message["attempt"] > 1:
+            rows = ",".join(f"\n{json.dumps(row, ensure_ascii=False)}" for row in ROWS)
+            self.finish(message["job_id"], first_line(head) + rows + LAST_LINE)
+        return answer
+
+
+@pytest.fixture
+async def cluster(tmp_path, monkeypatch):
+    monkeypatch.setattr("jobserver.api.jdbc.connection.WAIT", 0.05)
+    made = FakeCluster(tmp_path, max_jobs=2, start_timeout=5.0, launcher=FakeLauncher(Answering))
+    made.first = await made.start("s1")
+    await made.first.contexts.create("ctx", {})
+    other = await made.start("s2")
+    async with served(made.first.service) as one, served(other.service) as two:
+        made.urls = [f"{rest.base}/jdbc/ctx" for rest in (one, two)]
+        yield made
+    await made.close()
+
+
+@pytest.fixture
+async def client(cluster):
+    return await HiveClient(cluster.urls[0]).open()
+
+
+async def final_status(client, handle):
+    while (status := await client.call("GetOperationStatus", {1: handle}))[2] in (1, PENDING):
+        pass
+    return status
+
+
+@pytest.mark.parametrize(("window", "page"), [(1, 1), (7, 50), (100, 10_000)])
+async def test_each_row_comes_once_whichever_server_is_asked(cluster, client, monkeypatch, window, page):
+    monkeypatch.setattr(results, "WINDOW", window)
+    monkeypatch.setattr(results, "PAGE", page)
+    handle, rows = await client.start("select"), []
+    while fetched := await client.fetch(handle, 9):
+        assert len(fetched) <= 9
+        rows += fetched
+        (client.url,) = set(cluster.urls) - {client.url}
+    assert rows == ROWS
+    assert await client.fetch(handle, 1, direction=4) + await client.rest(handle) == ROWS
+    with pytest.raises(HiveError, match="Invalid OperationHandle"):
+        await client.fetch(handle)
+
+
+async def test_after_both_deaths_state_and_rows_are_there_a_query_runs_again_and_a_write_does_not(
+    cluster, client
+):
+    await client.rows("set a=1")
+    half = await client.start("select")
+    begun = await client.fetch(half, 5)
+    query, write = await client.start("select slowly"), await client.start("insert slowly")
+    await until(lambda: len(cluster.driver().started) == 4, "both run", 60)
+    driver = cluster.driver()
+    await cluster.kill(cluster.first)
+    driver.kill()
+    client.url = cluster.urls[1]
+    assert begun + await client.rest(half) == await client.rest(query) == ROWS
+    assert "not run again: look what it has written" in (await final_status(client, write)).text(5)
+    assert len(cluster.driver().started) == 1
+    assert cluster.driver().state["by"] == "set a=1"
+
+
+async def test_a_repeated_call_neither_writes_twice_nor_skips_rows(cluster, client):
+    handle = await client.start("insert")
+    client.url = cluster.urls[1]
+    assert (await client.repeat())[2] == handle
+    assert await client.fetch(handle, 5) == ROWS[:5]
+    client.url = cluster.urls[0]
+    assert rows_in(await client.repeat()) + await client.rest(handle) == ROWS
+    await client.repeat()
+    assert len(cluster.store.jobs) == 1
+
+
+@pytest.mark.parametrize(("first", "step"), [(0, 0), (1, 0), (0, 1)])
+async def test_the_same_statement_again_is_no_repetition_however_the_client_counts(cluster, first, step):
+    client = HiveClient(cluster.urls[0], step=step)
+    client.sequence = first
+    await client.open()
+    assert await client.rows("insert") == await client.rows("insert") == ROWS
+    assert len(cluster.store.jobs) == 2
+
+
+async def test_a_late_look_at_an_older_statement_does_not_bring_its_state_back(cluster, client):
+    await final_status(client, older := await client.start("set a=1"))
+    await client.rows("set a=2")
+    await client.rest(older)
+    await client.rows("select")
+    assert cluster.driver().state["by"] == "set a=2"
+
+
+async def test_statements_wait_for_slots_and_end_by_cancel_close_and_the_end_of_the_connection(
+    cluster, client
+):
+    cancelled, closed, waiting = [await client.start("select slowly") for _ in range(3)]
+    assert (await client.call("GetOperationStatus", {1: waiting}))[2] == PENDING
+    await client.call("CancelOperation", {1: cancelled})
+    assert (await final_status(client, cancelled))[2] == CANCELED
+    await client.call("CloseOperation", {1: closed})
+    await client.call("CloseSession", {1: client.session})
+    assert [job.state for job in cluster.store.jobs.values()] == [JobState.KILLED] * 3
+    with pytest.raises(HiveError, match=r"Connect again.*08003"):
+        await client.start("select")
+
+
+async def test_the_limits_of_jobs_hold_and_a_client_can_only_shorten_its_time(cluster):
+    limits = ApiLimits(job_defaults={"jobserver": {"timeout-run": 1}}, max_sql=20)
+    async with served(cluster.first.service, limits) as rest:
+        client = await HiveClient(f"{rest.base}/jdbc/ctx").open()
+        handles = [await client.start("select slowly", timeout) for timeout in (0, 10**9)]
+        assert [(await final_status(client, handle))[2] for handle in handles] == [FAILED, TIMED_OUT]
+        with pytest.raises(HiveError, match="20"):
+            await client.start("select" * 4)
+
+
+async def test_a_connection_needs_the_right_to_start_jobs_and_is_only_its_users(cluster, tmp_path):
+    (file := tmp_path / "users.yaml").write_text(users(root=["*"], reader=["jobs"]))
+    service = cluster.first.service
+    async with served(service, principals=UsersFile(file, tokens=service.tokens)) as rest:
+        good, weak = [
+            (await rest("POST", f"/tokens/bi?permissions=jobs:{may}", headers=basic("reader"))).json["token"]
+            for may in ("start", "read")
+        ]
+        client = await HiveClient(f"{rest.base}/jdbc/ctx", basic("reader", good)).open()
+        handle = await client.start("select")
+        for client.headers in (None, basic("reader", "wrong"), basic("root", good), basic("reader", weak)):
+            with pytest.raises(aiohttp.ClientResponseError, match=r"^40[13]"):
+                await client.fetch(handle)
+        client.headers = basic("root")
+        for name, given in (
+            ("FetchResults", handle),
+            ("CancelOperation", handle),
+            ("CloseSession", client.session),
+        ):
+            with pytest.raises(HiveError, match="root has no such connection"):
+                await client.call(name, {1: given})
+        client.headers = {"Authorization": f"Bearer {good}"}
+        assert await client.rest(handle) == ROWS
+    assert [job.principal for job in cluster.store.jobs.values()] == ["reader"]
+
+
+async def test_refusals_are_sentences(cluster, client):
+    unnamed = HiveClient(client.url.replace("jdbc/ctx", "cliservice/"))
+    cluster.driver().of_older_release = True
+    refused = {
+        "name the context": unnamed.open(),
+        "context none not found": unnamed.open({"spark.jobserver.context": "none"}),
+        "proxy.user is not possible": client.open({"hive.server2.proxy.user": "eve"}),
+        "too old": client.call("OpenSession", {1: 2}),
+        "no call GetDelegationToken": client.call("GetDelegationToken", {}),
+        "needs a handle": client.call("FetchResults", {}),
+        "is empty": client.start(" "),
+        "UTF-8": client.start(b"\xff"),
+        "wrong type": client.start(7),
+        "earlier release": client.rows("select"),
+    }
+    for sentence, call in refused.items():
+        with pytest.raises(HiveError, match=sentence):
+            await call
+
+
+async def test_a_damaged_body_is_a_call_or_a_bad_request(client):
+    await client.start("select", settings={"a": "b"})
+    body, chance = client._sent, random.Random(1)
+    for broken in [body[:end] for end in range(len(body))] + [body[:28] + b"\x0c\x00\x01" * 5000]:
+        with pytest.raises(BadRequest):
+            thrift.read_call(broken)
+    for _ in range(2000):
+        changed = bytearray(body)
+        changed[chance.randrange(len(body))] = chance.choice([*range(16), 127, 255])
+        with contextlib.suppress(BadRequest):
+            assert isinstance(thrift.read_call(bytes(changed)).fields, thrift.Fields)
