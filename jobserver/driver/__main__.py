@@ -126,11 +126,12 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
     last_step = jvm.watch(lambda code: ending.jvm_ended(code, config.driver_memory))
     # import everything, Spark above all, while the JVM starts
     importlib.import_module("jobserver.driver.commands")
-    from jobserver.driver.spark.root import check_user, connect
+    from jobserver.driver.spark.root import check_user, connect, quicken_closures
 
     java_classes.keep_in(config.archive_dir)
     spark = connect(jvm, config)
     check_user(spark, config.proxy_user)
+    quicken_closures(spark)
     run(config, options, ending, listener, jvm, spark, courtesy)
     last_step.join()
 

@@ -6,6 +6,7 @@ Py4J needs a call to the JVM for each part of a dotted Java name, so `JavaClasse
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import socket
 import sys
@@ -21,10 +22,13 @@ from pyspark.sql import SparkSession
 
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.job_process import java_lookups
+from jobserver.driver.jvm import java_classes
 from jobserver.driver.jvm.jvm import Jvm, JvmFailed
 from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.spark.executors import Executors, executors_of
 from jobserver.driver.threads.jobthreads import RunningAttempt
+
+log = logging.getLogger(__name__)
 
 MAJOR = int(pyspark.__version__.partition(".")[0])
 CLASSIC = "org.apache.spark.sql.classic" if MAJOR >= 4 else "org.apache.spark.sql"
@@ -107,6 +111,14 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     share_artifacts(root._jsparkSession)
     context = root.sparkContext
     return Spark(root, context, JavaClasses.look_up(context), executors=executors_of(context))
+
+
+def quicken_closures(spark: Spark) -> None:
+    """Spare each query needless work (`java_source/QuickClosures.java`). Call it before the first one."""
+    try:
+        java_classes.new(spark.context, java_classes.compiled(spark.context, "QuickClosures"))
+    except Py4JError as error:
+        log.warning("each query takes some milliseconds longer than it could: %s", error)
 
 
 def share_artifacts(java_session: Any) -> None:
