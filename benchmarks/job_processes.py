@@ -38,8 +38,9 @@ def run(effort: Effort) -> Section:
         seconds = effort.times(30, 4) / 10
         for number in range(1 + effort.rounds_of(5)):
             keep = number > 0  # the first round warms up
-            for context, series in ((USED, used), (FRESH, fresh)):
-                values = _one_by_one(bench, context, effort.times(100, 3))
+            # some seconds each: a hundred quick jobs would all come while the turn before is being tidied up
+            for context, series, times in ((USED, used, 1000), (FRESH, fresh, 100)):
+                values = _one_by_one(bench, context, effort.times(times, 3))
                 series.values += values if keep else []
             calls, took = plain.run_threads("compute", TOGETHER, seconds)
             ours = _all_at_once(bench, seconds)

@@ -27,9 +27,12 @@ class Channel:
     def send(self, message: Message, data: bytes = b"") -> None:
         """Send a message."""
         text = json.dumps(message, separators=(",", ":")).encode()
+        head = _HEAD.pack(len(text), len(data)) + text
         try:
-            self.socket.sendall(_HEAD.pack(len(text), len(data)) + text)
-            if data:
+            if len(data) <= _PIECE:  # so the other end is woken once
+                self.socket.sendall(head + data)
+            else:
+                self.socket.sendall(head)
                 self.socket.sendall(data)
         except OSError as error:
             raise Ended from error

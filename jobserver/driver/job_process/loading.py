@@ -6,6 +6,7 @@ import importlib
 import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import lru_cache
 from importlib.abc import InspectLoader
 from importlib.machinery import ModuleSpec, PathFinder
 from types import CodeType, ModuleType
@@ -49,6 +50,7 @@ class MainClass:
         return self.is_function and self.name == SCRIPT
 
 
+@lru_cache(maxsize=1024)
 def main_class(text: str) -> MainClass:
     """Take a main class apart. Raises LoadRefused."""
     module, colon, name = text.partition(":")

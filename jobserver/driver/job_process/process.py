@@ -45,6 +45,8 @@ from sparkjobserver.configuration import configuration
 _C = ctypes.CDLL(None)
 _LINE_BUFFERED = 1
 _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD, signal.SIGALRM)
+_handler_of = sys.modules["_signal"].getsignal
+"""`signal.getsignal` raises and catches an error for each handler that is a function."""
 _LIMITS = [getattr(resource, f"RLIMIT_{name}") for name in ("AS", "DATA", "CPU", "FSIZE", "NOFILE", "NPROC")]
 
 
@@ -62,6 +64,7 @@ class JobProcess:
         self._anew = first is not None
         self._first = first or self._control.receive()[0]
         _write_line_by_line()
+        _renew_streams()
         self._spark = SparkObjects(self._first["port"], self._first["token"], self._first["settings"])
         self._driver = Driver(door)
         self._frames = NamedFrames(self._spark, self._driver)
@@ -85,13 +88,14 @@ class JobProcess:
                 order = None
                 self._spark.leave()
                 self._exchange.drop_old()
+                _renew_streams()
                 self._control.send({"t": "ready"})
             self._control.receive()
         end_as_program()
 
     def _run(self, order: Message) -> bool:
         """Run a job. Returns whether another may run in this process."""
-        streams = sys.stdout, sys.stderr = _stream(1), _stream(2)
+        streams = sys.stdout, sys.stderr
         self._prepare(order)
         self._spark.begin(order["group"], f"job {order['job_id']}", order["pool"])
         try:
@@ -252,8 +256,10 @@ def _condition() -> dict[str, Any]:
     os.umask(umask)
     root = logging.getLogger()
     return {
-        "folder": Path.cwd(),
-        "environment": dict(os.environ),
+        "folder": os.getcwd(),  # noqa: PTH109 - a client waits for this: text is quicker
+        "environment": vars(os.environ)[
+            "_data"
+        ].copy(),  # as bytes: to decode it takes longer than a small job
         "path": list(sys.path),
         "umask": umask,
         "limits": [resource.getrlimit(kind) for kind in _LIMITS],
@@ -263,7 +269,7 @@ def _condition() -> dict[str, Any]:
         "output": [os.fstat(number).st_ino for number in (1, 2)],
         "main module": sys.modules.get("__main__"),
         "alarm": signal.getitimer(signal.ITIMER_REAL),
-        "signals": [signal.getsignal(number) for number in _SIGNALS],
+        "signals": [_handler_of(number) for number in _SIGNALS],
     }
 
 
@@ -278,8 +284,13 @@ def _end_as_others() -> None:
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
 
 
+def _renew_streams() -> None:
+    """For each job, as the one before may have closed them."""
+    sys.stdout, sys.stderr = _stream(1), _stream(2)
+
+
 def _stream(number: int) -> TextIO:
-    """A new stream for each job: one may have closed the last. Characters that UTF-8 does not have are escaped."""
+    """Characters that UTF-8 does not have are escaped."""
     raw = io.BufferedWriter(io.FileIO(number, "w", closefd=False))
     return io.TextIOWrapper(raw, "utf-8", errors="backslashreplace", line_buffering=True)
 
