@@ -14,6 +14,7 @@ import http.client
 import json
 import re
 import shutil
+import ssl
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -60,12 +61,23 @@ def merged(base: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any
     return {**base, **changes, **nested}
 
 
+def without_spark(folder: Path) -> dict[str, Any]:
+    """Changes for servers with fake drivers, and with a shared folder in place of HDFS."""
+    return {
+        "checkpoint": {"root": str(folder / "checkpoints")},
+        "webhdfs": {"user": None},
+        "driver": {"python": str(folder / "bin" / "fake-driver")},
+        "zookeeper": {"session_timeout": "10s"},
+    }
+
+
 class Cluster:
     """What an operator does and sees. `changes`: settings of all servers that differ from the page's."""
 
     def __init__(self, hosts: Hosts, changes: Mapping[str, Any]) -> None:
         self.hosts = hosts
         self._changes = changes
+        self.tls: ssl.SSLContext | None = None
 
     # Setting up
 
@@ -84,6 +96,11 @@ class Cluster:
         file.parent.mkdir(exist_ok=True)
         file.write_text(f"#!/bin/sh\n{script}\n")
         file.chmod(0o755)
+
+    def install_fake_driver(self) -> None:
+        self.install(
+            "fake-driver", f'PYTHONPATH="{ROOT}" exec "{sys.executable}" -m tests.fakes.driver_process "$@"'
+        )
 
     def do(self, host: str, step: str) -> str:
         return self.hosts.run(host, STEPS["environment"] + STEPS[step])
@@ -129,6 +146,8 @@ class Cluster:
         with contextlib.closing(http.client.HTTPConnection(host, 8090)) as connection:
             connection.sock = self.hosts.connect(host, 8090, CONNECT_TIMEOUT)
             connection.sock.settimeout(PATIENCE)
+            if self.tls is not None:
+                connection.sock = self.tls.wrap_socket(connection.sock, server_hostname=host)
             connection.request(method, path, body, dict(headers or {}))
             answer = connection.getresponse()
             return answer.status, json.loads(answer.read() or "null")

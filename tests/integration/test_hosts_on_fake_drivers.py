@@ -1,12 +1,11 @@
 """Three servers on hosts of their own, behind the firewall of docs/machines.md. The cases with Spark are in tests/hosts."""
 
 import re
-import sys
 
 import pytest
 
 from tests.hosts.clients import Clients
-from tests.hosts.cluster import FILES, PAGE, ROOT, SERVERS, booted, until
+from tests.hosts.cluster import FILES, PAGE, ROOT, SERVERS, booted, until, without_spark
 
 QUICK = "context=shop&cp=code&mainClass=t.Answer"
 ENDLESS = "/jobs?context=shop&cp=code&mainClass=contract_jobs.Sleeping&timeout=150"
@@ -17,16 +16,8 @@ MANY = 25
 @pytest.fixture(scope="module")
 def running(tmp_path_factory, mariadb_base):
     folder = tmp_path_factory.mktemp("hosts")
-    changes = {
-        "checkpoint": {"root": str(folder / "checkpoints")},
-        "webhdfs": {"user": None},
-        "driver": {"python": str(folder / "bin" / "fake-driver")},
-        "zookeeper": {"session_timeout": "10s"},
-    }
-    with booted(folder, changes) as cluster:
-        cluster.install(
-            "fake-driver", f'PYTHONPATH="{ROOT}" exec "{sys.executable}" -m tests.fakes.driver_process "$@"'
-        )
+    with booted(folder, without_spark(folder)) as cluster:
+        cluster.install_fake_driver()
         cluster.start_database(mariadb_base)
         for host in SERVERS:
             cluster.start_server(host)
