@@ -11,6 +11,7 @@ from pyspark.sql.types import CalendarIntervalType, LongType, StringType, Struct
 
 from checkpoint.stores.local import LocalFiles
 from jobserver.driver.job_process.frames import Columns, is_frame, rows_of
+from jobserver.driver.job_process.partitions import at_once
 from jobserver.driver.job_process.results import ResultTooLarge, UnusableResult
 from jobserver.driver.jobs.result_store import keep_result
 from jobserver.model import AttemptRef, ResultFormat
@@ -139,3 +140,11 @@ def test_only_frames_of_spark_are_frames():
 
     assert not is_frame(DataFrame())
     assert not is_frame([1])
+
+
+@pytest.mark.parametrize(
+    ("partitions", "megabytes", "cores", "wanted"),
+    [(2, 20, 2, 2), (200, 0, 4, 4), (200, 20, 400, 8), (10, 200, 8, 3), (10, 1280, 8, 1), (4, 2**43, 8, 1)],
+)
+def test_only_small_partitions_are_fetched_together(partitions, megabytes, cores, wanted):
+    assert at_once(partitions, megabytes * 2**20, cores) == wanted

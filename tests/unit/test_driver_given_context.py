@@ -51,10 +51,10 @@ def test_a_sqlcontext_is_one_of_the_jobs_session_and_nobody_elses(kind):
 
 
 def test_jobs_share_a_session_only_where_a_factory_is_named():
-    pool = SimpleNamespace(take=lambda: SimpleNamespace(java="java session"))
+    spark = SimpleNamespace(new_session=lambda: "java session")
     named = {"context-factory": "spark.jobserver.context.SessionContextFactory"}
-    assert shared_session(named, pool).java == "java session"
-    assert shared_session({"num-cpu-cores": 2}, pool) is None
+    assert shared_session(named, spark).java == "java session"
+    assert shared_session({"num-cpu-cores": 2}, spark) is None
 
 
 @pytest.mark.parametrize(

@@ -142,7 +142,7 @@ def test_more_jobs_at_once_than_sessions_are_ready_get_such_that_stay_too(monkey
 
 def test_a_shared_session_is_no_jobs_own_and_forgets_a_named_object_that_is_gone(jvm):
     shared, names, pool = SharedSession("shared session"), NamesInSql(), Pool()
-    names.find = lambda word: ("v1", None) if word == "events" else None
+    names.find = lambda word: ("v1", SimpleNamespace()) if word == "events" else None
     first, second = (JobSession(jvm, attempt(job), pool, names, shared=shared) for job in ("j1", "j2"))
     dropped = []
     for session in (first, second):

@@ -5,7 +5,7 @@
 * Arrow and Parquet: the bytes of the format. A client that asks for JSON nevertheless gets the same object with ``format`` and
   ``rowCount`` in place of ``rows``.
 
-Rows are fetched partition by partition and written piece by piece, so that a large result is in memory only once. A result is
+Rows are fetched and written piece by piece, so that a large result is in memory only once. A result is
 kept in one form: with both, a query of some milliseconds would also write a file that hardly anybody reads.
 """
 
@@ -19,11 +19,12 @@ from itertools import islice
 from typing import Any
 
 from jobserver.driver.job_process import times
+from jobserver.driver.job_process.partitions import all_rows
 from jobserver.driver.job_process.results import UnusableResult, to_json
 from jobserver.model import ResultFormat
 
-CHUNK = 5_000
-"""Rows in one piece of JSON text."""
+CHUNK = 10_000
+"""Rows in one piece of JSON text. With a limit up to this, as queries have by default, Spark stops as soon as it has the rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +68,7 @@ def _texts(
 ) -> Iterator[str]:
     yield head
     count = 0
-    # not DataFrame.toLocalIterator: if it is left early, Spark 4.3 keeps the rest of its query for ever
-    rows = iter(_limited(frame, most).rdd.toLocalIterator())
+    rows = all_rows(_limited(frame, most))
     while chunk := list(islice(rows, CHUNK if most is None else min(CHUNK, most - count))):
         text = to_json(shown(chunk), result_limit)[1:-1]
         yield text if count == 0 else "," + text

@@ -117,7 +117,7 @@ class ContextJobs:
 
     def serve(self, served: Served, settings: Mapping[str, Any]) -> None:
         """The driver serves this context from now on, which was created with these settings."""
-        shared = shared_session(settings, self._pool)
+        shared = shared_session(settings, self._spark)
         self._served = Served(served.registry, served.journal, served.epoch, served.report, shared)
         self._names.find = _frame_finder(served.registry)
         self._python.context = facts_of(settings, SESSION if shared else "")

@@ -20,6 +20,7 @@ from typing import Any
 
 from py4j.protocol import Py4JError
 
+from jobserver.driver.job_process.partitions import MOST_AT_ONCE
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.spark.root import Spark
 
@@ -30,6 +31,8 @@ MOST = 64
 
 If it were less than the number of jobs at once, many jobs would have to make a new session.
 """
+_FIRST_LOOK = "spark.sql.limit.initialNumPartitions"
+"""Spark expects that a limit is reached, and looks into one partition before the others. That of an SQL job seldom is."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +125,11 @@ class SessionPool:
 
     def _made(self) -> PooledSession:
         session = self._spark.new_session()
-        session.sessionState()
+        settings = session.sessionState().conf()
+        if not settings.contains(_FIRST_LOOK):
+            settings.setConfString(
+                _FIRST_LOOK, str(min(self._spark.context.defaultParallelism, MOST_AT_ONCE))
+            )
         return PooledSession(session, None)
 
     def _made_to_stay(self) -> PooledSession:

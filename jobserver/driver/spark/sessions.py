@@ -29,8 +29,8 @@ _OWN = frozenset({"_sc", "_jsc", "_jvm", "_jsparkSession", "_conf", "_catalog"})
 keeps them in fields after their first use, Spark 4 in cached properties."""
 _KEEPING_WORDS = frozenset({"add", "jar", "jars", "file", "files", "archive", "archives"})
 """Words of SQL statements that may leave something in a session that cannot be found: ADD JAR and the like."""
-_PLAN = "_jobserver_plan"
-"""The attribute in which a shared DataFrame keeps its plan."""
+_PLAN, _VIEWS = "_jobserver_plan", "_jobserver_views"
+"""The attributes in which a shared DataFrame keeps its plan, and its views by their names."""
 
 FindFrame = Callable[[str], tuple[str, DataFrame] | None]
 """Returns the version and the shared DataFrame of a named object, by its name in lower case."""
@@ -53,9 +53,9 @@ class SharedSession:
         self.mirrored.pop(name.strip("`").lower(), None)
 
 
-def shared_session(settings: Mapping[str, Any], pool: SessionPool) -> SharedSession | None:
+def shared_session(settings: Mapping[str, Any], spark: Spark) -> SharedSession | None:
     """The session that all jobs of a context with these settings share; None if each job has its own."""
-    return None if factory_of(dict(flatten(settings))) is None else SharedSession(pool.take().java)
+    return None if factory_of(dict(flatten(settings))) is None else SharedSession(spark.new_session())
 
 
 class JobSession(SparkSession):  # type: ignore[misc]
@@ -145,10 +145,20 @@ class JobSession(SparkSession):  # type: ignore[misc]
     def _mirror_newest(self, word: str) -> None:
         found = self._names.find(word)
         if found is not None and self._mirrored.get(word) != found[0]:
-            self._adopted(found[1]).createOrReplaceTempView(f"`{word}`")
+            self._show(word, found[1])
             self._mirrored[word] = found[0]
         elif found is None and self._mirrored.pop(word, None) is not None:
             self.catalog.dropTempView(word)  # in a shared session, later jobs must not find a removed object
+
+    def _show(self, word: str, shared: DataFrame) -> None:
+        """Make the view. That costs as much as a small query, so later sessions get the one that the first has made."""
+        views = vars(shared).setdefault(_VIEWS, {})
+        if word in views:
+            self._jsparkSession.sessionState().catalog().createTempView(word, views[word], True)
+            return
+        self._adopted(shared).createOrReplaceTempView(f"`{word}`")
+        if self._pooled is not None:  # in a shared session a job may have replaced it meanwhile
+            views[word] = self._jsparkSession.sessionState().catalog().getRawTempView(word).get()
 
     def _adopted(self, shared: DataFrame) -> DataFrame:
         """A DataFrame of this session with the plan of a shared one, and so with its cache."""

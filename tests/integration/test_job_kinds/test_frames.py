@@ -48,6 +48,17 @@ def test_a_python_job_that_returns_a_dataframe_answers_its_rows(
     assert (result["rows"], result["truncated"]) == ([[0, 0, "0"], [1, 1, "1"]], False)
 
 
+@pytest.mark.parametrize(("partitions", "rows"), [(1, 0), (1, 3), (2, 3), (5, 2), (5, 12_001)])
+def test_rows_come_whole_and_in_order_however_they_lie_in_partitions(
+    live: Live, context: str, partitions: int, rows: int
+) -> None:
+    query = quote(f"select id from range(0, {rows}, 1, {partitions})")
+    for limit, most in (("&limit=all", rows), ("", min(rows, 10_000))):
+        reply = live.ask("POST", f"/jobs?sql={query}&context={context}&sync=true&timeout=120{limit}")
+        assert reply.json["result"]["rows"] == [[number] for number in range(most)]
+        assert reply.json["result"]["truncated"] is (most < rows)
+
+
 @pytest.mark.skipif(MAJOR < 4, reason="Spark 3.5 keeps no such list")
 @pytest.mark.parametrize("accept", ["*/*", ARROW])
 def test_the_rows_of_an_answer_leave_nothing_in_spark(

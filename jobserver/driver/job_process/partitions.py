@@ -1,0 +1,37 @@
+"""Fetches all rows of a DataFrame without having all of them in memory: small partitions together, large ones one by one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import nullcontext
+from typing import Any
+
+from pyspark.rdd import _load_from_socket
+
+BYTES_AT_ONCE = 64 * 1024 * 1024
+"""Partitions are computed together while Spark estimates their rows at no more than this."""
+MOST_AT_ONCE = 8
+"""Bounds the harm of an estimate that is far too low, as it is after `explode`."""
+
+
+def at_once(partitions: int, estimated_bytes: int, cores: int) -> int:
+    """How many partitions to fetch by one Spark job."""
+    fitting = BYTES_AT_ONCE * partitions // max(estimated_bytes, 1)
+    return max(min(fitting, cores, MOST_AT_ONCE), 1)
+
+
+def all_rows(frame: Any) -> Iterator[Any]:
+    """The rows in their order. Partitions are computed when the rows before them have been taken."""
+    # not DataFrame.toLocalIterator: if it is left early, Spark 4.3 keeps the rest of its query for ever
+    rdd = frame.rdd
+    context, count, step = rdd.context, rdd.getNumPartitions(), 1
+    if count > 1:
+        estimate = frame._jdf.queryExecution().optimizedPlan().stats().sizeInBytes()
+        step = at_once(count, int(str(estimate)), context.defaultParallelism)
+    for first in range(0, count, step):
+        wanted = list(range(first, min(first + step, count)))
+        # SparkContext.runJob would send the rows through Python workers
+        served = context._jvm.PythonRDD.runJob(context._jsc.sc(), rdd._jrdd, wanted)
+        opened = _load_from_socket(served, rdd._jrdd_deserializer)
+        with nullcontext(opened) if isinstance(opened, Iterator) else opened as rows:  # Spark 3.5, Spark 4
+            yield from rows
