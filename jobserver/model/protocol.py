@@ -33,7 +33,8 @@ run        ``job_id``, ``attempt``, ``main_class``, ``binaries`` (``[{"name","ty
            `model.Pool`), ``sql`` (null, or the fields of `model.SqlQuery`; then there are no binaries),
            ``result_format`` (of `model.ResultFormat`, for a result that is a DataFrame), ``awaited`` (false: nobody waits
            for ``accepted``, so the driver may send it and the answer some milliseconds later, for a quick job together
-           with ``finished``), ``reuse`` (false: Spark runs the query even if its answer is kept). Answered at once.
+           with ``finished``), ``reuse`` (false: Spark runs the query even if its answer is kept), ``in_turn`` (true for a
+           cell: this owner keeps the order of cells, which older ones do not). Answered at once.
            Refused: ``duplicate`` for the same job and attempt, ``stale-attempt`` for a lower attempt than the last one
 kill       ``job_id``, ``attempt``; answers at once, the outcome ``killed`` follows as an event
 ack        ``job_id``, ``attempt``, ``ended``: the outcome is stored, so the driver may forget it; if ``ended`` (true if

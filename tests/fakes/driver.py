@@ -2,18 +2,20 @@
 
 `FakeDriver` keeps the rules that fences need: it has one owner, its epoch only grows, and it keeps outcomes until they are
 acknowledged. A job's main class says what it does: "answer:<json>" ends at once, "hold" runs until the test calls `finish`,
-"die" ends the driver.
+"die" ends the driver. The code of a cell may be "hold", "die" or "fail", too; any other is its own answer.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 import secrets
 import socket
 import ssl
 from collections.abc import Callable
 
 from jobserver.model import AttemptOutcome, AttemptRef, DriverRecord, ErrorInfo, OutcomeKind
+from jobserver.model.cells import CELL, CLOSING, Cell, Language, cell_of
 from jobserver.model.errors import ContextInitFailed
 from jobserver.model.launch_spec import LaunchSpec
 from jobserver.model.protocol import (
@@ -46,6 +48,8 @@ class FakeDriver:
         self.jobs: dict[AttemptRef, AttemptOutcome | None] = {}
         self.objects: dict[str, dict[str, str]] = {}
         self.started: list[AttemptRef] = []
+        self.cells: list[Cell] = []
+        self.closed_sessions: list[str] = []
         self.seals = True
         self.unsaved: list[str] = []
         self.begun: set[AttemptRef] = set()
@@ -212,6 +216,12 @@ class FakeDriver:
             return {"refused": Refused.DUPLICATE, "message": "it has begun before"}
         self.started.append(attempt)
         main = message["main_class"]
+        if main == CELL:
+            self.cells.append(cell_of(message["config"]))
+            main = _as_main_class(self.cells[-1])
+        if main == CLOSING:
+            self.closed_sessions.append(json.loads(message["config"])["session"])
+            main = "answer:null"
         if main == "die":
             self.kill()
             return None
@@ -219,6 +229,10 @@ class FakeDriver:
         self._event("accepted", {"job_id": attempt.job_id, "attempt": attempt.attempt})
         if main == "fail":
             self._end(attempt, OutcomeKind.FAILED)
+        if main == "raise":
+            self._end(
+                attempt, OutcomeKind.FAILED, error=ErrorInfo("failed", "ValueError", "ValueError: failed\n")
+            )
         if main.startswith("answer:"):
             self._end(attempt, OutcomeKind.FINISHED, main.removeprefix("answer:"))
         return {}
@@ -284,6 +298,13 @@ class FakeDriver:
     def _on_shutdown(self, message: Message, writer: asyncio.StreamWriter) -> Message:
         asyncio.get_running_loop().call_soon(self.kill)
         return {}
+
+
+def _as_main_class(cell: Cell) -> str:
+    column = {"name": "code", "type": "string", "nullable": False, "metadata": {}}
+    rows = {"schema": {"type": "struct", "fields": [column]}, "data": [[cell.code]]}
+    data = {"application/json": rows} if cell.language is Language.SQL else {"text/plain": cell.code}
+    return {"hold": "hold", "die": "die", "fail": "raise"}.get(cell.code, f"answer:{json.dumps(data)}")
 
 
 class FakeLauncher:

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 
 from jobserver.model import ContextRecord, ErrorInfo, JobRecord, JobState
+from jobserver.model.cells import is_cell
 from jobserver.model.errors import JobServerError, OutcomeUnknown, OwnerUnavailable, Superseded
 from jobserver.model.job_events import EventId
 from jobserver.model.protocol import Event, Message, Request, outcome_of
@@ -142,7 +143,11 @@ class ContextJobs:
         OwnerUnavailable when this epoch ends meanwhile: then it may have been accepted.
         """
         job_id = new.record.id
-        if self._closed or not (self._open and self.table.admission.admit(job_id)):
+        if (
+            self._closed
+            or is_cell(new.record.spec)
+            or not (self._open and self.table.admission.admit(job_id))
+        ):
             job = await self._writes.insert(new)
             await self.arrive(job)
             return job
@@ -165,12 +170,18 @@ class ContextJobs:
             if job.state.final:
                 self._waiters.ended(job)
         if job.id not in self.table.rows and not job.state.final:
-            self.table.rows[job.id] = job
-            self.table.admission.arrive(job.id, priority=job.spec.priority, deaths=job.deaths)
+            for one in (*await self._waiting_cells(), job) if is_cell(job.spec) else (job,):
+                if one.id not in self.table.rows:
+                    self.table.wait(one)
             self._start_next()
         if job.id in self.table.accepted or job.id not in self.table.admission.running:
             # one that waits for a slot counts as accepted: its code is loaded when it gets one
             self._waiters.accepted(self.table.rows.get(job.id, job))
+
+    async def _waiting_cells(self) -> list[JobRecord]:
+        """All cells that wait in SQL. Another server may have accepted one, which later cells must not overtake."""
+        unfinished = await self._store.unfinished_jobs(self.context.id)
+        return [job for job in unfinished if job.state is JobState.QUEUED and is_cell(job.spec)]
 
     async def sweep(self) -> int:
         """Finds accepted jobs that nobody told this owner of, and callers who were not told of an end.
@@ -215,12 +226,12 @@ class ContextJobs:
     @property
     def counts(self) -> tuple[int, int]:
         """Running and waiting jobs."""
-        return len(self.table.admission.running), self.table.admission.waiting
+        return len(self.table.admission.running), self.table.admission.waiting + self.table.turns.waiting
 
     # Starting
 
     def _start_next(self) -> None:
-        while self._open and (job_id := self.table.admission.next()) is not None:
+        while self._open and (job_id := self.table.next()) is not None:
             self._begin(job_id, self._start(self.table.rows[job_id]))
 
     def _begin(self, job_id: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable
 
 from jobserver.model import AttemptOutcome, BinaryRef, ErrorInfo, JobRecord, OutcomeKind
+from jobserver.model.cells import is_cell
 from jobserver.model.protocol import Message, Refused, Request
 from jobserver.owner.jobs.outcomes import Outcomes
 from jobserver.owner.jobs.waiters import JobWaiters
@@ -60,4 +61,5 @@ class Delivery:
             "result_format": job.spec.result_format.value,
             "reuse": job.spec.reuse,
             "awaited": self._waiters.any_for_acceptance(job.id),
+            **({"in_turn": True} if is_cell(job.spec) else {}),
         }

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from jobserver.model import AttemptRef, ErrorInfo, JobRecord, JobState
+from jobserver.model.cells import SAVED
 from jobserver.model.protocol import Request
 from jobserver.owner.jobs.outcomes import Outcomes
 from jobserver.owner.jobs.recovery_plan import Accept, Attached, Deliver, Fail, Held, Plan, Queue, Rerun, plan
@@ -47,7 +48,8 @@ class JobRecovery:
             running = {AttemptRef(job.id, job.attempt) for job in unfinished if job.state is JobState.RUNNING}
             self._end_others({each: told for each, told in held.items() if each not in running}, known)
         for job_id, attempt in saved.items():
-            if job_id not in known:  # it has ended, and its driver died before it was told so
+            if job_id not in known and not job_id.startswith(SAVED):
+                # it has ended, and its driver died before it was told so
                 self._outcomes.tell_ended(job_id, attempt)
 
     def take_undelivered(self) -> list[JobRecord]:
@@ -61,18 +63,18 @@ class JobRecovery:
         table.rows[job.id] = job
         match decision:
             case Queue():
-                self._wait(job)
+                table.wait(job)
             case Attached():
-                table.admission.attach(job.id, deaths=job.deaths)
+                table.attach(job)
                 began = job.changed_at or self._writes.now()
                 self._limits.begin(job, (self._writes.now() - began).total_seconds())
                 table.accepted.add(job.id)
                 self._waiters.accepted(job)
             case Accept(outcome=outcome):
-                table.admission.attach(job.id, deaths=job.deaths)
+                table.attach(job)
                 await self._outcomes.finish(outcome)
             case Deliver():
-                table.admission.attach(job.id, deaths=job.deaths)
+                table.attach(job)
                 self._limits.begin(job)
                 self._undelivered.append(job)
             case Rerun(died=died, error=error):
@@ -84,11 +86,7 @@ class JobRecovery:
         """Ends the attempt and puts the job into the queue for its next one. `died`: the driver died. Raises Superseded."""
         if await self._writes.restart(job, died, error):
             waiting = replace(job, state=JobState.RESTARTING, deaths=job.deaths + int(died), error=error)
-            self._table.rows[job.id] = waiting
-            self._wait(waiting)
-
-    def _wait(self, job: JobRecord) -> None:
-        self._table.admission.arrive(job.id, priority=job.spec.priority, deaths=job.deaths)
+            self._table.wait(waiting)
 
     def _end_others(self, others: Held, known: set[str]) -> None:
         """Kills attempts in the driver whose jobs have ended or were put back, and has it forget their outcomes."""

@@ -10,7 +10,9 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 
 from jobserver.model import AttemptRef, JobRecord, JobState, OnFailover
+from jobserver.model.cells import cell_of, is_cell
 from jobserver.owner.jobs.admission import Admission
+from jobserver.owner.jobs.turns import Turns
 
 
 class JobTable:
@@ -20,12 +22,36 @@ class JobTable:
         self.rows: dict[str, JobRecord] = {}
         self.accepted: set[str] = set()
         self.admission = Admission(max_jobs)
+        self.turns = Turns()
         self._freed = freed
         self._released = asyncio.Event()
+
+    def wait(self, job: JobRecord) -> None:
+        """Puts the job into the queue. A cell first waits for its turn in its session."""
+        self.rows[job.id] = job
+        if is_cell(job.spec):
+            cell = cell_of(job.spec.config)
+            self.turns.arrive(job.id, cell.session, cell.number)
+        else:
+            self.admission.arrive(job.id, priority=job.spec.priority, deaths=job.deaths)
+
+    def attach(self, job: JobRecord) -> None:
+        """Gives a slot to a job whose attempt an earlier owner has begun."""
+        self.admission.attach(job.id, deaths=job.deaths)
+        if is_cell(job.spec):
+            self.turns.attach(job.id, cell_of(job.spec.config).session)
+
+    def next(self) -> str | None:
+        """The job that gets a slot now, or None."""
+        if self.turns.waiting:
+            for job_id in self.turns.due():
+                self.admission.arrive(job_id, priority=self.rows[job_id].spec.priority)
+        return self.admission.next()
 
     def release(self, job_id: str) -> None:
         """Removes the job, and frees its slot or its place in the queue."""
         self.admission.release(job_id)
+        self.turns.release(job_id)
         self._released.set()
         self.rows.pop(job_id, None)
         self.accepted.discard(job_id)
