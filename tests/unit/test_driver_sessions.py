@@ -154,7 +154,7 @@ def test_a_shared_session_is_no_jobs_own_and_forgets_a_named_object_that_is_gone
     first.leave(again=True)()
     second.mirror({"events", "people"})
     assert dropped == ["events"]
-    names.find = lambda word: ("v2", None)
+    names.find = lambda word: ("v2", SimpleNamespace())
     first.mirror({"events"})
     shared.view_is_a_jobs("`Events`")  # the next job finds it, though the object of that name is gone again
     names.find = lambda _word: None
