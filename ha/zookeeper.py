@@ -1,4 +1,4 @@
-"""The coordination port on ZooKeeper. Only this module and `zookeeper_access.py` import kazoo.
+"""The coordination port on ZooKeeper. Only the modules named `zookeeper…` import kazoo.
 
 kazoo calls back from its own threads. All news goes into the event loop by `call_soon_threadsafe`, so only the loop uses the
 cache and the listener.
@@ -17,8 +17,7 @@ import asyncio
 import contextlib
 import logging
 import threading
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping
 from typing import Any
 
 from kazoo.client import KazooClient
@@ -33,15 +32,15 @@ from kazoo.exceptions import (
 )
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.protocol.states import KazooState
-from kazoo.recipe.watchers import ChildrenWatch, DataWatch
 from kazoo.retry import KazooRetry
 from kazoo.security import OPEN_ACL_UNSAFE
 
 from ha.coordination import Elected, Link, Listener, NotElected, OwnerNode, ServerInfo
 from ha.errors import AccessRefused, CoordinationLost, SessionTimeoutRefused
-from ha.nodes import owner_data, owner_of, server_data, server_of
+from ha.nodes import owner_data, owner_of, server_data
 from ha.picture import Picture, ignore
 from ha.zookeeper_access import Access, Sockets
+from ha.zookeeper_watches import Watches
 
 log = logging.getLogger(__name__)
 
@@ -93,7 +92,7 @@ class ZooKeeperCoordination:
         self._negotiated = 0.0
         self._noted = threading.Event()
         self._seen = Picture()
-        self._watching = _Watching()
+        self._watches: Watches | None = None
         self._me: ServerInfo | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -138,7 +137,7 @@ class ZooKeeperCoordination:
         except AccessRefused:
             await self.stop()
             raise
-        await asyncio.to_thread(self._watch_folders)
+        await self._watch()
 
     async def stop(self) -> None:
         self._seen.listener = ignore
@@ -340,7 +339,7 @@ class ZooKeeperCoordination:
 
     async def _look_again(self) -> None:
         """Read all owner nodes again after a break of the connection. From then on, no change is missed."""
-        for context_id in sorted(self._watching.contexts):
+        for context_id in sorted(self._watches.contexts if self._watches else ()):
             since = self._seen.moment(context_id)
             with contextlib.suppress(CoordinationLost):
                 self._seen.owner_read(context_id, await self.owner(context_id), since)
@@ -349,7 +348,7 @@ class ZooKeeperCoordination:
         while True:
             try:
                 await self._register()
-                await asyncio.to_thread(self._watch_folders)
+                await self._watch()
                 return
             except (CoordinationLost, KazooException) as error:
                 log.warning("announcing this server again failed: %s; trying again", error)
@@ -391,99 +390,16 @@ class ZooKeeperCoordination:
             for name in await self._call(self._client.get_children_async(path)):
                 await self._set_access(f"{path}/{name}")
 
-    # watches (called from kazoo's threads)
-
-    def _watch_folders(self) -> None:
+    async def _watch(self) -> None:
         """Sets all watches anew; the old ones end.
 
         kazoo's watches survive a lost session. But a watch on a folder ends if the folder does not exist when the connection is
         back, as in an ensemble that was wiped, until the folders are made again.
         """
-        watching = self._watching = _Watching()
-        for folder, changed in (
-            ("servers", self._on_servers),
-            ("leader", self._on_candidates),
-            ("contexts", self._on_contexts),
-        ):
-            ChildrenWatch(self._client, f"{self._root}/{folder}", self._while_current(watching, changed))
-
-    def _while_current(
-        self, watching: _Watching, changed: Callable[[_Watching, list[str]], None]
-    ) -> Callable[[list[str]], bool]:
-        """A watch function that returns False, and so ends its watch, after all watches were set anew."""
-
-        def current(names: list[str]) -> bool:
-            if watching is not self._watching:
-                return False
-            changed(watching, names)
-            return True
-
-        return current
-
-    def _tell(self, watching: _Watching, news: Callable[..., None], *args: Any) -> None:
-        """Report a change in the event loop, unless all watches were set anew meanwhile: then it is outdated."""
-
-        def told() -> None:
-            if watching is self._watching:
-                news(*args)
-
-        loop = self._loop
-        if loop is not None and not loop.is_closed():
-            loop.call_soon_threadsafe(told)
-
-    def _on_servers(self, watching: _Watching, names: list[str]) -> None:
-        new = set(names) - watching.servers
-        watching.servers = set(names)
-        self._tell(watching, self._seen.servers_left, frozenset(names))
-        for name in new:
-            DataWatch(self._client, f"{self._root}/servers/{name}", self._server_watch(watching, name))
-
-    def _server_watch(self, watching: _Watching, name: str) -> Callable[[bytes | None, Any], bool]:
-        def changed(data: bytes | None, _stat: Any) -> bool:
-            if watching is not self._watching or name not in watching.servers:
-                return False
-            if data:
-                self._tell(watching, self._seen.server_seen, server_of(data))
-            return True
-
-        return changed
-
-    def _on_candidates(self, watching: _Watching, names: list[str]) -> None:
-        leader = None
-        if names:
-            try:
-                # try until there is an answer: if the connection breaks, kazoo does not call this function again for
-                # the same names
-                data, _ = self._retry.copy()(self._client.get, f"{self._root}/leader/{min(names)}")
-                leader = data.decode()
-            except NoNodeError:
-                leader = None
-        self._tell(watching, self._seen.leader_seen, leader)
-
-    def _on_contexts(self, watching: _Watching, names: list[str]) -> None:
-        new = set(names) - watching.contexts
-        watching.contexts = set(names)
-        self._tell(watching, self._seen.contexts_left, frozenset(names))
-        for name in new:
-            DataWatch(self._client, self._owner_path(name), self._owner_watch(watching, name))
-
-    def _owner_watch(self, watching: _Watching, context_id: str) -> Callable[[bytes | None, Any], bool]:
-        def changed(data: bytes | None, _stat: Any) -> bool:
-            if watching is not self._watching or context_id not in watching.contexts:
-                return False
-            node = owner_of(context_id, data) if data else None
-            self._tell(watching, self._seen.owner_seen, context_id, node)
-            return True
-
-        return changed
-
-
-@dataclass(slots=True, eq=False)
-class _Watching:
-    """The watches that were set together: the servers and contexts that have a watch of their own."""
-
-    servers: set[str] = field(default_factory=set)
-    contexts: set[str] = field(default_factory=set)
+        if self._watches is not None:
+            self._watches.end()
+        self._watches = Watches(self._client, self._retry, self._root, self._seen, asyncio.get_running_loop())
+        await asyncio.to_thread(self._watches.begin)
 
 
 def _parents(path: str) -> list[str]:

@@ -1,0 +1,104 @@
+"""Watches servers, leader and owners in ZooKeeper. kazoo calls back from its own threads; all news goes into the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoNodeError
+from kazoo.recipe.watchers import ChildrenWatch, DataWatch
+from kazoo.retry import KazooRetry
+
+from ha.nodes import owner_of, server_of
+from ha.picture import Picture
+
+
+class Watches:
+    """Watches that are set together and end together. Each of the `contexts` has one of its own.
+
+    A function that kazoo calls returns whether its watch goes on.
+    """
+
+    def __init__(
+        self,
+        client: KazooClient,
+        retry: KazooRetry,
+        root: str,
+        seen: Picture,
+        loop: asyncio.AbstractEventLoop,
+    ) -> None:
+        self._client = client
+        self._retry = retry
+        self._root = root
+        self._seen = seen
+        self._loop = loop
+        self._ended = False
+        self._servers: set[str] = set()
+        self.contexts: set[str] = set()
+
+    def begin(self) -> None:
+        """Sets them. Waits for ZooKeeper, so do not call it in the loop."""
+        for folder, changed in (
+            ("servers", self._on_servers),
+            ("leader", self._on_candidates),
+            ("contexts", self._on_contexts),
+        ):
+            ChildrenWatch(self._client, f"{self._root}/{folder}", partial(self._on_folder, changed))
+
+    def end(self) -> None:
+        """Ends them. News that is still on its way is outdated, and is dropped."""
+        self._ended = True
+
+    def _on_folder(self, changed: Callable[[list[str]], None], names: list[str]) -> bool:
+        if self._ended:
+            return False
+        changed(names)
+        return True
+
+    def _on_servers(self, names: list[str]) -> None:
+        new, self._servers = set(names) - self._servers, set(names)
+        self._tell(self._seen.servers_left, frozenset(names))
+        for name in new:
+            DataWatch(self._client, f"{self._root}/servers/{name}", partial(self._on_server, name))
+
+    def _on_server(self, name: str, data: bytes | None, _stat: Any) -> bool:
+        if self._ended or name not in self._servers:
+            return False
+        if data:
+            self._tell(self._seen.server_seen, server_of(data))
+        return True
+
+    def _on_candidates(self, names: list[str]) -> None:
+        leader = None
+        if names:
+            try:
+                # try until there is an answer: if the connection breaks, kazoo does not call this function again for
+                # the same names
+                data, _ = self._retry.copy()(self._client.get, f"{self._root}/leader/{min(names)}")
+                leader = data.decode()
+            except NoNodeError:
+                leader = None
+        self._tell(self._seen.leader_seen, leader)
+
+    def _on_contexts(self, names: list[str]) -> None:
+        new, self.contexts = set(names) - self.contexts, set(names)
+        self._tell(self._seen.contexts_left, frozenset(names))
+        for name in new:
+            DataWatch(self._client, f"{self._root}/contexts/{name}/owner", partial(self._on_owner, name))
+
+    def _on_owner(self, context_id: str, data: bytes | None, _stat: Any) -> bool:
+        if self._ended or context_id not in self.contexts:
+            return False
+        self._tell(self._seen.owner_seen, context_id, owner_of(context_id, data) if data else None)
+        return True
+
+    def _tell(self, news: Callable[..., None], *args: Any) -> None:
+        def told() -> None:
+            if not self._ended:
+                news(*args)
+
+        if not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(told)
