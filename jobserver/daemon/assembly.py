@@ -17,6 +17,7 @@ from checkpoint.files import FileStore
 from ha.coordination import Coordination, ServerInfo
 from ha.deaths import LocalDeaths, WatchDeaths
 from jobserver.daemon import from_settings
+from jobserver.daemon.encryption import ending_certificates
 from jobserver.daemon.session_rounds import SessionRounds
 from jobserver.daemon.timeline import TimelineWriter
 from jobserver.model import BinaryRef, ContextRecord
@@ -208,7 +209,17 @@ def _service(
         sessions=Sessions(store, files, contexts, jobs, most=settings.api.max_sessions, new_id=ports.new_id),
         tokens=Tokens(files, secret.encode(), store.now),
         switchover=switchover,
-        vitals=Vitals(me, store, coordination, files, registry, pool, writes, ports.trouble),
+        vitals=Vitals(
+            me,
+            store,
+            coordination,
+            files,
+            registry,
+            pool,
+            writes,
+            ports.trouble,
+            lambda: ending_certificates(settings, store.now()),
+        ),
         coordination=coordination,
         store=store,
     )

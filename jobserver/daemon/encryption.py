@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ssl
 from dataclasses import dataclass
+from datetime import datetime, timedelta
+from pathlib import Path
 
 from ha.zookeeper_access import Access
 from jobserver.daemon.from_settings import driver_hosts
@@ -12,6 +14,9 @@ from jobserver.model.errors import SettingsRefused
 from jobserver.settings import ServerSettings, Settings, ZooKeeperSettings
 from jobserver.settings.checks import LOOPBACK
 from jobserver.settings.loading import zookeeper_password
+
+NOTICE = timedelta(days=14)
+"""How long before its end a certificate is reported; one that lives for days only, in the last tenth of its life."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +56,27 @@ def zookeeper_access(chosen: ZooKeeperSettings) -> Access:
     except tls.BadCertificates as error:
         raise SettingsRefused(f"The certificates of section zookeeper cannot be used: {error}.") from error
     return Access(context, zookeeper_password(chosen), chosen.password_required)
+
+
+def ending_certificates(settings: Settings, now: datetime) -> list[str]:
+    """A sentence for each of this server's own certificates that is about to end, or has ended."""
+    files = {"server.tls_cert": settings.server.tls_cert, "zookeeper.tls_cert": settings.zookeeper.tls_cert}
+    return [
+        f"the certificate in {setting} is valid only until {end:%Y-%m-%d %H:%M} UTC: renew it"
+        for setting, file in files.items()
+        if file is not None and (end := _near_end(file, now))
+    ]
+
+
+def _near_end(file: Path, now: datetime) -> datetime | None:
+    from cryptography import x509  # servers without TLS do not need it
+
+    try:
+        certificate = x509.load_pem_x509_certificate(file.read_bytes())
+    except (OSError, ValueError):  # it is being replaced; if it stays so, the next connection logs that
+        return None
+    end = certificate.not_valid_after_utc
+    return end if end - now < min(NOTICE, (end - certificate.not_valid_before_utc) / 10) else None
 
 
 def plain_warning(server: ServerSettings) -> str | None:

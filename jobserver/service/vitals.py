@@ -70,8 +70,9 @@ class Vitals:
         pool: DriverPool,
         writes: WriteWatch,
         trouble: Callable[[], Mapping[str, int]] = dict,
+        warnings: Callable[[], list[str]] = list,
     ) -> None:
-        """`trouble`: how often this server itself had trouble with the checkpoint store, by kind."""
+        """`trouble`: how often this server had trouble with the checkpoint store, by kind. `warnings`: what will fail soon."""
         self._me = me
         self._store = store
         self._coordination = coordination
@@ -80,6 +81,7 @@ class Vitals:
         self._pool = pool
         self._writes = writes
         self._trouble = trouble
+        self._warnings = warnings
         self._asking: asyncio.Task[str | None] | None = None
         self._asked_at = 0.0
 
@@ -98,7 +100,7 @@ class Vitals:
         zookeeper = None
         if self._coordination.link is not Link.CONNECTED:
             zookeeper = "ZooKeeper does not answer: running contexts go on, but none can change its owner"
-        parts = [reason for reason in (zookeeper, unwritten, files) if reason is not None]
+        parts = [reason for reason in (zookeeper, unwritten, files) if reason is not None] + self._warnings()
         return Health(down, (*parts, *concerning(self._me, self._coordination.servers), *self._starved()))
 
     def _starved(self) -> list[str]:

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import trustme
@@ -9,7 +10,7 @@ import yaml
 from typer.testing import CliRunner
 
 from jobserver.cli.main import app
-from jobserver.daemon.encryption import encryption_of, plain_warning, zookeeper_access
+from jobserver.daemon.encryption import encryption_of, ending_certificates, plain_warning, zookeeper_access
 from jobserver.local.certificates import make
 from jobserver.model.errors import BadRequest, SettingsRefused
 from jobserver.model.tls import accepting, connecting, refusal
@@ -126,3 +127,18 @@ def test_only_a_server_that_others_reach_without_tls_warns(ours):
     assert warning(**REACHABLE, **ours.settings) is None
     assert "Set server.tls_cert" in warning(**REACHABLE)
     assert "Set server.tls_required" in warning(**REACHABLE, **ours.settings, tls_required=False)
+
+
+@pytest.mark.parametrize(
+    ("days", "age", "told"),
+    [(365, 350, False), (365, 352, True), (365, 400, True), (2, 1, False), (2, 1.9, True)],
+)
+def test_a_certificate_is_reported_near_its_end_until_it_is_renewed(tmp_path, days, age, told):
+    files, now = make(tmp_path, days=days), datetime.now(UTC) + timedelta(days=age)
+    settings = settings_of({"server": {"tls_cert": str(files.cert), "tls_key": str(files.key)}})
+    found = ending_certificates(settings, now)
+    assert [one.partition(" is valid only until ")[0] for one in found] == [
+        "the certificate in server.tls_cert"
+    ] * told
+    make(tmp_path, days=1000)
+    assert ending_certificates(settings, now) == []
