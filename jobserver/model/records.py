@@ -291,7 +291,7 @@ class JobSpec:
     reuse: bool = _added(True)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class JobRecord:
     """A job as SQL holds it.
 
@@ -318,6 +318,12 @@ class JobRecord:
     outcome: OutcomeKind | None = None
     changed_at: datetime | None = field(default=None, compare=False)
     reused: bool = _added(False)
+
+    def moved(self, state: JobState, **changes: Any) -> JobRecord:
+        """The job in another state. `dataclasses.replace` would be a tenth of all that a server does for a job."""
+        job = object.__new__(JobRecord)
+        vars(job).update(vars(self), state=state, **changes)
+        return job
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Sequence
-from dataclasses import replace
 from datetime import datetime
 from typing import Self
 
@@ -288,7 +287,7 @@ class Metadata:
         acceptance = jobs.accept_started(fence, record, queue_limit, at, self._server, latest)
         if await self._database.write_repeated(self._with_needs(acceptance, record, callback_url)):
             self._needed.learn(record)
-            return replace(record, state=JobState.RUNNING, attempt=1, started_at=at)
+            return record.moved(JobState.RUNNING, attempt=1, started_at=at)
         return await self.insert_job(
             record, queue_limit=queue_limit, callback_url=callback_url, latest=latest
         )

@@ -175,7 +175,7 @@ class Versions:
         self._paths.pop(ref, None)
         noted = []
         for held in self._held.values():
-            if ref in held.users:
+            if held.users and ref in held.users:  # there may be thousands, of which few are in use
                 held.users.discard(ref)
                 if held.record is not None and rank_of(held.uses) > held.record.used:
                     noted.append(held)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -278,9 +278,7 @@ class ContextJobs:
         if not await self._writes.start(job.id, attempt, at):
             await self._outcomes.not_ours(job)
             return
-        running = replace(
-            job, state=JobState.RUNNING, attempt=attempt, started_at=job.started_at or at, error=None
-        )
+        running = job.moved(JobState.RUNNING, attempt=attempt, started_at=job.started_at or at, error=None)
         self.table.rows[job.id] = running
         self._limits.begin(running)
         await self._delivery.deliver(running)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from dataclasses import replace
 from datetime import datetime
 
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, JobRecord, JobState, OutcomeKind
@@ -134,9 +133,8 @@ class Outcomes:
         reused: bool = False,
     ) -> JobRecord:
         """Answers who waits for the job, whose end is committed. Its slot is freed once nothing of it runs any more."""
-        final = replace(
-            job,
-            state=state,
+        final = job.moved(
+            state,
             error=error,
             ended_at=ended_at or self._writes.now(),
             result=result,

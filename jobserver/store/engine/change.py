@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from sqlalchemy import ColumnElement, Connection, Insert, Table, bindparam, insert, select
 from sqlalchemy.exc import IntegrityError
@@ -19,8 +19,7 @@ from jobserver.store.engine.statement import Statement
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
+class Step(NamedTuple):
     """One statement with its values. The other fields help to run steps of many changes together.
 
     `plain` is the same insertion without its condition. If the first step of a change has changed its row, a group in one

@@ -114,4 +114,4 @@ class _Prepared:
 
     def parameters(self, values: Mapping[str, Any]) -> tuple[Any, ...]:
         all_values = {**self._constants, **values}
-        return tuple([all_values[name] for name in self.names])
+        return tuple(map(all_values.__getitem__, self.names))
