@@ -283,7 +283,7 @@ class Sessions:
         """Names what frees the things that an ended session has in a driver. Call it on every server.
 
         It is called after the session's jobs were killed and its own context has ended, on any server, and again until it has
-        returned once without an error. The context may be asleep or gone.
+        returned once without an error; two calls may overlap. The context may be asleep or gone.
         """
         self._cleanups[dialect] = cleanup
 

@@ -26,6 +26,7 @@ from jobserver.model import (
     OutcomeKind,
 )
 from jobserver.model.errors import OutcomeUnknown, StoreUnavailable
+from jobserver.model.sessions import Clocks, Dialect, Entry, Session
 from jobserver.store.metadata import Metadata
 from tests.mariadb import Databases, connected, rows
 from tests.sql_proxy import Cut, SqlProxy, proxy_to, reply_ends
@@ -43,6 +44,10 @@ def job(job_id: str) -> JobRecord:
 
 def context(context_id: str, name: str) -> ContextRecord:
     return ContextRecord(context_id, name, {}, ContextState.STARTED, False, T0)
+
+
+def session(name: str) -> Session:
+    return Session(name, Dialect.LIVY, 0, "ann", "c2", "own", T0, T0, Clocks(T0, T0, T0), name)
 
 
 Write = Callable[[Metadata], Awaitable[Any]]
@@ -82,12 +87,16 @@ WRITES: dict[str, Write] = {
             FENCE, AttemptOutcome("running", 1, OutcomeKind.FINISHED, '{"n":1}'), JobState.FINISHED, T0
         ),
     ),
+    "open a session": lambda one: one.sessions.open(session("new"), context("c2", "own")),
+    "append an entry": lambda one: one.sessions.entries.append(Entry("open", 0, "key", T0, {})),
     "restart": lambda one: one.restart_job(FENCE, "running", 1, died=True, error=PROBLEM, at=T0),
     "end a waiting job": lambda one: one.end_waiting_job(FENCE, "waiting", JobState.KILLED, PROBLEM, T0),
     "end a context with its jobs": lambda one: one.move_context(
         FENCE, [ContextState.STARTED], ContextState.KILLED, at=T0, jobs_error=PROBLEM
     ),
 }
+READING_BACK = {WRITES["open a session"]: 10, WRITES["append an entry"]: 6}
+"""Writes that read their row back, with the number of packets up to the first of that row."""
 
 
 @pytest.fixture(scope="module")
@@ -102,6 +111,7 @@ async def prepared(databases: Databases) -> str:
 
 
 async def fill(store: Metadata) -> None:
+    await store.sessions.open(session("open"))
     await store.create_context(context("c1", "ctx"))
     await store.grant("c1", 0, "s1", "i1", "token")
     for name in ("waiting", "running"):
@@ -167,14 +177,22 @@ async def repeated(store: Metadata, write: Write) -> Any:
     raise AssertionError("no try came through")
 
 
+async def with_connections(proxy: SqlProxy, write: Write) -> Metadata:
+    """A store in which the connections that the write needs stand already."""
+    store = await Metadata.open(proxy.url, timeout=5, server="s1")
+    await store.request_stop("nobody")
+    if write in READING_BACK:
+        await store.job("none")
+    return store
+
+
 async def undisturbed(proxy: SqlProxy, write: Write) -> tuple[list[int], list[int]]:
     """Does the write once; the points at which its request and its reply can be cut, in bytes."""
-    store = await Metadata.open(proxy.url, timeout=5, server="s1")
-    await store.request_stop("nobody")  # the connection stands
+    store = await with_connections(proxy, write)
     proxy.record()
     await write(store)
     asked = len(proxy.requests)
-    replies = reply_ends(bytes(proxy.replies))
+    replies = reply_ends(bytes(proxy.replies))[: READING_BACK.get(write)]
     await store.close()
     within = [end - 2 for end in replies]
     return [1, asked // 2, asked - 1, asked], sorted({*within, *replies[:-1]})
@@ -192,8 +210,7 @@ async def test_a_connection_that_ends_at_any_point_of_a_write_leaves_one_effect(
         assert effect != before
         for cut in [*(("request", at) for at in requests), *(("reply", at) for at in replies)]:
             snapshots.put_back()
-            store = await Metadata.open(proxy.url, timeout=5, server="s1")
-            await store.request_stop("nobody")
+            store = await with_connections(proxy, write)
             if cut[0] == "request":
                 proxy.request_cut = Cut(cut[1])
             else:
