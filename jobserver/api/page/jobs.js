@@ -13,8 +13,8 @@ const TITLES = new Map([
   ["livy statement", "Livy statement"],
   ["livy session end", "End of a Livy session"],
   ["livy batch", "Livy batch"],
-  ["jobserver.Jdbc", "JDBC statement"],
-  ["jobserver.Connect", "Spark Connect operation"],
+  ["jdbc statement", "JDBC statement"],
+  ["connect operation", "Spark Connect operation"],
 ]);
 
 export const hasEnded = (job) => ["FINISHED", "ERROR", "KILLED"].includes(job.status);

@@ -16,7 +16,7 @@ async def test_a_user_is_offered_only_what_they_may_do_and_logs_out(visit, live,
     await shows(tab.row(job[:8]), "running")
     await there_are(0, tab.button("Kill"))
     (tmp_path / "go").touch()
-    assert await tab.page.locator("nav a").all_inner_texts() == ["Jobs"]
+    assert await tab.page.locator("nav a").all_inner_texts() == ["Jobs", "Sessions"]
     await tab.click("reader")
     await shows(tab.dialog, "jobs:read")
     await tab.confirm("Close")
@@ -86,7 +86,7 @@ async def test_below_a_prefix_a_query_is_asked_by_keyboard_alone_and_the_api_is_
     await keys.press("Tab")
     await keys.type(f"{PASSWORD}\n")
     await shows(tab.row("shop"), "running")
-    for _ in range(7):  # back over the user's two buttons and four views
+    for _ in range(8):  # back over the user's two buttons and five views
         await keys.press("Shift+Tab")
     await keys.press("Enter")
     await there_are(1, tab.field("SQL").and_(focused))
