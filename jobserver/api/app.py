@@ -37,6 +37,8 @@ from jobserver.api import (
 from jobserver.api.envelopes import Answer, Streamed, error_answer, internal_error, text_answer
 from jobserver.api.jdbc import calls as jdbc
 from jobserver.api.jdbc.results import Results
+from jobserver.api.livy import handlers as livy
+from jobserver.api.livy.answers import error as livy_error
 from jobserver.api.metrics import COUNTERS, Metrics
 from jobserver.api.openapi.operations import OPERATIONS
 from jobserver.api.requests.calls import Call
@@ -101,6 +103,7 @@ HANDLERS: dict[Route, Handler] = {
     Route.PAGE_PASS: visitors.page_pass,
     Route.JDBC: jdbc.post_call,
     Route.JDBC_BY_SETTING: jdbc.post_call,
+    **livy.HANDLERS,
     Route.LIST_DATA: binaries.list_data,
     Route.POST_DATA: binaries.post_data,
     Route.DELETE_DATA: binaries.delete_data,
@@ -243,6 +246,8 @@ class _Api:
             return answer, found.route
         except JobServerError as error:
             route = None if found is None else found.route
+            if livy.has_path(request.rel_url.raw_path):
+                return livy_error(error), route
             return error_answer(error, route), route
         except Exception:  # a client must not see the details of a bug
             self._metrics.unforeseen()

@@ -14,7 +14,7 @@ from typing import Protocol
 
 from jobserver.api import passes
 from jobserver.api.envelopes import Answer, error_answer, text_answer
-from jobserver.api.requests.rejections import foreign_page
+from jobserver.api.requests.rejections import Rejected, foreign_page
 from jobserver.model.origins import origin_of
 
 READS = ("GET", "HEAD", "OPTIONS")
@@ -41,6 +41,15 @@ def check_change(asked: Request, method: str, trusted: Collection[str]) -> None:
     """Raises Rejected when a foreign page wants to change something. `method`: the one that counts, after `_method`."""
     if method not in READS and _by_foreign_page(asked, trusted):
         raise foreign_page(asked.headers.get("Origin"))
+
+
+def check_read(asked: Request, trusted: Collection[str]) -> None:
+    """Raises Rejected when a foreign page sends any request. For routes that such pages may not even read."""
+    if "Origin" in asked.headers and _by_foreign_page(asked, trusted):
+        raise Rejected(
+            403,
+            "Pages of other origins may not use this route, unless access.origins of the settings names them",
+        )
 
 
 def _by_foreign_page(asked: Request, trusted: Collection[str]) -> bool:

@@ -36,6 +36,7 @@ from jobserver.service.drills import Scorecards
 from jobserver.service.endpoints import Endpoints
 from jobserver.service.jobs import Jobs
 from jobserver.service.kept_checkpoints import KeptCheckpoints
+from jobserver.service.livy.sessions import Livy
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.owners import Owners
@@ -196,9 +197,11 @@ def _service(
         store, registry, coordination, owners, ready_timeout=settings.driver.start_timeout
     )
     jobs = _jobs(settings, ports, owners, contexts, binaries)
+    watch = JobWatch(store, files, owners)
+    sessions = Sessions(store, files, contexts, jobs, most=settings.api.max_sessions, new_id=ports.new_id)
     return Service(
         jobs=jobs,
-        watch=JobWatch(store, files, owners),
+        watch=watch,
         contexts=contexts,
         objects=Objects(store, owners, patience=settings.contexts.sync_timeout),
         endpoints=Endpoints(store, owners, jobs, ports.connect, patience=settings.ha.takeover_timeout),
@@ -206,7 +209,8 @@ def _service(
         data=DataFiles(files, store.now),
         scorecards=Scorecards(files),
         saved=Saved(store),
-        sessions=Sessions(store, files, contexts, jobs, most=settings.api.max_sessions, new_id=ports.new_id),
+        sessions=sessions,
+        livy=Livy(store, sessions, jobs, watch, from_settings.livy_settings(settings), ports.new_id),
         tokens=Tokens(files, secret.encode(), store.now),
         switchover=switchover,
         vitals=Vitals(

@@ -19,8 +19,10 @@ from jobserver.model.context_factories import check_factory
 from jobserver.model.errors import BadRequest
 from jobserver.model.launch_spec import LaunchSpec, flatten, launch_spec, whole_number
 from jobserver.model.reuse import reuse_memory
-from jobserver.model.sleep_settings import START_ASLEEP, SleepSettings, sleep_settings
+from jobserver.model.sleep_settings import IDLE_TIMEOUT, START_ASLEEP, SleepSettings, sleep_settings
 from jobserver.owner.jobs.context_jobs import JobsSettings
+from jobserver.service.livy.files import FileRules
+from jobserver.service.livy.sessions import LivySettings
 from jobserver.settings import Settings, secret_of
 from jobserver.settings.checks import ANY_ADDRESS
 from jobserver.standby.hot import MODES
@@ -145,6 +147,17 @@ def spec(settings: Settings, context_settings: Mapping[str, Any]) -> LaunchSpec:
         driver_memory=f"{settings.driver.memory // 2**20}m",
         python=str(settings.driver.python or ""),
         conf=settings.driver.spark_conf,
+    )
+
+
+def livy_settings(settings: Settings) -> LivySettings:
+    """Clients leave sessions behind, so their contexts sleep after an hour unless the settings name another time."""
+    contexts = settings.contexts
+    has_timeout = contexts.idle_timeout is not None or IDLE_TIMEOUT in contexts.defaults
+    return LivySettings(
+        FileRules(settings.binaries.addresses, tuple(settings.binaries.local_folders)),
+        lambda chosen: spec(settings, {**contexts.defaults, **chosen}),
+        {} if has_timeout else {IDLE_TIMEOUT: "1h"},
     )
 
 

@@ -17,7 +17,7 @@ from jobserver.driver.config import (
     spark_settings,
 )
 from jobserver.driver.jvm import archive
-from jobserver.driver.jvm.java import command, environment, find_java
+from jobserver.driver.jvm.java import Java, command, environment, find_java
 from jobserver.driver.jvm.jvm import Jvm, start_jvm
 from jobserver.driver.jvm.yielding import may_be_lowered
 
@@ -44,13 +44,19 @@ def start_spark_jvm(config: DriverConfig, archive_options: tuple[str, ...] | Non
     write_private(properties, properties_text(settings))
     if archive_options is None:
         archive_options = archive.using(archive.path_for(config, java))
-    env = environment(os.environ, java, config.reached_at, sys.executable, settings)
-    if config.hdfs is not None and config.hdfs.user is not None:
-        env["HADOOP_USER_NAME"] = config.hdfs.user  # Spark writes as the same user as our own HDFS client
+    env = jvm_environment(config, java, settings)
     line = command(java, config, archive_options, properties)
     # a driver that is started to wait yields with all its threads instead (yielding.py); yielding must be reversible
     yields = not config.warm_up and may_be_lowered()
     return start_jvm(line, env, config.dir, optimizer_yields=yields)
+
+
+def jvm_environment(config: DriverConfig, java: Java, settings: dict[str, str]) -> dict[str, str]:
+    """The environment of a JVM whose Spark has these settings."""
+    env = environment(os.environ, java, config.reached_at, sys.executable, settings)
+    if config.hdfs is not None and config.hdfs.user is not None:
+        env["HADOOP_USER_NAME"] = config.hdfs.user  # Spark writes as the same user as our own HDFS client
+    return env
 
 
 def write_private(path: Path, text: str) -> None:

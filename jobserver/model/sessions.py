@@ -31,6 +31,7 @@ class Ending(StrEnum):
     KILLED = "killed"  # by a request to our own routes
     EXPIRED = "expired"
     CONTEXT_ENDED = "context-ended"
+    FINISHED = "finished"  # a batch whose job has ended
     FAILED = "failed"  # its dialect could not go on
 
 

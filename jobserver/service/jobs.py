@@ -172,9 +172,13 @@ class Jobs:
         Not `limited`: also if the queue is full. Raises as `Metadata.insert_job`.
         """
         job = await self._store.insert_job(record, queue_limit=self._queue_limit if limited else NO_LIMIT)
+        await self.tell_owner(job)
+        return job
+
+    async def tell_owner(self, job: JobRecord) -> None:
+        """Tells the owner of an accepted job, if one answers."""
         with contextlib.suppress(JobServerError):  # a takeover or a sweep finds it, too
             await self._owners.ask(Follow(job.context_id, job.id, 0.0, Until.ACCEPTED))
-        return job
 
     async def check_room(self, context_id: str, name: str) -> None:
         """Raises QueueFull if the context, which has this name, would refuse a job now."""

@@ -11,6 +11,7 @@ from jobserver.service.data_files import DataFiles
 from jobserver.service.drills import Faults, Scorecards
 from jobserver.service.endpoints import Endpoints
 from jobserver.service.jobs import Jobs
+from jobserver.service.livy.sessions import Livy
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.saved import Saved
@@ -35,6 +36,7 @@ class Service:
     scorecards: Scorecards
     saved: Saved
     sessions: Sessions
+    livy: Livy
     tokens: Tokens
     switchover: Switchover
     vitals: Vitals

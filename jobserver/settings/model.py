@@ -405,6 +405,10 @@ class BinariesSettings(Section):
     """Whether jobs may name their code by an http, ftp or file address, which the server then reads, instead of by an upload. Who
     may start jobs can so have the server send requests."""
 
+    local_folders: list[LocalPath] = []
+    """Folders on the servers' machines from which Livy's sessions and batches may name files of any kind. From elsewhere on
+    these machines they may name only code (.jar, .egg, .whl, .zip, .py)."""
+
     preload: dict[str, LocalPath] = {}
     """Code that a server uploads when it starts, unless it is there: each name with its file (.jar, .egg, .whl, .zip, .py).
     Without the file the server does not start."""

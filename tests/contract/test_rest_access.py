@@ -76,6 +76,14 @@ OPEN = [
 ]
 
 
+def told(reply, path):
+    """The sentence of a refusal: plain text, except on Livy's routes."""
+    if path.startswith(("/sessions", "/batches")):
+        return reply.json["msg"]
+    assert reply.type == "text/plain; charset=UTF-8"
+    return reply.text
+
+
 @pytest.mark.parametrize(("method", "path", "need"), PROTECTED)
 async def test_a_protected_route_asks_who_it_is_and_whether_he_may(
     guarded: Rest, method: str, path: str, need: str
@@ -83,10 +91,11 @@ async def test_a_protected_route_asks_who_it_is_and_whether_he_may(
     path = path.replace("{id}", "x").replace("{name}", "x").replace("{item}", "x")
     unknown = await guarded(method, path)
     assert (unknown.status, unknown.headers["WWW-Authenticate"]) == (401, CHALLENGE)
-    assert unknown.text == "The resource requires authentication, which was not supplied with the request"
-    assert unknown.type == "text/plain; charset=UTF-8"
+    assert (
+        told(unknown, path) == "The resource requires authentication, which was not supplied with the request"
+    )
     lacking = await guarded(method, path, headers=basic("nobody"))
-    assert (lacking.status, lacking.text) == (
+    assert (lacking.status, told(lacking, path)) == (
         403,
         "The supplied authentication is not authorized to access this resource",
     )

@@ -10,7 +10,7 @@ import weakref
 from sqlalchemy import StaticPool, create_engine, delete, select
 
 from jobserver.model import FenceRow
-from jobserver.model.errors import OutcomeUnknown
+from jobserver.model.errors import OutcomeUnknown, StoreUnavailable
 from jobserver.store import tables
 from jobserver.store.rows import context_of
 
@@ -32,12 +32,16 @@ class SessionDatabase:
         return await self._call("write_sessions", lambda: self._run(work))
 
     async def write_repeated(self, work):
-        for _ in range(REPEATS):
+        unknown = None
+        for _ in range(1 + REPEATS):
             try:
                 return await self.write(work)
-            except OutcomeUnknown:
-                continue
-        return await self.write(work)
+            except OutcomeUnknown as error:
+                unknown = error
+            except StoreUnavailable:
+                if unknown is None:
+                    raise
+        raise unknown
 
     def _run(self, work):
         store = self._store

@@ -8,8 +8,10 @@ from typing import Any
 
 from jobserver import __version__
 from jobserver.api.envelopes import JSON
-from jobserver.api.openapi.operations import OPERATIONS, PLAIN, Operation, Reply
-from jobserver.api.openapi.schemas import BODIES, SCHEMAS, ref
+from jobserver.api.openapi import livy
+from jobserver.api.openapi.operations import OPERATIONS, PLAIN
+from jobserver.api.openapi.replies import Operation, Reply
+from jobserver.api.openapi.schemas import BODIES, SCHEMAS, Schema
 from jobserver.api.requests.parameters import Parameter, Word
 from jobserver.api.requests.routes import NEEDS, Route, listed
 
@@ -67,7 +69,7 @@ def document() -> dict[str, Any]:
         },
         "servers": [{"url": "."}],
         "paths": paths,
-        "components": {"schemas": {**SCHEMAS, **BODIES}},
+        "components": {"schemas": {**SCHEMAS, **BODIES, **livy.SCHEMAS}},
     }
 
 
@@ -78,7 +80,7 @@ def _operation(route: Route, path: str, operation: Operation) -> dict[str, Any]:
         "tags": [operation.tag],
         "summary": operation.summary,
         "parameters": [
-            *(_in_path(name) for name in _names(path)),
+            *(_in_path(name, operation) for name in _names(path)),
             *(_in_query(parameter) for parameter in operation.parameters),
             *(_in_header(name) for name in operation.headers),
             *([_ANY_QUERY] if operation.any_query else []),
@@ -97,12 +99,12 @@ def _names(path: str) -> list[str]:
     return [part[1:-1] for part in path.split("/") if part.startswith("{")]
 
 
-def _in_path(name: str) -> dict[str, Any]:
+def _in_path(name: str, operation: Operation) -> dict[str, Any]:
     return {
         "name": name,
         "in": "path",
         "required": True,
-        "description": _MEANINGS[name],
+        "description": (_MEANINGS | operation.in_path)[name],
         "schema": {"type": "string", "minLength": 1},
         "example": _EXAMPLES[name],
     }
@@ -136,7 +138,7 @@ def _in_header(name: str) -> dict[str, Any]:
 def _responses(operation: Operation, *, guarded: bool) -> dict[str, Any]:
     found = {str(reply.status): _reply(reply) for reply in operation.replies}
     for status in (*COMMON, *operation.refusals, *(GUARDED if guarded else ())):
-        found[str(status)] = _refusal(status)
+        found[str(status)] = _refusal(status, operation.error)
     return dict(sorted(found.items()))
 
 
@@ -150,10 +152,10 @@ def _reply(reply: Reply) -> dict[str, Any]:
     return shown
 
 
-def _refusal(status: int) -> dict[str, Any]:
+def _refusal(status: int, error: Schema) -> dict[str, Any]:
     shown: dict[str, Any] = {
         "description": HTTPStatus(status).phrase,
-        "content": {JSON: {"schema": ref("Error")}, PLAIN: {"schema": {"type": "string"}}},
+        "content": {JSON: {"schema": error}, PLAIN: {"schema": {"type": "string"}}},
     }
     if status == HTTPStatus.SERVICE_UNAVAILABLE:
         shown["headers"] = _sent(("Retry-After",))

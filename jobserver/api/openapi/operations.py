@@ -5,8 +5,6 @@ Parameters are those that the handlers read; methods and paths come from `reques
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-
 from jobserver.api import (
     binaries,
     clients,
@@ -21,43 +19,17 @@ from jobserver.api import (
     tokens,
 )
 from jobserver.api.envelopes import JSON, TEXT
-from jobserver.api.openapi import schemas
-from jobserver.api.openapi.schemas import Schema, array, posted, ref
+from jobserver.api.openapi import livy, schemas
+from jobserver.api.openapi.replies import Operation, Reply
+from jobserver.api.openapi.schemas import array, posted, ref
 from jobserver.api.requests import submissions
 from jobserver.api.requests.binary_formats import MEDIA_TYPES
-from jobserver.api.requests.parameters import Parameter
 from jobserver.api.requests.routes import Route
 from jobserver.model import ResultFormat
 
 PLAIN = TEXT.split(";", maxsplit=1)[0]
 ANYTHING = "*/*"
 COLUMNS = (ResultFormat.ARROW.media_type, ResultFormat.PARQUET.media_type)
-
-
-@dataclass(frozen=True, slots=True)
-class Reply:
-    """One answer. `content` is None when it has no body. `others`: types that `Accept` can ask for instead of `type`."""
-
-    status: int
-    meaning: str
-    content: Schema | None = None
-    type: str = JSON
-    headers: tuple[str, ...] = ()
-    others: tuple[str, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class Operation:
-    """One route. `refusals`: statuses of its errors, beside those that all routes have. `any_query`: it takes any parameter."""
-
-    tag: str
-    summary: str
-    replies: tuple[Reply, ...]
-    refusals: tuple[int, ...] = ()
-    parameters: tuple[Parameter, ...] = ()
-    headers: tuple[str, ...] = ()
-    body: dict[str, Schema] = field(default_factory=dict)
-    any_query: bool = False
 
 
 _OK = ref("Success")
@@ -355,6 +327,7 @@ OPERATIONS: dict[Route, Operation] = {
         (408, 413),
         body=_THRIFT | _BYTES,
     ),
+    **livy.OPERATIONS,
     Route.LIST_DATA: Operation(
         "data", "Paths of data files, as jobs open them.", (Reply(200, "Paths.", array(schemas.TEXT)),)
     ),

@@ -33,6 +33,8 @@ class ApiLimits:
     """`grace` of a planned move when the client names none."""
     max_wait: float = 86_400.0
     """Longest wait, in seconds. A longer `timeout` is cut to this; the answer names the job, which goes on."""
+    hold: float = 50.0
+    """Seconds for which a request to Livy's routes waits for a failover or the database. Many load balancers cut at 60."""
     default_list: int = 50
     """Entries of a list when the client names no `limit`."""
     max_list: int = 10_000

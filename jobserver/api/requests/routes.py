@@ -66,6 +66,23 @@ class Route(StrEnum):
     PAGE_PASS = "page_pass"
     JDBC = "jdbc"
     JDBC_BY_SETTING = "jdbc_by_setting"
+    LIVY_VERSION = "livy_version"
+    LIST_SESSIONS = "list_sessions"
+    POST_SESSION = "post_session"
+    GET_SESSION = "get_session"
+    GET_SESSION_STATE = "get_session_state"
+    GET_SESSION_LOG = "get_session_log"
+    DELETE_SESSION = "delete_session"
+    LIST_STATEMENTS = "list_statements"
+    POST_STATEMENT = "post_statement"
+    GET_STATEMENT = "get_statement"
+    CANCEL_STATEMENT = "cancel_statement"
+    LIST_BATCHES = "list_batches"
+    POST_BATCH = "post_batch"
+    GET_BATCH = "get_batch"
+    GET_BATCH_STATE = "get_batch_state"
+    GET_BATCH_LOG = "get_batch_log"
+    DELETE_BATCH = "delete_batch"
     LIST_DATA = "list_data"
     POST_DATA = "post_data"
     DELETE_DATA = "delete_data"
@@ -194,6 +211,33 @@ _TABLE: dict[str, tuple[str, dict[tuple[str, _Shape], Route]]] = {
     "timeline": ("GET", {("GET", ()): Route.TIMELINE}),
     "me": ("GET", {("GET", ()): Route.ME}),
     "pass": ("POST", {("POST", ()): Route.PAGE_PASS}),
+    "version": ("GET", {("GET", ()): Route.LIVY_VERSION}),
+    "sessions": (
+        "GET, POST, DELETE",
+        {
+            ("GET", ()): Route.LIST_SESSIONS,
+            ("POST", ()): Route.POST_SESSION,
+            ("GET", _ONE): Route.GET_SESSION,
+            ("GET", ("*", "state")): Route.GET_SESSION_STATE,
+            ("GET", ("*", "log")): Route.GET_SESSION_LOG,
+            ("DELETE", _ONE): Route.DELETE_SESSION,
+            ("GET", ("*", "statements")): Route.LIST_STATEMENTS,
+            ("POST", ("*", "statements")): Route.POST_STATEMENT,
+            ("GET", ("*", "statements", "*")): Route.GET_STATEMENT,
+            ("POST", ("*", "statements", "*", "cancel")): Route.CANCEL_STATEMENT,
+        },
+    ),
+    "batches": (
+        "GET, POST, DELETE",
+        {
+            ("GET", ()): Route.LIST_BATCHES,
+            ("POST", ()): Route.POST_BATCH,
+            ("GET", _ONE): Route.GET_BATCH,
+            ("GET", ("*", "state")): Route.GET_BATCH_STATE,
+            ("GET", ("*", "log")): Route.GET_BATCH_LOG,
+            ("DELETE", _ONE): Route.DELETE_BATCH,
+        },
+    ),
     "data": (
         "GET, POST, DELETE, PUT",
         {
@@ -271,8 +315,8 @@ def target(method: str, raw_path: str) -> Target:
 
 def _shape(rest: list[str]) -> _Shape:
     """The path with `*` in the place of names."""
-    if len(rest) == 3 and rest[1] == "objects":
-        return _OBJECT
+    if len(rest) > 2 and rest[1] in ("objects", "statements"):
+        return ("*", rest[1], "*", *rest[3:])
     return ("*", *rest[1:]) if rest else ()
 
 
@@ -336,6 +380,23 @@ NEEDS: dict[Route, str | None] = {
     Route.PAGE_PASS: ANY_USER,
     Route.JDBC: "jobs:start",
     Route.JDBC_BY_SETTING: "jobs:start",
+    Route.LIVY_VERSION: ANY_USER,
+    Route.LIST_SESSIONS: "jobs:read",
+    Route.POST_SESSION: "jobs:start",
+    Route.GET_SESSION: "jobs:read",
+    Route.GET_SESSION_STATE: "jobs:read",
+    Route.GET_SESSION_LOG: "jobs:read",
+    Route.DELETE_SESSION: "jobs:start",
+    Route.LIST_STATEMENTS: "jobs:read",
+    Route.POST_STATEMENT: "jobs:start",
+    Route.GET_STATEMENT: "jobs:read",
+    Route.CANCEL_STATEMENT: "jobs:start",
+    Route.LIST_BATCHES: "jobs:read",
+    Route.POST_BATCH: "jobs:start",
+    Route.GET_BATCH: "jobs:read",
+    Route.GET_BATCH_STATE: "jobs:read",
+    Route.GET_BATCH_LOG: "jobs:read",
+    Route.DELETE_BATCH: "jobs:start",
     Route.LIST_DATA: "data:read",
     Route.POST_DATA: "data:upload",
     Route.DELETE_DATA: "data:delete",

@@ -94,6 +94,7 @@ class SparkObjects:
         if hasattr(QueryStartedEvent, "jobTags"):
             QueryStartedEvent.fromJObject = classmethod(_started_event)
         self.context = SparkContext()
+        self._py_files = list(self.context._python_includes)  # those of spark.submit.pyFiles
         self.session = self._new_session()
 
     def use_code(self, code: str, includes: list[str], *, own_workers: bool) -> None:
@@ -108,7 +109,7 @@ class SparkObjects:
         """A job begins. Its threads work under its group and in its pool from their first call to the JVM on."""
         self._job, self._used = (group, description, pool), False
         self.context.environment.update(self._environment)
-        self.context._python_includes[:] = self._includes
+        self.context._python_includes[:] = self._py_files + self._includes
         pyspark_session._monkey_patch_RDD(self.session)
 
     def leave(self) -> None:

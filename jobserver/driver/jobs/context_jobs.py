@@ -16,6 +16,7 @@ from jobserver.driver.config import DriverConfig
 from jobserver.driver.endpoints.endpoints import Endpoints
 from jobserver.driver.job_process.channel import Channel
 from jobserver.driver.job_process.statements import words_in
+from jobserver.driver.jobs.applications import as_script
 from jobserver.driver.jobs.environment import JobNamedObjects, recipe_of, sealer
 from jobserver.driver.jobs.jvm_jobs import Jars, JvmCall, JvmJob
 from jobserver.driver.jobs.orders import RunnableJob, RunOrder
@@ -41,6 +42,7 @@ from jobserver.driver.spark.shipping import Shipping
 from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_entered
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import BinaryType, SqlQuery
+from jobserver.model.applications import APPLICATION
 from jobserver.model.operations import ENDPOINTS
 from sparkjobserver.api import JobEnvironment
 
@@ -147,6 +149,8 @@ class ContextJobs:
             return self._sql_job(attempt, order, order.sql)
         if order.main_class in ENDPOINTS and not order.binaries:
             return self.endpoints.job(attempt, order)
+        if not order.binaries and order.main_class.startswith(APPLICATION):
+            order = as_script(order, self._config, self._spark)
         if any(binary.type is BinaryType.JAR for binary in order.binaries):
             known = self._jars.session(order.binaries)
             attempt.session = self._session(attempt, known.java)

@@ -99,8 +99,14 @@ def flags_of(config: DriverConfig) -> tuple[str, ...]:
     return (*quick, CLASSES, "-XX:-UseDynamicNumberOfCompilerThreads", *config.java_options)
 
 
-def command(java: Java, config: DriverConfig, archive: tuple[str, ...], properties: Path) -> list[str]:
-    """The whole command line. `archive`: the options to use or make a class-data archive.
+def command(
+    java: Java,
+    config: DriverConfig,
+    archive: tuple[str, ...],
+    properties: Path,
+    program: tuple[str, ...] = ("pyspark-shell",),
+) -> list[str]:
+    """The whole command line. `archive`: the options to use or make a class-data archive. `program`: what SparkSubmit runs.
 
     An archive fits only class paths that begin with its own, so that has nothing of this machine's.
 
@@ -130,7 +136,7 @@ def command(java: Java, config: DriverConfig, archive: tuple[str, ...], properti
         "--properties-file",
         str(properties),
         *(() if config.proxy_user is None else ("--proxy-user", config.proxy_user)),
-        "pyspark-shell",
+        *program,
     ]
 
 

@@ -1,0 +1,59 @@
+"""Holds a request while a part of the cluster is away. Livy's clients bear a slow answer well, and an error badly."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from ha.clock import now, seconds_left
+from jobserver.model.errors import CallerError, OutcomeUnknown, QueueFull, Superseded, Unavailable
+
+T = TypeVar("T")
+FIRST_PAUSE, LONGEST_PAUSE = 0.02, 0.5
+"""Seconds between two tries."""
+
+
+class MaybeAccepted(CallerError):
+    """A POST may have been accepted. That must not be a 5xx, because clients repeat those."""
+
+    http_status = 409
+
+
+class Hold:
+    """The time for which one request may be held, in seconds."""
+
+    def __init__(self, seconds: float) -> None:
+        self._deadline = now() + seconds
+        self._pause = FIRST_PAUSE
+
+    async def pause(self) -> bool:
+        """Waits before the next try; False when the time is over."""
+        if (left := seconds_left(self._deadline)) <= 0:
+            return False
+        await asyncio.sleep(min(self._pause, left))
+        self._pause = min(self._pause * 1.5, LONGEST_PAUSE)
+        return True
+
+    async def until_done(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Repeats the work until it is done. When the time is over, raises OutcomeUnknown if any try did, else the last error."""
+        unknown: OutcomeUnknown | None = None
+        while True:
+            try:
+                return await work()
+            except QueueFull:
+                raise
+            except (Unavailable, Superseded, OutcomeUnknown) as error:
+                unknown = error if isinstance(error, OutcomeUnknown) else unknown
+                if not await self.pause():
+                    raise unknown or error from None
+
+    async def until_accepted(self, write: Callable[[], Awaitable[T]]) -> T:
+        """The same for the write that accepts a POST, which must have a key. Raises MaybeAccepted in place of OutcomeUnknown."""
+        try:
+            return await self.until_done(write)
+        except OutcomeUnknown as error:
+            raise MaybeAccepted(
+                "The database stopped answering, so it is not known whether this request was accepted. Look at the list "
+                "before you send it again."
+            ) from error

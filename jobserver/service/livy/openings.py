@@ -1,0 +1,113 @@
+"""Decides in which context a new session or batch runs, and what its record holds. Pure.
+
+The record's document has `shown` (what answers repeat) and `notes` (first lines of the log). That of a session also has the
+`settings` of its statements, that of a batch its `application` and the most `attempts`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, replace
+from typing import Any
+
+from jobserver.model.applications import Application
+from jobserver.model.errors import BadRequest
+from jobserver.model.launch_spec import LaunchSpec
+from jobserver.model.sessions import Dialect, TimeLimits
+from jobserver.service.sessions import Opening, OwnContext
+
+JOIN = "spark.jobserver.context"
+"""The key of `conf` that names a context which exists."""
+FILES = {
+    "jars": "spark.jars",
+    "pyFiles": "spark.submit.pyFiles",
+    "files": "spark.files",
+    "archives": "spark.archives",
+}
+"""Livy's keys that name files, with Spark's settings for them."""
+MASTER = "launcher.spark.master"
+PACKAGES = "spark.jars.packages"
+_OF_THE_APPLICATION = (
+    "spark.driver.",
+    "spark.executor.",
+    "spark.yarn.",
+    "spark.dynamicAllocation.",
+    "spark.app.",
+)
+"""Settings that clients send out of habit, and that change no result."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """What a client has posted. `application`: only of a batch. `settings`: as those of a context. `join`: a stored name."""
+
+    settings: Mapping[str, str]
+    shown: Mapping[str, Any]
+    name: str | None
+    limits: TimeLimits
+    join: str | None = None
+    proxy_user: str | None = None
+    application: Application | None = None
+    attempts: int = 3
+    notes: tuple[str, ...] = ()
+
+
+def in_own_context(
+    wanted: Wanted, spec: LaunchSpec, usual: LaunchSpec, defaults: Mapping[str, str]
+) -> Opening:
+    """`spec`: of a driver with the wanted settings; `usual`: of the drivers that wait. `defaults`: for contexts of sessions."""
+    settings, application, notes = dict(wanted.settings), wanted.application, list(wanted.notes)
+    if packages := settings.get(PACKAGES):
+        notes.append(f"Spark first fetches these packages, which can take minutes: {packages}")
+    if application is not None and application.is_jar:
+        # the jar starts its own Spark, so the driver that watches over it must take no executors
+        application = replace(
+            application, settings={**settings, MASTER: dict(spec.spark_conf)["spark.master"]}
+        )
+        is_local = dict(usual.spark_conf)["spark.master"].partition("[")[0] == "local"
+        settings = {} if is_local else {MASTER: "local[1]"}
+    elif spec != usual:
+        notes.append(
+            "Its Spark settings differ from those of the waiting drivers, so a new driver is started for it."
+        )
+    if application is None:
+        settings = {**defaults, **settings}
+    own = OwnContext(settings, wanted.proxy_user, adhoc=application is not None)
+    return _opening(replace(wanted, application=application, notes=tuple(notes), settings={}), own)
+
+
+def in_joined_context(wanted: Wanted, name: str, works_for: str | None) -> Opening:
+    """`works_for`: the proxy user of the context. Raises BadRequest for what a running context cannot give."""
+    if wanted.application is not None and wanted.application.is_jar:
+        raise BadRequest(
+            f"A jar's main class starts its own Spark, so it cannot join a context: leave out {JOIN}."
+        )
+    if wanted.proxy_user not in (None, works_for):
+        raise BadRequest(
+            f"Context {name} does not work for {wanted.proxy_user}: leave out proxyUser or {JOIN}."
+        )
+    unused = [
+        key for key in wanted.settings if key.startswith(_OF_THE_APPLICATION) or not key.startswith("spark.")
+    ]
+    settings = {key: value for key, value in wanted.settings.items() if key not in unused}
+    if refused := [key for key in settings if wanted.application or key in (*FILES.values(), PACKAGES)]:
+        raise BadRequest(
+            f"Context {name} runs already, so it cannot get {', '.join(refused)}: leave that out, or {JOIN}."
+        )
+    note = [f"Context {name} runs already, so these have no effect: {', '.join(unused)}."] if unused else []
+    return _opening(
+        replace(wanted, settings=settings, proxy_user=works_for, notes=(*wanted.notes, *note)), name
+    )
+
+
+def _opening(wanted: Wanted, context: str | OwnContext) -> Opening:
+    document: dict[str, Any] = {
+        "shown": {**wanted.shown, "proxyUser": wanted.proxy_user},
+        "notes": list(wanted.notes),
+    }
+    if wanted.application is None:
+        return Opening(
+            Dialect.LIVY, context, wanted.name, {**document, "settings": wanted.settings}, wanted.limits
+        )
+    document |= {"application": asdict(wanted.application), "attempts": wanted.attempts}
+    return Opening(Dialect.BATCH, context, wanted.name, document)

@@ -1,0 +1,50 @@
+"""The states of sessions, statements and batches, in those of Livy's words that all its clients know. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from jobserver.model import ContextRecord, ContextState, JobRecord, JobState
+from jobserver.model.sessions import Ending, Session, loss_of_context
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """A session or batch at one moment. `reason`: why it is `dead` or `killed`, as a sentence."""
+
+    session: Session
+    state: str = "starting"
+    context: ContextRecord | None = None
+    reason: str | None = None
+
+
+def of_session(session: Session, context: ContextRecord | None, *, working: bool) -> Seen:
+    """`working`: one of its statements waits or runs."""
+    reason = session.reason or loss_of_context(session, context)
+    if reason is not None or context is None:
+        return Seen(session, "dead", context, reason)
+    if context.state is ContextState.STOPPING:
+        return Seen(session, "dead", context, f"The session's context {context.name} is being stopped.")
+    if context.state is ContextState.STARTED:
+        return Seen(session, "starting", context)
+    return Seen(session, "busy" if working or context.state is ContextState.RESTARTING else "idle", context)
+
+
+def of_batch(batch: Session, context: ContextRecord | None, job: JobRecord | None) -> Seen:
+    """A batch that runs again after a failover stays `running`."""
+    if job is not None and not job.state.final:
+        return Seen(batch, "starting" if job.state is JobState.QUEUED else "running", context)
+    if job is not None and job.state is JobState.FINISHED:
+        return Seen(batch, "success", context)
+    if job.state is JobState.KILLED if job else batch.ending in (Ending.CLOSED, Ending.KILLED):
+        return Seen(batch, "killed", context, "The batch was killed.")
+    error = (context.error if context and batch.owns_context else None) or (job.error if job else None)
+    why = error.message if error else batch.reason or "it could not be started."
+    return Seen(batch, "dead", context, f"The batch failed: {why}")
+
+
+def of_statement(job: JobRecord) -> str:
+    """One that has failed is `available`, too."""
+    if job.state.final:
+        return "cancelled" if job.state is JobState.KILLED else "available"
+    return "waiting" if job.state is JobState.QUEUED else "running"

@@ -1,0 +1,68 @@
+"""dbt with dbt-fabricspark in its local mode: seeds, views, tables and tests, in a session that it keeps between runs."""
+
+import json
+
+from tests.clients.balancer import Fault
+from tests.clients.cluster import PASSWORD
+
+PROJECT = {
+    "dbt_project.yml": "{name: shop, profile: shop, flags: {send_anonymous_usage_stats: false}}",
+    "seeds/orders.csv": "region,amount,day\nnorth,1,2026-01-01\nnorth,2,2026-01-02\nsouth,4,2026-01-02\n",
+    "models/large.sql": "select * from {{ ref('orders') }} where amount > 1",
+    "models/totals.sql": "{{ config(materialized='table') }} select sum(amount) as total from {{ ref('large') }}",
+    "tests/adds_up.sql": "select sum(total) from {{ ref('totals') }} having not sum(total) <=> 6",
+    "tests/has_days.sql": "select * from {{ ref('large') }} where day is null",
+}
+DBT = """
+import subprocess, sys, pathlib
+
+def dbt(command):
+    subprocess.run([pathlib.Path(sys.executable).with_name("dbt"), command], check=True, stdin=subprocess.DEVNULL)
+"""
+
+
+def write_project(folder, balancer):
+    target = {
+        "type": "fabricspark",
+        "method": "livy",
+        "livy_mode": "local",
+        "livy_url": f"http://ann:{PASSWORD}@{balancer.host}:{balancer.port}",
+        "spark_config": {"name": "dbt"},
+        "lakehouse": "marts",
+        "schema": "marts",
+        "threads": 4,
+        "poll_wait": 1,
+    }
+    files = {**PROJECT, "profiles.yml": json.dumps({"shop": {"target": "ours", "outputs": {"ours": target}}})}
+    for name, text in files.items():
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_text(text)
+
+
+def test_later_runs_find_session_and_tables_after_server_and_driver_died(live, balancer, client, tmp_path):
+    def run(command):
+        shell.run(f"dbt('{command}')")
+        return sorted(
+            each["status"]
+            for each in json.loads((tmp_path / "target/run_results.json").read_text())["results"]
+        )
+
+    write_project(tmp_path, balancer)
+    shell = client("dbt", DO_NOT_TRACK="1")
+    shell.run(DBT)
+    built = run("build")
+    assert built == ["pass"] * 2 + ["success"] * 3
+
+    context = live.get("/jobs?limit=1")[0]["context"]
+    balancer.current = live.owner(context)
+    live.kill_driver(context)
+    live.kill_server(balancer.current)
+    orders = [
+        *(balancer.inject(fault, "GET .*/statements/", seconds=2) for fault in (Fault.REFUSED, Fault.HELD)),
+        *(balancer.inject(fault, "POST .*/statements") for fault in (Fault.FAILED, Fault.CLOSED)),
+    ]
+    assert run("test") == ["pass"] * 2
+    assert all(order.met.is_set() for order in orders)
+    assert run("build") == built
+    assert balancer.requests.count("POST /sessions") == 1
+    assert live.ask("DELETE", f"/sessions/{(tmp_path / 'livy-session-id.txt').read_text()}").status == 200

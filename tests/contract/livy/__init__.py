@@ -1,0 +1,1 @@
+"""What the clients of Apache Livy rely on, asked of servers with fake drivers."""
