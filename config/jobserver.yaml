@@ -10,6 +10,9 @@ server:
   host: 127.0.0.1
   # Port that the server listens on.
   port: 8090
+  # Port for clients of Spark Connect, usually 15002, with the same address, users and TLS as `port`; null:
+  # none.
+  connect_port: null
   # URL at which the other servers reach this one; null: `http://<host>:<port>`, with https if TLS is
   # required.
   advertise: null

@@ -39,9 +39,12 @@ def run(
     mysql: bool = False,
     hdfs: bool = False,
     tls: bool = False,
+    connect_port: int | None = None,
 ) -> int:
     """Runs the cluster. Returns the exit code: 0 if it was asked to end, 1 if every server has ended by itself."""
     base = base_sections(standby, config, drills=drills)
+    if connect_port is not None:
+        base["server"] = {**base.get("server", {}), "connect_port": connect_port}
     plan = Plan(directory, servers, port, base, mysql=mysql, hdfs=hdfs, tls=tls)
     try:
         with ending_signals(), running(plan) as cluster:
@@ -91,6 +94,9 @@ def announce(cluster: LocalCluster) -> None:
     """Prints all addresses."""
     for server in cluster.picture.servers:
         typer.echo(f"{server.id}  {server.url}  (pid {server.pid})")
+    for name, port in cluster.connect_ports.items():
+        tls = ";use_ssl=true" if cluster.plan.tls else ""
+        typer.echo(f"Spark Connect at {name}: sc://localhost:{port}/;context=NAME{tls}")
     if cluster.ca is not None:
         urls = shlex.quote(" ".join(server.url for server in cluster.picture.servers))
         typer.echo(f"For commands: export JOBSERVER_URL={urls} JOBSERVER_CA={shlex.quote(str(cluster.ca))}")

@@ -23,6 +23,7 @@ from jobserver.api.connections import listening
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.daemon import from_settings
 from jobserver.daemon.chores import FolderLimits, chores, clear_disk, remove_ended_checkpoints, retain
+from jobserver.daemon.connect_port import connect_port
 from jobserver.daemon.encryption import plain_warning
 from jobserver.daemon.preloading import preload
 from jobserver.daemon.retention import Pace, Pruner
@@ -123,6 +124,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
                 tls_required=parts.tls.required,
             )
         )
+        await stack.enter_async_context(connect_port(settings, core.service))
         if warning := plain_warning(settings.server):
             log.warning(warning)
         stack.push_async_callback(core.registry.leave)

@@ -11,7 +11,7 @@ import http.client
 import os
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
@@ -89,6 +89,12 @@ class LocalCluster:
     def ca(self) -> Path | None:
         """The file of the authority that clients have to trust; None without TLS. Only after `start`."""
         return None if self._tls is None else self._tls.ca
+
+    @property
+    def connect_ports(self) -> dict[str, int]:
+        """Each server's port for Spark Connect; empty unless `server.connect_port` names the first."""
+        first = (self.plan.base.get("server") or {}).get("connect_port")
+        return {f"s{n + 1}": first + n for n in range(self.plan.servers)} if first else {}
 
     @property
     def zookeeper(self) -> ZooKeeperNode:
@@ -181,6 +187,7 @@ class LocalCluster:
         java = find_java(_java_of(self.plan.base)).command
         ports = {f"s{n + 1}": self.plan.port + n for n in range(self.plan.servers)}
         _refuse_busy(list(ports.values()))
+        _refuse_busy(list(self.connect_ports.values()), "--connect-port", ours=ports.values())
         files.ensure_secret(self.layout)
         self._zookeeper = single(self.layout.zookeeper, free_ports(1)[0])
         self._zookeeper.tls = self._tls = certificates.make(self.layout.tls) if self.plan.tls else None
@@ -366,8 +373,8 @@ def _java_of(base: Mapping[str, Any]) -> Path | None:
     return None if named is None else Path(named)
 
 
-def _refuse_busy(ports: list[int]) -> None:
-    busy = busy_ports(ports)
+def _refuse_busy(ports: list[int], flag: str = "--port", ours: Collection[int] = ()) -> None:
+    busy = busy_ports(ports) or [port for port in ports if port in ours]
     if busy:
         shown = ", ".join(map(str, busy))
-        raise LocalPartFailed(f"Ports in use on {LOOPBACK}: {shown}. Choose others with --port.")
+        raise LocalPartFailed(f"Ports in use on {LOOPBACK}: {shown}. Choose others with {flag}.")

@@ -22,12 +22,14 @@ class BadCertificates(OSError):
     """Files of certificates or of a key cannot be used. The text names them."""
 
 
-def accepting(cert: File, key: File) -> ssl.SSLContext:
-    """The context of the side that listens. Raises BadCertificates."""
+def accepting(cert: File, key: File, protocols: Sequence[str] = ()) -> ssl.SSLContext:
+    """The context of the side that listens. `protocols`: what it offers in the handshake (ALPN). Raises BadCertificates."""
 
     def read() -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(cert, key, password="")  # else a locked key asks at the terminal
+        if protocols:
+            context.set_alpn_protocols(protocols)
         return context
 
     return _Following(read, (cert, key))

@@ -126,16 +126,15 @@ class Endpoints:
             job = await self._jobs.find(job.id)
         return job
 
-    async def end(self, job: JobRecord, error: ErrorInfo | None = None) -> JobRecord:
-        """Ends the job of an operation, with an error or well. Any server may call it, also twice. Raises as `reach`.
+    async def end(self, way: Way, job: JobRecord, error: ErrorInfo | None = None) -> JobRecord:
+        """Ends the job of an operation, with an error or well. Any server may call it, also twice. Raises LinkBroken.
 
-        Returns the job once its end is committed. Tell the client what that says: a kill or a death may have come first.
+        Only the driver that did the work is told: an attempt in the next one has done nothing yet. Returns the job once its end
+        is committed. Tell the client what that says: a kill or a death may have come first.
         """
         told = None if error is None else asdict(error)
         while not job.state.final:
-            way = await self.reach(job.context_id, job.spec.main_class)
-            with contextlib.suppress(LinkBroken):
-                await way.request(Request.END_OPERATION, job_id=job.id, error=told)
+            await way.request(Request.END_OPERATION, job_id=job.id, error=told)
             job = await self._jobs.follow(job, Until.ENDED, now() + WATCH)
         return job
 

@@ -181,6 +181,14 @@ def _others_know_the_address(s: Settings) -> Iterator[str]:
         )
 
 
+def _ports_differ(s: Settings) -> Iterator[str]:
+    if s.server.connect_port == s.server.port:
+        yield (
+            f"server.connect_port and server.port are both {s.server.port}, and Spark Connect needs a port of its own. Set "
+            f"server.connect_port to another, such as 15002."
+        )
+
+
 def _advertised_can_be_reached(s: Settings) -> Iterator[str]:
     given = s.server.advertise
     if given is None:
@@ -259,6 +267,7 @@ RULES: tuple[Callable[[Settings], Iterator[str]], ...] = (
     _tls_is_on_where_it_is_meant,
     _reachable_means_secret,
     _others_know_the_address,
+    _ports_differ,
     _advertised_can_be_reached,
     _drivers_can_be_reached,
     _proxy_users_can_be,

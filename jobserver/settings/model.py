@@ -84,6 +84,8 @@ class ServerSettings(Section):
     """Address that the server listens on; 0.0.0.0: all addresses of the machine. Drivers listen there, too."""
     port: Port = 8090
     """Port that the server listens on."""
+    connect_port: Port | None = None
+    """Port for clients of Spark Connect, usually 15002, with the same address, users and TLS as `port`; null: none."""
     advertise: str | None = None
     """URL at which the other servers reach this one; null: `http://<host>:<port>`, with https if TLS is required."""
     tls_cert: LocalPath | None = None

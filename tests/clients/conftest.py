@@ -21,12 +21,14 @@ SPARK = {"spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1", "spark.sql.
 def shared(tmp_path_factory):
     """The cluster, for fixtures that outlive a test. Its standbys are cold, so clients meet the longest failovers."""
     folder = tmp_path_factory.mktemp("clients")
+    port = free_row(2 * SERVERS)
     settings = {
+        "server": {"connect_port": port + SERVERS},
         "access": {"users_file": str(users_file(folder))},
         "driver": {"spark_conf": SPARK},
         "ha": {"standby": "cold"},
     }
-    plan = Plan(folder, SERVERS, free_row(SERVERS), settings)
+    plan = Plan(folder, SERVERS, port, settings)
     with no_process_left(LocalCluster(plan, prepare_database=upgrade_url)) as cluster:
         yield Shared(cluster)
 

@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from jobserver.client.sync import connection_to, trusting
 from jobserver.local.processes import ProcessId, identify
 from jobserver.local.up import LocalCluster
 
@@ -75,7 +76,7 @@ class Live:
         if server is None and not ids:
             raise NoAnswer("no server runs")
         url = self.cluster.url(server or ids[next(self._turn) % len(ids)])
-        connection = http.client.HTTPConnection(url.removeprefix("http://"), timeout=timeout)
+        connection = connection_to(url, timeout, trusting(self.cluster.ca) if "https:" in url else None)
         data = body.encode() if isinstance(body, str) else body
         try:
             connection.request(method, path, data, {"Content-Type": "text/plain", **(headers or {})})

@@ -73,7 +73,9 @@ async def test_after_a_death_the_way_leads_to_the_next_driver_and_the_operation_
     job = await operation(cluster)
     way = await cluster.other.service.endpoints.admitted(job)
     cluster.driver().kill()
-    assert (await cluster.other.service.endpoints.end(job)).error.error_class == "jobserver.DriverDied"
+    with pytest.raises(LinkBroken):
+        await cluster.other.service.endpoints.end(way, job)
+    assert (await cluster.other.service.endpoints.admitted(job)).error.error_class == "jobserver.DriverDied"
     await until(way.gone.is_set, "the way is gone", 60)
     assert (await reach(cluster)).secret == cluster.driver().record.driver_id != way.secret
 
@@ -100,15 +102,17 @@ async def test_a_sleeper_is_woken_and_the_way_does_not_keep_it_awake(cluster):
 
 async def test_an_operation_waits_for_its_slot_and_any_server_ends_it(cluster):
     here, there = cluster.other.service.endpoints, cluster.first.service.endpoints
-    await here.admitted(first := await operation(cluster))
+    way = await here.admitted(first := await operation(cluster))
     killed, last = await operation(cluster), await operation(cluster)
     waiting = asyncio.create_task(here.admitted(last))
     await cluster.other.jobs.kill(killed.id)
     assert (await here.admitted(killed)).state is JobState.KILLED
     assert not waiting.done()
-    assert (await there.end(first, ErrorInfo("no such table"))).error.message == "no such table"
+    assert (
+        await there.end(await there.admitted(first), first, ErrorInfo("no such table"))
+    ).error.message == "no such table"
     assert await waiting is await reach(cluster)
-    assert [(await one.end(last)).state for one in (here, there)] == [JobState.FINISHED] * 2
+    assert [(await one.end(way, last)).state for one in (here, there)] == [JobState.FINISHED] * 2
 
 
 @pytest.mark.parametrize(

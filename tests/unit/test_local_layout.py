@@ -8,6 +8,7 @@ import yaml
 
 from jobserver.local import layout as files
 from jobserver.local.layout import ClusterPicture, Layout, ServerPicture
+from jobserver.local.ports import free_row
 from jobserver.local.processes import ProcessId
 from jobserver.local.up import LocalCluster, Plan
 from jobserver.local.zookeeper import Peer, zoo_cfg
@@ -152,6 +153,13 @@ def test_a_directory_in_use_by_a_living_up_is_refused_by_name(tmp_path):
     first.stop()
     second._take_directory()
     second.stop()
+
+
+def test_ports_for_spark_connect_that_the_servers_need_for_http_are_refused(tmp_path):
+    port = free_row(3)
+    cluster = cluster_in(tmp_path, servers=2, port=port, base={"server": {"connect_port": port + 1}})
+    with pytest.raises(LocalPartFailed, match=rf"{port + 1}\. Choose others with --connect-port"):
+        cluster.start()
 
 
 def test_busy_ports_are_refused_by_number_and_nothing_is_left_started(tmp_path):

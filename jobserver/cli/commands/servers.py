@@ -68,13 +68,16 @@ def up(
     ] = False,
     hdfs: Annotated[bool, typer.Option("--hdfs", help="Start an HDFS for the checkpoints.")] = False,
     tls: TlsOption = False,
+    connect_port: Annotated[
+        int | None,
+        typer.Option(min=1, max=65500, help="Port of the first server for Spark Connect; the others follow."),
+    ] = None,
 ) -> None:
     """Run a cluster on this machine until Ctrl-C: ZooKeeper and some servers."""
     from jobserver.cli import up
 
-    sys.exit(
-        up.run(directory, servers, port, standby, config, drills=drills, mysql=mysql, hdfs=hdfs, tls=tls)
-    )
+    parts = {"drills": drills, "mysql": mysql, "hdfs": hdfs, "tls": tls}
+    sys.exit(up.run(directory, servers, port, standby, config, connect_port=connect_port, **parts))
 
 
 @app.command()

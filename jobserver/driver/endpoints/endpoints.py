@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from jobserver.driver.endpoints.connect import ConnectEndpoint
 from jobserver.driver.endpoints.forwarded import Forwarded, Listening
 from jobserver.driver.endpoints.jdbc import JdbcEndpoint
 from jobserver.driver.endpoints.names import Names
@@ -16,13 +17,13 @@ from jobserver.driver.jobs.orders import RunOrder
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.threads.jobthreads import RunningAttempt
-from jobserver.model.operations import JDBC, operation_of
+from jobserver.model.operations import CONNECT, JDBC, operation_of
 from jobserver.model.protocol import Refused
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-LISTENING: dict[str, Callable[[Spark, str, Names], Listening]] = {}
+LISTENING: dict[str, Callable[[Spark, str, Names], Listening]] = {CONNECT: ConnectEndpoint}
 """What starts the endpoints that have a port, given the secret that they must ask of their clients."""
 
 

@@ -36,8 +36,11 @@ def sleeps(spark, env, config):
 
 
 @pytest.fixture(scope="package")
-def live(start_cluster: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Live]:
-    with start_cluster(tmp_path_factory.mktemp("kinds"), servers=2, ha={"standby": "cold"}) as running:
+def live(start_cluster: Any, row_of_ports: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Live]:
+    server = {"connect_port": row_of_ports(12) + 10}  # no row of other servers reaches so far
+    with start_cluster(
+        tmp_path_factory.mktemp("kinds"), servers=2, server=server, ha={"standby": "cold"}
+    ) as running:
         yield Live(running)
 
 

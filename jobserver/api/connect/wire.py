@@ -1,0 +1,115 @@
+"""Reads and writes single fields of Protocol Buffers, by their numbers. Pure.
+
+The classes of Spark's messages are a part of pyspark, which a server never imports. It needs only a few fields, and passes
+all others on as they came: also those of a newer Spark.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from jobserver.model.errors import BadRequest
+
+Value = bytes | str | int
+_NUMBER, _BYTES = 0, 2
+_FIXED_SIZES = {1: 8, 5: 4}
+_BROKEN = "This is no message of Spark Connect: it cannot be read as Protocol Buffers."
+
+
+class Message:
+    """The fields of a message, without copies of their bytes. An absent field is empty or 0. Raises BadRequest."""
+
+    def __init__(self, data: bytes | memoryview = b"") -> None:
+        self._data = memoryview(data)
+        self._fields = list(_fields(self._data))
+
+    def __bytes__(self) -> bytes:
+        return bytes(self._data)
+
+    def __contains__(self, field: int) -> bool:
+        return any(number == field for number, _, _ in self._fields)
+
+    def __getitem__(self, field: int) -> Message:
+        """The message in a field."""
+        return Message(self.data(field))
+
+    def data(self, field: int) -> memoryview:
+        """The bytes in a field. Where it comes twice, the last counts."""
+        values = self._values(field)
+        return values[-1] if values else memoryview(b"")
+
+    def each(self, field: int) -> list[Message]:
+        """The messages in a repeated field."""
+        return [Message(value) for value in self._values(field)]
+
+    def text(self, field: int) -> str:
+        """The text in a field."""
+        return str(self.data(field), "utf-8", "replace")
+
+    def texts(self, field: int) -> list[str]:
+        """The texts in a repeated field."""
+        return [str(value, "utf-8", "replace") for value in self._values(field)]
+
+    def flag(self, field: int) -> bool:
+        """The truth value in a field."""
+        return any(self.data(field))
+
+    def choice(self, besides: Collection[int] = ()) -> int:
+        """Which field of a `oneof` is set; 0 if none is. `besides`: fields that are no part of it."""
+        return next((number for number, _, _ in reversed(self._fields) if number not in besides), 0)
+
+    def changed(self, fields: Mapping[int, Value | None]) -> bytes:
+        """The message with other values in these fields. None takes a field out."""
+        kept = [whole for number, _, whole in self._fields if number not in fields]
+        return b"".join([*kept, written(fields)])
+
+    def _values(self, field: int) -> list[memoryview]:
+        return [value for number, value, _ in self._fields if number == field]
+
+
+def written(fields: Mapping[int, Value | None]) -> bytes:
+    """A message with these fields. Put behind another message, it adds them to that."""
+    parts = []
+    for number, value in fields.items():
+        if isinstance(value, int):
+            parts += [_varint(number << 3 | _NUMBER), _varint(value)]
+        elif value is not None:
+            data = value.encode(errors="replace") if isinstance(value, str) else value
+            parts += [_varint(number << 3 | _BYTES), _varint(len(data)), data]
+    return b"".join(parts)
+
+
+def _fields(data: memoryview) -> Iterator[tuple[int, memoryview, memoryview]]:
+    """Of each field: its number, the bytes of its value, and all its bytes."""
+    end = 0
+    while (begin := end) < len(data):
+        tag, start = _read_varint(data, begin)
+        if tag & 7 == _NUMBER:
+            _, end = _read_varint(data, start)
+        elif tag & 7 == _BYTES:
+            size, start = _read_varint(data, start)
+            end = start + size
+        elif tag & 7 in _FIXED_SIZES:
+            end = start + _FIXED_SIZES[tag & 7]
+        else:
+            raise BadRequest(_BROKEN)
+        if end > len(data) or tag < 8:
+            raise BadRequest(_BROKEN)
+        yield tag >> 3, data[start:end], data[begin:end]
+
+
+def _read_varint(data: memoryview, start: int) -> tuple[int, int]:
+    value = 0
+    for index, byte in enumerate(data[start : start + 10]):
+        value |= (byte & 127) << 7 * index
+        if byte < 128:
+            return value, start + index + 1
+    raise BadRequest(_BROKEN)
+
+
+def _varint(value: int) -> bytes:
+    data = bytearray()
+    while value > 127:
+        data.append(value & 127 | 128)
+        value >>= 7
+    return bytes([*data, value])

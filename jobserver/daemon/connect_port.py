@@ -1,0 +1,55 @@
+"""Starts Spark Connect in a server, where the settings ask for it. Other servers import nothing of gRPC."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+from functools import partial
+
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.principals import Everybody, UsersFile
+from jobserver.model import tls
+from jobserver.model.operations import CONNECT
+from jobserver.model.proxy_users import ProxyUsers
+from jobserver.model.sessions import Dialect, Session, TimeLimits
+from jobserver.service.service import Service
+from jobserver.settings import Settings
+
+IDLE = 24 * 3600.0
+"""Seconds without a call after which a session ends."""
+
+
+@contextlib.asynccontextmanager
+async def connect_port(settings: Settings, service: Service) -> AsyncIterator[None]:
+    """Listens at `server.connect_port`, if there is one. Any server may have to end a session. Raises OSError."""
+    service.sessions.on_end(Dialect.CONNECT, partial(_close_in_driver, service))
+    server, api, users = settings.server, settings.api, settings.access.users_file
+    if server.connect_port is None:
+        yield
+        return
+    from jobserver.api.connect.calls import Calls
+    from jobserver.api.connect.port import listening
+
+    principals = Everybody() if users is None else UsersFile(users, tokens=service.tokens)
+    async with listening(
+        Calls(service, principals, ProxyUsers(settings.access.proxy_users), TimeLimits(idle=IDLE)),
+        ApiLimits(max_body=api.max_body, max_config=api.max_config),
+        server.host,
+        server.connect_port,
+        api.max_connections,
+        tls.accepting(server.tls_cert, server.tls_key, ["h2"])
+        if server.tls_cert and server.tls_key
+        else None,
+        tls_required=server.tls_required,
+    ):
+        yield
+
+
+async def _close_in_driver(service: Service, session: Session) -> None:
+    """Only where the session has arrived in the present driver: a sleeping context is not woken."""
+    context = await service.store.context(session.context_id)
+    if context is None or context.state.final or context.driver is None:
+        return
+    if await service.sessions.entry(session, context.driver.driver_id):
+        way = await service.endpoints.reach(context.id, CONNECT)
+        await way.ask(do="close", session=session.id)

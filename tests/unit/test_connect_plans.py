@@ -1,0 +1,108 @@
+"""What a server reads in the messages of Spark Connect."""
+
+import contextlib
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from jobserver.api.connect import messages, plans
+from jobserver.api.connect.plans import Catalog, Command
+from jobserver.api.connect.steps import Step, loss_sentence, losses
+from jobserver.api.connect.wire import Message, written
+from jobserver.model.errors import BadRequest, SettingsRefused
+from jobserver.settings import settings_of
+from tests.fakes.spark_connect import nested
+
+
+def command(kind, value=b""):
+    return Message(nested(3, 2, kind, value=value))
+
+
+def sql(text):
+    return command(Command.SQL_COMMAND, nested(6, 10, 1, value=text))
+
+
+def catalog(kind):
+    return Message(nested(3, 1, 200, kind, 1, value="v"))
+
+
+@pytest.mark.parametrize(
+    ("plan", "effect", "subject"),
+    [
+        (sql("select 1"), "query", None),
+        (sql("with a as (select 1) insert into t select * from a"), "write", None),
+        (sql("-- why\n/* so */ CREATE OR REPLACE TEMPORARY VIEW `My v` AS select 1"), "state", "view my v"),
+        (sql("create temp view v(a) as select 1"), "state", "view v"),
+        (sql("create global temp view v as select 1"), "write", None),
+        (sql("drop view if exists v"), "write", "view v"),
+        (sql("drop view if exists shop.v"), "write", None),
+        (sql("set fs.key = secret"), "state", '"set fs.key"'),
+        (sql("alter view v rename to w"), "write", 'what "alter view v rename to w" may have changed in it'),
+        (command(Command.SQL_COMMAND, written({1: "use shop"})), "state", '"use shop"'),
+        (command(Command.SQL_COMMAND, nested(6, 41, 1, 10, 1, value="select 1")), "query", None),
+        (command(Command.SQL_COMMAND), "write", None),
+        (command(Command.CREATE_DATAFRAME_VIEW, written({2: "v"})), "state", "view v"),
+        (command(Command.CREATE_DATAFRAME_VIEW, written({2: "v", 3: True})), "write", None),
+        (command(Command.REGISTER_FUNCTION, written({1: "twice"})), "state", "function twice"),
+        (command(Command.WRITE_OPERATION), "write", None),
+        (command(999), "write", None),
+        (catalog(Catalog.DROP_TEMP_VIEW), "state", "view v"),
+        (catalog(4), "query", None),
+        (catalog(999), "write", None),
+        (Message(nested(3, 1, 8, 1, 10, 1, value="insert into t values (1)")), "write", None),
+    ],
+)
+def test_a_plan_is_a_write_unless_it_is_known_to_be_none_and_no_write_is_repeated(plan, effect, subject):
+    meaning = plans.meaning(plan)
+    assert (meaning.effect, meaning.step and meaning.step.subject) == (effect, subject)
+    assert meaning.is_job or effect == "query"
+    if meaning.step and meaning.step.repeatable:
+        assert plans.meaning(Message(plans.repetition(meaning.step, plan))).effect == "state"
+
+
+def test_the_job_of_a_dataframe_names_what_it_reads():
+    assert (
+        plans.meaning(Message(nested(3, 1, 8, 1, 4, 1, 2, 1, 1, value="sales"))).text == "DataFrame of sales"
+    )
+
+
+def test_a_streaming_query_is_a_loss_unless_its_client_has_stopped_it():
+    start = plans.meaning(command(Command.WRITE_STREAM_OPERATION_START))
+    started = plans.step_done(start, [Message(nested(8, 1, 1, value="q"))])
+    stop = command(Command.STREAMING_QUERY_COMMAND, nested(1, 1, value="q") + written({5: True}))
+    assert losses([(1, started, None)]) == {"1": "streaming query q"}
+    assert losses([(1, started, None), (2, plans.meaning(stop).step, None)]) == {}
+
+
+def test_what_was_replaced_is_no_loss_and_many_losses_are_counted():
+    assert losses([(1, Step("view v"), "gone"), (2, Step("view v"), None)]) == {}
+    assert "without a, b, c, d, e, f, g, h and 2 more:" in loss_sentence(list("abcdefghij"))
+
+
+@pytest.mark.parametrize(
+    ("fields", "meant"),
+    [({}, True), ({5: "tag"}, True), ({5: "id"}, False), ({6: "id"}, True), ({6: "tag"}, False)],
+)
+def test_an_interrupt_means_all_operations_those_with_a_tag_or_one(fields, meant):
+    assert messages.interrupts(Message(written(fields)), "id", ["tag"]) == meant
+
+
+@given(
+    st.dictionaries(st.integers(2, 2**20), st.binary(max_size=300) | st.integers(0, 2**64 - 1), max_size=5)
+)
+def test_fields_that_are_not_changed_pass_as_they_came(fields):
+    others = written(fields) + b"\x11" + bytes(8) + b"\x1d" + bytes(4)
+    assert Message(written({1: "old"}) + others).changed({1: "new"}) == others + written({1: "new"})
+
+
+@given(st.integers(1, 20), st.binary(max_size=12))
+def test_any_bytes_have_a_meaning_or_are_a_bad_request(kind, data):
+    with contextlib.suppress(BadRequest):
+        assert plans.meaning(command(kind, data)).effect in ("query", "state", "write")
+
+
+def test_the_port_is_closed_unless_asked_for_and_cannot_be_that_of_http():
+    assert settings_of({}).server.connect_port is None
+    with pytest.raises(SettingsRefused, match="needs a port of its own"):
+        settings_of({"server": {"connect_port": 8090}})
