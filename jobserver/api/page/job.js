@@ -3,7 +3,7 @@
 import { action } from "./dialogs.js";
 import { fill, h, update } from "./dom.js";
 import { problem, Refusal } from "./errors.js";
-import { moment, parse, path, textOf, withQuery } from "./format.js";
+import { moment, parse, path, withQuery } from "./format.js";
 import { hasEnded, killButton, reusedPill, timeTaken, titleOf } from "./jobs.js";
 import { jobOutput } from "./output.js";
 import { PARQUET } from "./queries.js";
@@ -14,6 +14,7 @@ import { may } from "./user.js";
 import { card, code, heading, nothing, pill, row, save, soft, toneOf, warning } from "./widgets.js";
 
 const LONGEST_RESULT = 4_000_000;
+const SQL_TYPES = { byte: "tinyint", short: "smallint", integer: "int", long: "bigint" };
 
 export async function jobView({ id, signal }) {
   const address = path`jobs/${id}`;
@@ -128,11 +129,12 @@ function moveOf({ state, attempt, server, at, reason }) {
   );
 }
 
-function outcomeOf({ jobId, status, result, tooLong }) {
+function outcomeOf({ jobId, classPath, status, result, tooLong }) {
   if (status !== "FINISHED")
     return card(status === "ERROR" ? "Error" : "Killed", problem(new Refusal(result ?? "No reason is known.")));
   if (result === undefined && !tooLong) return card("Result", nothing("The result is no longer kept."));
-  const body = tooLong ? nothing("The result is too large to show here.") : resultOf(result);
+  const shown = classPath === "livy statement" ? outputOf : resultOf;
+  const body = tooLong ? nothing("The result is too large to show here.") : shown(result);
   return card(
     "Result",
     h("div.stack", body),
@@ -140,11 +142,15 @@ function outcomeOf({ jobId, status, result, tooLong }) {
   );
 }
 
+/** What a Livy statement has answered, under its media type. */
+function outputOf({ "text/plain": text, "image/png": picture, "application/json": json, ...other }) {
+  if (picture) return h("img", { src: `data:image/png;base64,${picture}`, alt: "Its picture", style: "max-width: 100%" });
+  if (!Array.isArray(json?.schema?.fields)) return resultOf(text ?? json ?? other);
+  const schema = json.schema.fields.map(({ name, type }) => ({ name, type: SQL_TYPES[type] ?? type?.type ?? type }));
+  return resultOf({ schema, rows: json.data });
+}
+
 function resultOf(result) {
-  const [kind, ...more] = Object.keys(result?.constructor === Object ? result : {});
-  if (kind === "text/plain" && !more.length) return code(textOf(result[kind])); // these two are outputs of notebooks
-  if (kind === "image/png" && !more.length)
-    return h("img", { src: `data:image/png;base64,${result[kind]}`, alt: "The statement's picture", style: "max-width: 100%" });
   const isFrame = result?.schema?.every?.((column) => column?.name && column.type) && result.rows?.every?.(Array.isArray);
   if (!isFrame) return code(typeof result === "string" ? result : JSON.stringify(result, null, 2));
   return [result.truncated && warning("The query has more rows than this job has kept."), rowsView(result)];

@@ -12,7 +12,6 @@ const TITLES = new Map([
   ["sql", "SQL query"],
   ["livy statement", "Livy statement"],
   ["livy session end", "End of a Livy session"],
-  ["livy batch", "Livy batch"],
   ["jdbc statement", "JDBC statement"],
   ["connect operation", "Spark Connect operation"],
 ]);

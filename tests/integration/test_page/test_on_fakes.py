@@ -12,13 +12,12 @@ from jobserver.api import ApiLimits
 from jobserver.api.requests.principals import UsersFile
 from jobserver.model.drills import Check, Score, Scorecard, Verdict
 from jobserver.model.proxy_users import ProxyUsers
-from jobserver.model.sessions import Dialect
-from jobserver.model.users import Caller, PasswordHash
-from jobserver.service.sessions import Opening
+from jobserver.model.users import PasswordHash
 from test_page.tab import PASSWORD, shows, there_are
 from tests.contract.conftest import served
 from tests.fakes.cluster import until
 from tests.fakes.driver import FakeDriver
+from tests.fakes.known_jobs import KnownJobs
 from tests.fakes.one_server import one_server
 
 ATTEMPTS = """async (server) => {
@@ -139,18 +138,26 @@ async def test_the_query_box_aims_at_the_context_that_was_meant(behind, new_tab,
         await tab.page.goto("about:blank")  # the server is about to close
 
 
-async def test_a_session_leads_to_its_statement_and_is_ended_with_it(rest, behind, new_tab):
-    context, sessions = await rest.context(), behind.service.sessions
-    session = await sessions.open(Caller("ann"), Opening(Dialect.LIVY, context, "<b>notes</b>"))
-    path = f"/jobs?cp={await rest.upload()}&mainClass=contract_jobs.Sleeping&context={context}"
-    job = (await rest("POST", path, '{"code": "sales.count()"}')).json["jobId"]
-    await sessions.append(session, {}, job_id=job)
+async def test_a_session_leads_to_its_statement_and_is_ended_with_it(rest, behind, new_tab, monkeypatch):
+    monkeypatch.setattr(KnownJobs, "_on_run", FakeDriver._on_run)  # which knows statements
+    context = await rest.context()
+    await rest(
+        "POST",
+        "/sessions",
+        json.dumps({"name": "<b>notes</b>", "conf": {"spark.jobserver.context": context}}),
+    )
+    for kind, code in (("sql", "select 1"), ("pyspark", "hold")):
+        await rest("POST", "/sessions/1/statements", json.dumps({"kind": kind, "code": code}))
+    job, query = (await rest("GET", "/clients/livy-1")).json["jobs"]
     tab = await new_tab(f"{rest.base}/#/sessions")
-    await shows(tab.row("livy-1"), "<b>notes</b>", "Livy", "ann", context, "1 job")
+    await shows(tab.row("livy-1"), "<b>notes</b>", "Livy", "anonymous", context, "1 job")
     await tab.picture("sessions")
     await tab.follow("livy-1")
-    await tab.follow(job)
-    await shows(tab.card("Statement"), "sales.count()")
+    await tab.follow(query)
+    await shows(tab.card("Statement"), "select 1")
+    await shows(tab.main, "Livy statement")
+    await tab.cells("select 1")
+    await tab.picture("statement")
     await there_are(0, tab.page.get_by_role("link", name="Edit and run again"))
     await tab.follow("livy-1")
     await tab.click("End")
