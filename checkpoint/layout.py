@@ -6,6 +6,8 @@
     <context>/progress/<job>/<attempt>-<seq>/…    saved progress above 64 KiB
     <context>/streaming/<name>/…                  what Spark keeps of a streaming query
     <context>/queries/<epoch>-<seq>               frequent queries, for standbys to rehearse
+    <context>/cells/<session>/<epoch>-<seq>       what a Livy session has saved; beside them, the catalog
+    <context>/warehouse/tables/…                  files of the tables in that catalog
     binaries/<sha256>   data/<name>               uploaded code; data files
     results/<job>/<attempt>/<start>               large results
     logs/<job>/<attempt>/<start>                  output of jobs
@@ -167,6 +169,15 @@ def queries_folder(context_id: str) -> str:
 def streaming_path(name: str) -> str:
     """Where Spark keeps the state of a streaming query, relative to the context's folder. Never swept while the context lives."""
     return f"streaming/{component(name)}"
+
+
+def cells_path(key: str) -> str:
+    """Where the saved state of a Livy session or of the catalog lies, relative to the context's folder."""
+    return f"cells/{component(key)}"
+
+
+TABLES = "warehouse/tables"
+"""Where the files of a saved catalog's tables lie, relative to the context's folder."""
 
 
 def in_context(context_id: str, relative: str) -> str:

@@ -51,6 +51,7 @@ from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.driver.threads.killing import Killer
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import AttemptOutcome, AttemptRef, ObjectOrder
+from jobserver.model.cells import SAVED
 from jobserver.model.progress import progress_fields
 from jobserver.model.protocol import Event, Message, Refused, outcome_message
 from jobserver.model.stored_results import INLINE_LIMIT
@@ -379,6 +380,8 @@ class Driver:
         """The owner has committed the outcome: forget it. `ended`: the job has no later attempt, so forget its saved progress."""
         self.attempts.ack(ref)
         journal = self.journal
+        if ref.job_id.startswith(SAVED):  # an owner of release 190e955 takes it for a job that has ended
+            return
         if ended and journal is not None and journal.progress_of(ref.job_id) is not None:
             self._background.submit(lambda: journal.commit(Changes(forget=(ref.job_id,))))
 

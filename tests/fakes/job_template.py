@@ -4,10 +4,12 @@ import importlib.util
 import os
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 from pyspark.sql import DataFrame
 
 from jobserver.driver.job_process import process, template
+from jobserver.driver.job_process.cells import session
 
 
 class NoSpark:
@@ -32,6 +34,26 @@ class NoSpark:
 
     def join_session(self, key):
         self.session = f"session {key}"
+
+
+class NoSessionSpark:
+    """Stands for `spark_session.SessionSpark`."""
+
+    def __init__(self, *_):
+        self.given = {"spark": "session"}
+        self.values = SimpleNamespace(reduced=lambda value: None, reads=[])
+
+    def begin(self, order):
+        pass
+
+    def limit(self):
+        return 4 * 2**20
+
+    def save(self, saving):
+        pass
+
+    def restore(self, items, parts):
+        return []
 
 
 class Chance:
@@ -61,4 +83,5 @@ if __name__ == "__main__":
     if importlib.util.find_spec("numpy") is None:
         sys.modules["numpy.random"] = Chance()
     process.SparkObjects = NoSpark
+    session.SessionSpark = NoSessionSpark
     template.main()

@@ -197,13 +197,23 @@ public final class JobPlaces {
         /** Shows a shared DataFrame in SQL, until the job ends. A view that the job has made under that name stays. */
         public synchronized void show(String name, String key, SparkSession session) throws Exception {
             String shown = System.identityHashCode(session) + " " + name;
-            boolean theirs = this.views.containsKey(shown);
-            if (!theirs && PooledSession.hasView(call(session, "sessionState"), name)) {
-                return;
-            }
-            if (!key.equals(this.views.put(shown, key))) {
+            Object state = call(session, "sessionState");
+            boolean stale = this.shows(name, session) && !key.equals(((Object[]) this.views.get(shown))[0]);
+            if (stale || PooledSession.view(state, name) == null) {
                 this.frame(key, session).createOrReplaceTempView("`" + name.replace("`", "``") + "`");
+                this.views.put(shown, new Object[] {key, PooledSession.view(state, name)});
             }
+        }
+
+        /** Whether the view of that name is one that `show` has made. The job may have replaced or dropped it since. */
+        public synchronized boolean shows(String name, SparkSession session) throws Exception {
+            Object[] made = (Object[]) this.views.get(System.identityHashCode(session) + " " + name);
+            return made != null && made[1] == PooledSession.view(call(session, "sessionState"), name);
+        }
+
+        /** A new object of a class that the driver has shared. */
+        public Object make(String key, List given) throws Exception {
+            return ((Class) this.places.shared(key)).getConstructors()[0].newInstance(given.toArray());
         }
 
         public Object shared(String key) {
@@ -256,10 +266,11 @@ public final class JobPlaces {
         }
 
         /** Removes a view that `show` has made, because there is no such named object any more. */
-        public synchronized void hide(String name, SparkSession session) {
-            if (this.views.remove(System.identityHashCode(session) + " " + name) != null) {
+        public synchronized void hide(String name, SparkSession session) throws Exception {
+            if (this.shows(name, session)) {
                 session.catalog().dropTempView(name);
             }
+            this.views.remove(System.identityHashCode(session) + " " + name);
         }
 
         /** The names of the views that `show` has made in the job's session. */

@@ -55,9 +55,10 @@ public final class PooledSession {
         throw new IllegalStateException("this Spark has no setActiveSession");
     }
 
-    /** Whether a session with this state has a temporary view of that name. */
-    public static boolean hasView(Object state, String name) {
-        return ((SessionState) state).catalog().getTempView(name).isDefined();
+    /** The temporary view of that name in a session with this state, or null. */
+    public static Object view(Object state, String name) {
+        scala.Option found = ((SessionState) state).catalog().getRawTempView(name);
+        return found.isDefined() ? found.get() : null;
     }
 
     /** Drops the views of these names, and says what else the job has changed; empty if nothing. */

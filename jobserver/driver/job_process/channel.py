@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import select
 import socket
 import struct
 from typing import Any
@@ -41,6 +42,12 @@ class Channel:
         """The next message."""
         text_size, data_size = _HEAD.unpack(self._taken(_HEAD.size))
         return json.loads(self._taken(text_size)), self._taken(data_size)
+
+    def has_news(self, seconds: float) -> bool:
+        """Whether a message begins to arrive, or the connection ends, within so many seconds."""
+        waiting = select.poll()
+        waiting.register(self.socket, select.POLLIN)
+        return bool(self._read or waiting.poll(seconds * 1000))
 
     def _taken(self, size: int) -> bytes:
         while len(self._read) < size:

@@ -17,12 +17,12 @@ _KEEPING_WORDS = frozenset({"add", "jar", "jars", "file", "files", "archive", "a
 
 
 class NamedFrames:
-    """Replaces those methods of PySpark through which jobs name tables and add files."""
+    """Replaces those methods of PySpark through which jobs name tables and add files. `shown`: the names that were used."""
 
     def __init__(self, spark: SparkObjects, driver: Driver) -> None:
         self._spark = spark
         self._driver = driver
-        self._shown: set[str] = set()
+        self.shown: set[str] = set()
         self._replace_queries()
         self._replace_adding()
 
@@ -31,9 +31,9 @@ class NamedFrames:
         found = self._driver.ask("frames", words=sorted(words))["frames"]
         for word, key in found.items():
             self._spark.place.show(word, key, session._jsparkSession)
-        for word in (self._shown & words) - found.keys():
+        for word in (self.shown & words) - found.keys():
             self._spark.place.hide(word, session._jsparkSession)
-        self._shown = self._shown - words | found.keys()
+        self.shown = self.shown - words | found.keys()
 
     def tell_of_views(self) -> None:
         """In a session that jobs share: tell the driver when the job makes a view, which then shows no named object any more."""

@@ -95,6 +95,11 @@ class JobProcess:
 
     def _run(self, order: Message) -> bool:
         """Run a job. Returns whether another may run in this process."""
+        if order.get("t") == "session":
+            from jobserver.driver.job_process.cells import session  # only Livy sessions need it
+
+            session.serve(self._control, self._spark, self._frames, order)
+            return False
         streams = sys.stdout, sys.stderr
         self._prepare(order)
         self._spark.begin(order["group"], f"job {order['job_id']}", order["pool"])

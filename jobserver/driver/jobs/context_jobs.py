@@ -11,6 +11,7 @@ from typing import Any
 
 from checkpoint.errors import Missing
 from checkpoint.manifest import Kind
+from jobserver.driver.cells.sessions import Sessions
 from jobserver.driver.code.uploads import Source, Uploads
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.endpoints.endpoints import Endpoints
@@ -43,6 +44,7 @@ from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_ent
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import BinaryType, SqlQuery
 from jobserver.model.applications import APPLICATION
+from jobserver.model.cells import CELL, CLOSING
 from jobserver.model.operations import ENDPOINTS
 from sparkjobserver.api import JobEnvironment
 
@@ -91,6 +93,9 @@ class ContextJobs:
         self._reuse: Reuse | None = None
         self.repeats = Repeats()
         self.endpoints = Endpoints(spark, lambda: self.served.registry, self._enter)
+        self.kinds: dict[str, Callable[[RunningAttempt, RunOrder], RunnableJob]] = {}
+        """Jobs that have neither an upload nor a query, by their main class."""
+        self.kinds |= dict.fromkeys(ENDPOINTS, self.endpoints.job)
         self.streaming = StreamingJobs()
         settings, values = dict(spark.context.getConf().getAll()), config.dir / "values"
         self.processes = JobProcesses(spark, values, settings, self._answer)
@@ -123,6 +128,15 @@ class ContextJobs:
         self._served = Served(served.registry, served.journal, served.epoch, served.report, shared)
         self._names.find = _frame_finder(served.registry)
         self._python.context = facts_of(settings, SESSION if shared else "")
+        self.sessions = Sessions(
+            self._config,
+            self._spark,
+            self.processes,
+            served.registry,
+            served.journal,
+            self._python.context.paths,
+        )
+        self.kinds |= {CELL: self.sessions.cell, CLOSING: self.sessions.closing}
         # in a shared session any job may change what a text means, by its views, functions and settings
         if shared is None and (memory := memory_for_answers(settings)):
             folder = served.folder.url("objects") if served.folder else None
@@ -145,12 +159,14 @@ class ContextJobs:
     def job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         """Load the ordered job, or begin it in its process. Raises LoadRefused."""
         served, limit = self.served, self._config.result_limit
+        if self.sessions.catalog_waits:
+            self.sessions.restore_catalog()
         if order.sql is not None:
             return self._sql_job(attempt, order, order.sql)
-        if order.main_class in ENDPOINTS and not order.binaries:
-            return self.endpoints.job(attempt, order)
         if not order.binaries and order.main_class.startswith(APPLICATION):
             order = as_script(order, self._config, self._spark)
+        if not order.binaries and order.main_class in self.kinds:
+            return self.kinds[order.main_class](attempt, order)
         if any(binary.type is BinaryType.JAR for binary in order.binaries):
             known = self._jars.session(order.binaries)
             attempt.session = self._session(attempt, known.java)
@@ -171,7 +187,10 @@ class ContextJobs:
         return [
             *unsaved.phrases({"named objects with strategy none": unkept}),
             *(unsaved.in_session(self._spark, shared) if shared else ()),
-            *unsaved.in_catalog(self._spark, self._config.dir, self._jars.views),
+            *unsaved.in_catalog(
+                self._spark, self._config.dir, self._jars.views, self.sessions.saved_catalog()
+            ),
+            *unsaved.phrases({"names of Livy sessions that are not saved": self.sessions.unsaved()}),
             *unsaved.in_caches(self._spark, frames, rdds),
         ]
 
@@ -237,7 +256,7 @@ class ContextJobs:
 
     def _frames(self, attempt: RunningAttempt, words: list[str]) -> dict[str, str]:
         """The keys of the named DataFrames that words of an SQL text mean. In a shared session they are made views here."""
-        if self.served.shared is not None:
+        if self.served.shared is not None and attempt.process is not None:  # cells have their own session
             self._session(attempt, shared=self.served.shared).mirror(words)
             return {}
         found = {word: self.served.registry.find_frame(word) for word in words}

@@ -37,6 +37,7 @@ class RunOrder:
     result_format: ResultFormat = ResultFormat.JSON
     awaited: bool = True
     reuse: bool = True
+    in_turn: bool = False
 
 
 class RunnableJob(Protocol):
@@ -66,6 +67,7 @@ def run_order(message: Message) -> RunOrder:
             ResultFormat(message.get("result_format", ResultFormat.JSON)),
             message.get("awaited") is not False,
             message.get("reuse") is not False,
+            "in_turn" in message,
         )
     except (KeyError, TypeError, ValueError) as error:
         raise ProtocolError(f"a run request lacks or misnames a field: {error!r}") from error

@@ -108,6 +108,10 @@ class Journal:
         """The acknowledged progress of a job."""
         return self._writer.contents().progress.get(job_id)
 
+    def progress_keys(self) -> list[str]:
+        """All that `progress_of` knows."""
+        return list(self._writer.contents().progress)
+
     def next_progress_path(self, job_id: str, attempt: int) -> str:
         """See CheckpointWriter."""
         return self._writer.next_progress_path(job_id, attempt)

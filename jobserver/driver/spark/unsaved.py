@@ -35,8 +35,8 @@ def streams(spark: Spark) -> list[str]:
     return [query.name() or query.id().toString() for query in queries]
 
 
-def in_catalog(spark: Spark, folder: Path, our_views: Collection[str]) -> list[str]:
-    """What all sessions see. `folder`: the driver's; `our_views`: global views that show named objects."""
+def in_catalog(spark: Spark, folder: Path, our_views: Collection[str], saved: Collection[str]) -> list[str]:
+    """What all sessions see, but for the `saved` names. `folder`: the driver's; `our_views`: those that show named objects."""
     state = spark.root._jsparkSession.sharedState()
     views = {name.lower() for name in _each(state.globalTempViewManager().listViewNames("*"))}
     found = {"global views": views - {name.lower() for name in our_views}, "added files": spark.added.names}
@@ -49,7 +49,7 @@ def in_catalog(spark: Spark, folder: Path, our_views: Collection[str]) -> list[s
         found["functions"] = {
             f"{one}.{name}" for one in databases for name in _each(catalog.listFunctions(one, "*"))
         }
-    return phrases(found)
+    return phrases({kind: names.difference(saved) for kind, names in found.items()})
 
 
 def in_session(spark: Spark, shared: SharedSession) -> list[str]:

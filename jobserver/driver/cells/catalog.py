@@ -1,0 +1,117 @@
+"""Saves the catalog of a context that has Livy sessions, and brings it back in the next driver.
+
+Without a metastore, Spark keeps databases, tables and views in the driver's memory, and their files in its folder. From the
+first cell on, new tables have their files in the context's checkpoint, unless the context names a warehouse. The definitions are
+saved after each cell, with those that other jobs have made until then.
+"""
+
+from __future__ import annotations
+
+import logging
+import uuid
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from checkpoint import layout
+from jobserver.driver.cells.store import StateStore
+from jobserver.driver.job_process.cells.definitions import Definitions
+from jobserver.driver.job_process.cells.saved import ALL, Loss, Saving
+from jobserver.driver.job_process.statements import words_in
+from jobserver.driver.jvm import java_classes
+from jobserver.driver.objects.journal import Journal
+from jobserver.driver.spark.root import Spark
+from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.model import ErrorInfo
+
+log = logging.getLogger(__name__)
+
+KEY = "catalog"
+LIMIT = 256 * 2**20
+"""Most bytes of all definitions."""
+
+
+class Catalog:
+    """Thread-safe. `folder`: the driver's. `is_named`: whether a name is that of a named object. Methods raise CheckpointError.
+
+    After `use`: `java_class` is the class Definitions, `warehouse` the URL for new databases if it is not Spark's own, and
+    `lost` what has not come back.
+    """
+
+    def __init__(
+        self, spark: Spark, folder: Path, journal: Journal | None, is_named: Callable[[str], bool]
+    ) -> None:
+        self._spark = spark
+        self._folder = folder
+        self._journal = journal
+        self._is_named = is_named
+        self._thread = UnkillableThreads(
+            "catalog", 1
+        )  # the kill of a job must not look like a table that cannot be read
+        self._definitions: Definitions | None = None
+        self.store = StateStore(journal, KEY)
+        self.java_class: Any = None
+        self.warehouse: str | None = None
+        self.lost: list[Loss] = []
+
+    def use(self) -> None:
+        """Bring the catalog back, unless this driver has done so."""
+        if self._definitions is None:
+            self._thread.submit(self._restore).result()
+
+    def save(self) -> None:
+        """Seal what has changed. Does nothing before `use`."""
+        self._thread.submit(self._save).result()
+
+    def explained(self, error: ErrorInfo) -> ErrorInfo:
+        """The error of a cell. If Spark has missed something that was lost, it says so, once."""
+        first_line = error.message.partition("\n")[0]
+        if not self.lost or not any(word in first_line for word in ("_NOT_FOUND]", "[UNRESOLVED_ROUTINE]")):
+            return error
+        told = self._thread.submit(lambda: self._take_lost(words_in(first_line))).result()
+        return replace(error, message=" ".join([*(one.sentence for one in told), error.message]))
+
+    def _take_lost(self, words: set[str]) -> list[Loss]:
+        told = [one for one in self.lost if one.kind == ALL or one.name.rpartition(".")[2].lower() in words]
+        self.lost = [one for one in self.lost if one not in told]
+        return told
+
+    def _restore(self) -> None:
+        if self._definitions is not None:
+            return
+        saved, parts = self.store.load()
+        context = self._spark.context
+        plans = java_classes.compiled(context, "SavedPlans")
+        self.java_class = java_classes.compiled(context, "Definitions", plans.getClassLoader())
+        session = self._spark.root._jsparkSession
+        java = java_classes.new(
+            context, self.java_class, session, None, context.pythonExec, str(self._folder)
+        )
+        definitions = Definitions(java, lambda kind, name: kind == "global view" and self._is_named(name))
+        self.lost = [*saved.lost, *saved.unsaved, *definitions.restore(saved.items, parts)]
+        for one in self.lost:
+            log.warning("%s", one.sentence)
+        self._move_warehouse(java)
+        self._definitions = definitions
+
+    def _move_warehouse(self, java: Any) -> None:
+        settings = self._spark.root.conf
+        in_memory = settings.get("spark.sql.catalogImplementation") == "in-memory"
+        ours = f"/{self._folder.name}/warehouse"
+        if self._journal is not None and in_memory and settings.get("spark.sql.warehouse.dir").endswith(ours):
+            self.warehouse = self._journal.folder.url_to_write(layout.TABLES)
+            strays, aside = list(java.strays(self.warehouse)), f"{self.warehouse}-left-{uuid.uuid4().hex[:8]}"
+            # checked after the listing: else they could be the tables of a later driver
+            for path in strays if self._journal.check() is None else ():
+                log.warning("%s belongs to no saved table, and is moved to %s", path, aside)
+                java.move(f"{self.warehouse}/{path}", f"{aside}/{path}")
+            java.moveDefault(self.warehouse)
+
+    def _save(self) -> None:
+        if self._definitions is not None:
+            saving = Saving(LIMIT, self.store.stored)
+            self._definitions.save(saving)
+            saved = saving.finish(self.lost)
+            self.lost = saved.lost
+            self.store.save(saved, saving.parts)

@@ -1,0 +1,40 @@
+"""The answer of an SQL cell in Livy's form: Spark's schema, and all rows as arrays."""
+
+from __future__ import annotations
+
+import decimal
+import math
+import sys
+from itertools import islice
+from typing import Any
+
+from jobserver.driver.job_process import times
+from jobserver.driver.job_process.cells.interpreter import too_large
+from jobserver.driver.job_process.frames import CHUNK
+from jobserver.driver.job_process.results import to_json
+
+
+def answer_of(frame: Any, limit: int) -> str:
+    """The answer as JSON. No row is left out: over `limit` bytes it raises ResultTooLarge."""
+    # a partition at a time, so that a table of any size ends at the limit; see `frames.py` for why through the RDD
+    rows = iter(frame.collect() if frame.isLocal() else frame.rdd.toLocalIterator())
+    shown, texts, size = times.shown(frame), [], 0
+    while chunk := list(islice(rows, CHUNK)):
+        texts.append(_text(shown(chunk))[1:-1])
+        size += len(texts[-1])
+        if size > limit:
+            raise too_large(limit)
+    return f'{{"application/json":{{"schema":{frame.schema.json()},"data":[{",".join(texts)}]}}}}'
+
+
+def _text(value: Any) -> str:
+    """As in other results, but decimals are numbers with all their digits, and NaN is not taken for null."""
+    if isinstance(value, (list, tuple)):
+        return f"[{','.join(map(_text, value))}]"
+    if isinstance(value, dict):
+        return f"{{{','.join(f'{to_json(str(key))}:{_text(one)}' for key, one in value.items())}}}"
+    if type(value) in (int, decimal.Decimal):
+        return str(value)
+    if isinstance(value, float):
+        return repr(value) if math.isfinite(value) else f'"{decimal.Decimal(value)}"'
+    return to_json(value, sys.maxsize)

@@ -1,0 +1,137 @@
+"""What is saved of a session or of a catalog, and the sentences for what is not. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable
+from dataclasses import asdict, dataclass, field
+from typing import Any
+
+LIMIT = "spark.jobserver.saveLimit"
+"""The Spark setting with the most bytes that are saved of a session."""
+DEFAULT_LIMIT = 64 * 2**20
+NAME = "name"
+"""The kind of Python's names. Other kinds are words such as `view` and `setting`."""
+ALL = "all"
+"""The kind of the loss of a whole state."""
+DEFINITIONS = "definitions"
+"""The key under which the driver shares the Java class Definitions with the processes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """Names of one kind that are saved together. `part`: the digest of their bytes."""
+
+    kind: str
+    names: list[str]
+    part: str
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """Something that cannot be saved or restored, and why."""
+
+    kind: str
+    name: str
+    why: str
+
+    @property
+    def what(self) -> str:
+        """Its kind and name, to begin a sentence."""
+        if self.kind == ALL:
+            return "All that was saved"
+        return f"`{self.name}`" if self.kind == NAME else f"The {self.kind} `{self.name}`"
+
+    @property
+    def sentence(self) -> str:
+        """What the user is told once it is lost."""
+        return (
+            f"{self.what} was lost when the session's driver or process ended, and cannot be restored ({self.why}): "
+            "run the statement that makes it again."
+        )
+
+
+@dataclass(slots=True)
+class Saved:
+    """The state at one moment. Its fields are a stored format.
+
+    * `items`: in the order in which they are restored. `reads`: URLs of the files that its DataFrames read.
+    * `unsaved`: what exists and would be lost. `lost`: what is lost, and no statement has failed for yet.
+    """
+
+    items: list[Item] = field(default_factory=list)
+    unsaved: list[Loss] = field(default_factory=list)
+    lost: list[Loss] = field(default_factory=list)
+    reads: list[str] = field(default_factory=list)
+
+    def fields(self) -> dict[str, Any]:
+        """As JSON."""
+        return asdict(self)
+
+    def without(self, parts: Collection[str], why: str) -> Saved:
+        """The state with the names in these parts lost."""
+        gone = [
+            Loss(item.kind, name, why) for item in self.items if item.part in parts for name in item.names
+        ]
+        kept = [item for item in self.items if item.part not in parts]
+        return Saved(kept, self.unsaved, self.lost + gone, self.reads)
+
+
+def saved_of(fields: dict[str, Any]) -> Saved:
+    """The state that `Saved.fields` made."""
+    unsaved, lost = ([Loss(**one) for one in fields[key]] for key in ("unsaved", "lost"))
+    return Saved([Item(**one) for one in fields["items"]], unsaved, lost, fields["reads"])
+
+
+class Saving:
+    """Collects a state of at most `limit` bytes. `stored`: digests of the parts that the store has; `parts`: the others."""
+
+    def __init__(self, limit: int, stored: Iterable[str]) -> None:
+        self.limit = self.room = limit
+        self.stored = set(stored)
+        self.saved = Saved()
+        self.parts: dict[str, bytes] = {}
+
+    def add(self, kind: str, names: list[str], data: bytes) -> bool:
+        """Add names with their bytes. Returns whether there was room for them."""
+        digest = hashlib.sha256(data).hexdigest()
+        fits = self.keep(Item(kind, names, digest), len(data))
+        if fits and digest not in self.stored:
+            self.parts[digest] = data
+        return fits
+
+    def keep(self, item: Item, size: int) -> bool:
+        """The same for names whose bytes the store has."""
+        if size > self.room:
+            self.leave_out(item.kind, item.names)
+            return False
+        self.room -= size
+        self.saved.items.append(item)
+        return True
+
+    def leave_out(self, kind: str, names: list[str], why: str = "") -> None:
+        """Note names that cannot be saved; without a reason, for their size."""
+        why = why or f"there is no room for it in the {self.limit} bytes of {LIMIT}"
+        self.saved.unsaved += [Loss(kind, name, why) for name in names]
+
+    def finish(self, lost: Iterable[Loss]) -> Saved:
+        """The state, with those of the losses that were not made again."""
+        there = {(item.kind, name) for item in self.saved.items for name in item.names}
+        there |= {(one.kind, one.name) for one in self.saved.unsaved}
+        self.saved.lost = [one for one in lost if (one.kind, one.name) not in there]
+        self.saved.reads = sorted(set(self.saved.reads))
+        return self.saved
+
+
+class Unsavable(Exception):
+    """A value cannot be saved or restored. The text says why."""
+
+
+def reason(error: BaseException) -> str:
+    """An error of saving or restoring, in one line."""
+    java = getattr(error, "java_exception", None)
+    if java is not None:
+        text = str(java.getMessage())
+    else:
+        text = str(error) if isinstance(error, Unsavable) else f"{type(error).__name__}: {error}"
+    return text.strip().partition("\n")[0][:300]
