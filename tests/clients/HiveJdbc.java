@@ -1,12 +1,15 @@
 import java.io.*;
 import java.sql.*;
 import java.util.*;
+import java.util.concurrent.*;
 
 /** One connection of hive-jdbc, for test_jdbc.py. Each line of input is an order; each line of output is its rows, or its error. */
 public class HiveJdbc {
     static Connection connection;
     static PreparedStatement prepared;
     static ResultSet open;
+    static Statement started;
+    static FutureTask<Boolean> outcome;
 
     public static void main(String[] given) throws Exception {
         connection = DriverManager.getConnection(given[0], given[1], given[2]);
@@ -15,7 +18,7 @@ public class HiveJdbc {
             String[] order = (line + " ").split(" ", 2);
             try {
                 System.out.println("=> " + carryOut(order[0], order[1].trim()));
-            } catch (SQLException error) {
+            } catch (SQLException | ExecutionException error) {
                 System.out.println("=> " + error.toString().replace('\n', ' '));
             }
         }
@@ -47,10 +50,13 @@ public class HiveJdbc {
             case "briefly":
                 statement.setQueryTimeout(1);
                 return rows(statement.executeQuery(text));
+            case "start":
+                started = statement;
+                new Thread(outcome = new FutureTask<>(() -> statement.execute(text))).start();
+                return true;
             case "cancel":
-                ((org.apache.hive.jdbc.HiveStatement) statement).executeAsync(text);
-                statement.cancel();
-                return statement.getUpdateCount();
+                started.cancel();
+                return outcome.get();
             default: return rows(statement.executeQuery(order + " " + text));
         }
     }

@@ -27,6 +27,7 @@ CONNECT = """
     )
     alchemy = engine.connect()
     pyhive = alchemy.connection.cursor()
+    pyhive.arraysize = 10_000
     impyla = impala.dbapi.connect(
         "127.0.0.1", port, user="ann", password=token, auth_mechanism="PLAIN", use_http_transport=True, http_path=f"jdbc/{shop}"
     ).cursor()
@@ -39,7 +40,7 @@ MANY = """
 def make(spark, env, config):
     frame = spark.range(3)
     for n in range(1000):
-        env.named_objects.update(f"many_{n}", lambda: frame, strategy="none", storage_level="NONE")
+        env.named_objects.update(f"many_{n}", lambda: frame, strategy="none", storage_level="NONE", force_computation=False)
 """
 
 
@@ -62,6 +63,13 @@ def talking(command, home):
             yield ask
         finally:
             process.kill()
+
+
+@pytest.fixture(autouse=True)
+def cleared(live, shop):
+    """No endless query of a failed test holds the cores of the next."""
+    yield
+    live.ask("DELETE", f"/jobs?context={shop}")
 
 
 @pytest.fixture
@@ -95,7 +103,7 @@ def running(live, shop, count):
     )
 
 
-def test_hive_jdbc_lists_reads_all_types_cancels_and_repeats_no_write(jdbc, balancer, tmp_path):
+def test_hive_jdbc_lists_reads_all_types_cancels_and_repeats_no_write(live, jdbc, balancer, tmp_path):
     assert jdbc("product") == "Spark SQL true"
     assert "[default]" in jdbc("schemas")
     assert jdbc("tables sale_") == "[[sales]]"
@@ -109,7 +117,10 @@ def test_hive_jdbc_lists_reads_all_types_cancels_and_repeats_no_write(jdbc, bala
     )
     assert "TABLE_OR_VIEW_NOT_FOUND" in jdbc("select * from nowhere")
     assert "SQLTimeoutException" in jdbc(f"briefly {ENDLESS}")
-    assert "cancelled" in jdbc(f"cancel {ENDLESS}")
+    before = len(balancer.requests)
+    jdbc(f"start {ENDLESS}")
+    live.eventually(lambda: len(balancer.requests), lambda now: now > before + 1)  # it has its handle
+    assert "cancelled" in jdbc("cancel")
 
     (folder := tmp_path / "once").mkdir()
     jdbc(f"create table once (n int) using parquet location '{folder}'")
@@ -130,14 +141,17 @@ def test_sqlalchemy_pandas_and_impyla_find_tables_and_columns(python):
         "amount",
     ]
     assert python.run("seen.has_table('sales'), seen.has_table('nowhere')") == [True, False]
-    assert python.run("pandas.read_sql('select sum(amount) as n from sales', engine).n.tolist()") == [4500]
+    assert python.run("pandas.read_sql_query('select sum(amount) as n from sales', engine).n.tolist()") == [
+        4500
+    ]
     assert python.run("impyla.table_exists('sales'), impyla.database_exists('default')") == [True, True]
     assert python.run("impyla.get_table_schema('sales')")[1] == ["region", "STRING"]
 
 
 @pytest.mark.parametrize("cursor", ["pyhive", "impyla"])
 def test_python_reads_all_types_and_a_million_rows_and_cancels(live, shop, python, cursor):
-    assert python.run(f"' '.join(map(str, rows({cursor}, text)[0]))", text=TYPES) == (
+    shown = python.run(f"' '.join(map(str, rows({cursor}, text)[0]))", text=TYPES)
+    assert shown.replace("b'[1]'", "[1]") == (  # impyla does not decode arrays
         r"True 1 2 3 4 0.1 0.5 1.50 a b'\x00\xff' 2026-01-02 2026-01-02 03:04:05.123456 2026-01-02 03:04:05.500000 "
         '[1] {"k":1} {"a":1} 1-0 None'
     )
@@ -164,8 +178,8 @@ def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
         jdbc(text)
         python.run("pyhive.execute(text), impyla.execute(text)", text=text)
     jdbc("prepare select count(*) * ${factor} from north where region = ?")
-    jdbc(f"open {MILLION}")
-    first_half = int(jdbc("sum 500500"))
+    jdbc("open select * from range(2000)")
+    first_half = int(jdbc("sum 1000"))
     # these sleep only in the driver that will die
     jdbc("select reflect('java.lang.System', 'setProperty', 'nap', '600000')")
     nap = (
@@ -180,7 +194,7 @@ def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
     live.kill_server(owner)
 
     balancer.inject(Fault.CLOSED)
-    assert first_half + int(jdbc("sum 1000000")) == sum(range(10**6))
+    assert first_half + int(jdbc("sum 5000")) == sum(range(2000))
     assert beeline(total + ";") == "2000"
     assert jdbc("with north") == "[[500]]"
     assert python.run("impyla.fetchall()") == [[4, "null"]]

@@ -61,7 +61,8 @@ async def client(cluster):
 
 async def final_status(client, handle):
     while (status := await client.call("GetOperationStatus", {1: handle}))[2] in (1, PENDING):
-        pass
+        assert status[9]
+    assert status[9], "hive-jdbc would ask for ever"
     return status
 
 
@@ -160,11 +161,13 @@ async def test_a_connection_needs_the_right_to_start_jobs_and_is_only_its_users(
         ]
         client = await HiveClient(f"{rest.base}/jdbc/ctx", basic("reader", good)).open()
         handle = await client.start("select")
+        await final_status(client, handle)
         for client.headers in (None, basic("reader", "wrong"), basic("root", good), basic("reader", weak)):
             with pytest.raises(aiohttp.ClientResponseError, match=r"^40[13]"):
                 await client.fetch(handle)
         client.headers = basic("root")
         for name, given in (
+            ("GetOperationStatus", handle),
             ("FetchResults", handle),
             ("CancelOperation", handle),
             ("CloseSession", client.session),

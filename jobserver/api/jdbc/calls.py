@@ -37,6 +37,8 @@ _V6, _V10 = 5, 9
 """Versions of the protocol. Before V6, results were not in columns."""
 _SUCCESS, _ERROR = 0, 3
 _RUNNING, _FINISHED, _CANCELED, _FAILED, _PENDING, _TIMED_OUT = 1, 2, 3, 5, 7, 8
+_HAS_ROWS = {9: True}
+"""Part of every status: hive-jdbc asks until it hears that."""
 _FETCH_NEXT, _FETCH_FIRST = 0, 4
 _LISTINGS = {
     **{"GetTypeInfo": 1, "GetCatalogs": 2, "GetSchemas": 3, "GetTables": 4, "GetTableTypes": 5},
@@ -64,6 +66,9 @@ async def post_call(call: Call) -> Answer:
 async def _answer(call: Call, message: Message) -> Struct:
     if message.name == "OpenSession":
         return await _open(call, message)
+    # hive-jdbc 2.3 asks before every single row, so this answer must not need SQL
+    if message.name == "GetOperationStatus" and call.request.app[RESULTS].was_told(_asker(call, message)):
+        return {2: _FINISHED, **_HAS_ROWS}
     sessions, session = call.service.sessions, None
     with contextlib.suppress(NotFound):
         session = await sessions.find(call.caller, Dialect.JDBC, _in_handle(message, 2))
@@ -183,10 +188,11 @@ async def _status(connection: Connection, message: Message) -> Struct:
         state = _CANCELED if failure.killed else _FAILED
         if failure.error_class == "jobserver.TimeLimitExceeded":
             state = _TIMED_OUT if entry.document.get("timeout") else _FAILED
-        return {2: state, 3: _sql_state(failure), 4: 0, 5: failure.message}
+        return {2: state, 3: _sql_state(failure), 4: 0, 5: failure.message, **_HAS_ROWS}
     if isinstance(found, Result):
-        return {2: _FINISHED, 9: True}  # without "has a result set", hive-jdbc asks again before every row
-    return {2: _RUNNING if found is JobState.RUNNING else _PENDING}
+        found.told_to = _asker(connection.call, message)
+        return {2: _FINISHED, **_HAS_ROWS}
+    return {2: _RUNNING if found is JobState.RUNNING else _PENDING, **_HAS_ROWS}
 
 
 async def _schema(connection: Connection, message: Message) -> Struct:
@@ -235,6 +241,10 @@ def _in_handle(message: Message, part: int) -> str:
     if len(found) != 16:
         raise BadRequest(f"{message.name} needs a handle that this server has given")
     return found.hex()
+
+
+def _asker(call: Call, message: Message) -> tuple[str, ...]:
+    return call.principal, _in_handle(message, 1), _in_handle(message, 2)
 
 
 def _sql_state(error: JobServerError) -> str:

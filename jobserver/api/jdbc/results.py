@@ -15,17 +15,21 @@ WINDOW = 4 * 2**20
 """Bytes that are read at once: one segment of a stored result."""
 PAGE = 2**20
 """A fetch gets no further row once it has so many bytes, so that it holds up no other request."""
-KEPT = 16
-"""Results that one server keeps."""
+KEPT, KEPT_BYTES = 256, 16 * WINDOW
+"""Most results that one server keeps, and most bytes of them."""
 
 
 @dataclass(slots=True)
 class Result:
-    """`head`: its schema, and perhaps a state. Its rows lie from byte `start` to byte `end`."""
+    """`head`: its schema, and perhaps a state. Its rows lie from byte `start` to byte `end`.
+
+    `told_to`: the user and handle that have heard that the operation has finished.
+    """
 
     output: Output
     head: dict[str, Any] = field(default_factory=dict)
     start: int = 0
+    told_to: tuple[str, ...] = ()
     _window: tuple[int, bytes] = (0, b"")
 
     @property
@@ -71,9 +75,16 @@ class Results:
         (line,), result.start = await result.lines(0, 1)
         result.head = head_in(line)
         self._kept[job.id] = result
-        if len(self._kept) > KEPT:
+        while len(self._kept) > KEPT or self._bytes() > KEPT_BYTES:
             self._kept.popitem(last=False)
         return result
+
+    def _bytes(self) -> int:
+        return sum(min(result.output.size, WINDOW) for result in self._kept.values())
+
+    def was_told(self, asker: tuple[str, ...]) -> bool:
+        """Whether that is `told_to` of a result."""
+        return any(result.told_to == asker for result in reversed(self._kept.values()))
 
     def forget(self, job_id: str) -> None:
         """Nobody will fetch it any more."""
