@@ -17,7 +17,15 @@ from pathlib import Path
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.jvm import archive
 from jobserver.driver.jvm.java import find_java
+from jobserver.driver.jvm.jvm import Jvm
 from jobserver.driver.startup import read_config, start_spark_jvm
+
+SETTINGS = {
+    "spark.master": "local[1]",
+    "spark.sql.shuffle.partitions": "2",
+    "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1",
+}
+"""Of the Spark that runs here. It ends too soon to gain from the optimizing compiler."""
 
 
 def main() -> None:
@@ -36,17 +44,11 @@ def main() -> None:
 
 def _make(config: DriverConfig, path: Path) -> None:
     with tempfile.TemporaryDirectory(dir=config.dir) as folder:
-        own = replace(
-            config, dir=Path(folder), archive_dir=None, ports=None, spark_conf={"spark.master": "local[1]"}
-        )
+        own = replace(config, dir=Path(folder), archive_dir=None, ports=None, spark_conf=SETTINGS)
         unfinished, options = archive.making(path, find_java(config))
         jvm = start_spark_jvm(own, options)
         try:
-            from jobserver.driver.spark.root import connect, warm_up_python, warm_up_sql
-
-            spark = connect(jvm, own)
-            warm_up_sql(spark)
-            warm_up_python(spark)
+            _load_classes(jvm, own)
             jvm.end(archive.DUMP_PATIENCE)
             if unfinished.exists():
                 unfinished.rename(path)
@@ -54,6 +56,27 @@ def _make(config: DriverConfig, path: Path) -> None:
         finally:
             jvm.end(0)
             unfinished.unlink(missing_ok=True)
+
+
+def _load_classes(jvm: Jvm, config: DriverConfig) -> None:
+    """Do once what nearly every driver does: the archive holds only the classes that this JVM has loaded.
+
+    After a change here, raise `CONTENT` in `jvm/java.py`, so that machines make their archives anew.
+    """
+    from jobserver.driver.spark.root import connect, warm_up_parquet, warm_up_python, warm_up_sql
+    from jobserver.driver.standby.rehearsal import queries
+
+    spark = connect(jvm, config)
+    warm_up_sql(spark)
+    warm_up_python(spark)
+    warm_up_parquet(spark, config.dir)
+    session = spark.root.newSession()
+    rows = session.range(100).selectExpr("id", "concat('r', id % 7) as name", "rand() as amount")
+    path = (config.dir / "rows.parquet").as_uri()
+    rows.write.parquet(path)
+    session.read.parquet(path).persist().createOrReplaceTempView("rows")
+    for query in queries():
+        query(session.sql("select * from rows"))
 
 
 def _end_with_parent() -> None:

@@ -43,6 +43,8 @@ CLASSES = "-XX:MetaspaceSize=128m"
 """Memory for classes that the JVM fills before it stops all threads to look for unused classes. A driver in use has 60 MB. With
 Java's default, it would look twice during the start and once after the first queries, for 100 ms and more each time. Classes
 that are not used any more stay in memory until then, or until an ordinary full collection."""
+CONTENT = 2
+"""The version of what `make_archive.py` puts into an archive."""
 _WRITES_ARCHIVE = "-XX:ArchiveClassesAtExit"
 QUIET = ("-Xshare:auto", "-Xlog:disable", "-Xlog:all=error:stderr")
 """An archive that does not fit is ignored without a message, and JVM warnings never go to stdout."""
@@ -82,10 +84,10 @@ def find_java(config: DriverConfig) -> Java:
 
 
 def archive_key(java: Java, flags: tuple[str, ...]) -> str:
-    """A text that changes when an archive does not fit any more: with other jars, another Java, or other flags."""
+    """A text that changes when an archive does not fit any more: with other jars, another Java, other flags or content."""
     files = [java.home / "lib" / "server" / "libjvm.so", *sorted(java.jars.glob("*.jar"))]
     seen = [(str(path), path.stat().st_size, path.stat().st_mtime_ns) for path in files if path.exists()]
-    return hashlib.sha256(repr((str(java.executable), seen, flags)).encode()).hexdigest()[:24]
+    return hashlib.sha256(repr((str(java.executable), seen, flags, CONTENT)).encode()).hexdigest()[:24]
 
 
 def flags_of(config: DriverConfig) -> tuple[str, ...]:
