@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import time
 from pathlib import Path
 
 LOG_FORMAT = "%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s: %(message)s"
+STARTING = 100_000
+"""New objects after which the garbage collector runs until the server serves: imports make many, and nearly all of them stay."""
 
 
 def serve(config: Path, parent_pipe: int | None = None) -> None:
     """Runs a server. Raises SettingsRefused before anything is started, and any error that keeps the server from starting."""
+    gc.set_threshold(STARTING)
     from jobserver.settings import load
 
     settings = load(config)
