@@ -206,6 +206,9 @@ driver:
   # Number of started drivers that wait for a context on each server; each takes about 1 GiB of memory. Each
   # start takes half a minute of a core.
   warm_drivers: 1
+  # How often a waiting driver runs each query that it rehearses. Fewer rounds take less processor time and
+  # shorten planned moves, but the driver's first answers are slower.
+  rehearsal_rounds: 10
   # Longest time that a driver may take to start. Safe: 30s to 5m.
   start_timeout: 1m
   # Time that the next owner of a context waits for the running driver; then it restores the context from its

@@ -51,6 +51,7 @@ def launcher_settings(settings: Settings, secret: str) -> LauncherSettings:
         orphan_timeout=settings.driver.orphan_timeout,
         result_limit=settings.contexts.result_limit,
         job_log_limit=settings.contexts.job_log_limit,
+        rehearsal_rounds=settings.driver.rehearsal_rounds,
         code_versions=settings.driver.code_versions,
         object_limit=settings.contexts.object_limit,
         kill_grace=settings.contexts.kill_grace,

@@ -54,6 +54,7 @@ class DriverConfig:
     code_versions: int = 16
     object_limit: int = 10_000
     warm_up: bool = False
+    rehearsal_rounds: int = 10
     async_interval: float = 5.0
     async_max_lag: float = 600.0
 

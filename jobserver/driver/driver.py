@@ -88,8 +88,8 @@ class Driver:
         self._store: FileStore | None = None
         self._registry: Registry | None = None
         self._standby: Standby | None = None
-        shared = config.archive_dir
-        self.rehearsal = Rehearsal(spark, config.dir, shared / "rehearsal.lock" if shared else None)
+        lock = config.archive_dir / "rehearsal.lock" if config.archive_dir else None
+        self.rehearsal = Rehearsal(spark, config.dir, lock, rounds=config.rehearsal_rounds)
         self.rehearsal.warmed = self._warmed
         self.logs = JobLogs(self._log_files, config.job_log_limit)
         self._pool = SessionPool(spark, pool_size)

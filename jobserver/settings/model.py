@@ -287,6 +287,9 @@ class DriverSettings(Section):
     warm_drivers: Annotated[int, Field(ge=0, le=64)] = 1
     """Number of started drivers that wait for a context on each server; each takes about 1 GiB of memory. Each start takes half a
     minute of a core."""
+    rehearsal_rounds: Annotated[int, Field(ge=1, le=100)] = 10
+    """How often a waiting driver runs each query that it rehearses. Fewer rounds take less processor time and shorten planned
+    moves, but the driver's first answers are slower."""
     start_timeout: Annotated[Duration, Positive] = 60.0
     """Longest time that a driver may take to start. Safe: 30s to 5m."""
     adopt_timeout: Annotated[Duration, Positive] = 2.0

@@ -57,6 +57,7 @@ class LauncherSettings:
     orphan_timeout: float
     result_limit: int
     job_log_limit: int
+    rehearsal_rounds: int
     code_versions: int
     object_limit: int
     kill_grace: float
@@ -175,6 +176,7 @@ class ProcessLauncher:
             "orphan_timeout": settings.orphan_timeout,
             "result_limit": settings.result_limit,
             "job_log_limit": settings.job_log_limit,
+            "rehearsal_rounds": settings.rehearsal_rounds,
             "code_versions": settings.code_versions,
             "object_limit": settings.object_limit,
             "kill_grace": settings.kill_grace,

@@ -162,6 +162,16 @@ def fail():
     raise OSError("swept")
 
 
+def test_its_own_queries_and_those_of_a_context_are_run_as_often_as_it_is_told(spark, asked):
+    made, context = Rehearsal(spark, Path("/driver"), None, rounds=3), Context()
+    context.query("sums")
+    made.begin()
+    made.go_on_with(context.more)
+    wait_for(lambda: made.done)
+    made.end()
+    assert (len(asked.runs), len(context.runs)) == (3, 3)
+
+
 def test_the_queries_of_a_context_come_after_its_own_and_those_that_are_new_later(spark, asked, monkeypatch):
     monkeypatch.setattr(rehearsal, "LOOK_FOR_MORE", 0.001)
     asked.go_on.clear()

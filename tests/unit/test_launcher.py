@@ -42,6 +42,7 @@ def launcher(tmp_path):
             orphan_timeout=60.0,
             result_limit=1,
             job_log_limit=1,
+            rehearsal_rounds=1,
             code_versions=1,
             object_limit=1,
             kill_grace=1.0,

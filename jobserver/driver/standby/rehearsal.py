@@ -43,7 +43,7 @@ from jobserver.driver.spark.root import (
 log = logging.getLogger(__name__)
 
 ROUNDS = 10
-"""How often each query is run. Further runs would hardly be faster."""
+"""How often each query is run by default. Further runs would hardly be faster."""
 ROWS = 100_000
 """Rows that the driver makes, about 2 MB: enough for the JVM to compile the loops of generated code."""
 LOOK_AGAIN = 0.25
@@ -82,11 +82,16 @@ class Rehearsal:
 
     * `folder`: for the rows that it makes. `lock`: the file that the machine's drivers share; None: it waits for nobody.
     * `warmed` is called when the warm-up is over.
-    * `clock`: seconds, to measure the silence of others.
+    * `clock`: seconds, to measure the silence of others. `rounds`: how often each query is run.
     """
 
     def __init__(
-        self, spark: Spark, folder: Path, lock: Path | None, clock: Callable[[], float] = time.monotonic
+        self,
+        spark: Spark,
+        folder: Path,
+        lock: Path | None,
+        clock: Callable[[], float] = time.monotonic,
+        rounds: int = ROUNDS,
     ) -> None:
         self.warmed: Callable[[], None] = lambda: None
         self._spark = spark
@@ -96,6 +101,7 @@ class Rehearsal:
         self._path = (folder / "rehearsal.parquet").as_uri()
         self._lock = lock
         self._clock = clock
+        self._rounds = rounds
         self._ending = threading.Event()
         self._thread: threading.Thread | None = None
         self._going_on = False
@@ -207,7 +213,7 @@ class Rehearsal:
         self._caught_up.set()
 
     def _repeat(self, queries: Sequence[Rehearsed], sign: Sign) -> None:
-        """Run each query up to `ROUNDS` times. If one fails, perhaps because its data was swept, the others still run."""
+        """Run each query up to `rounds` times. If one fails, perhaps because its data was swept, the others still run."""
         self._take_group(interrupt=False)  # as in _warm_up: these queries, too, do things for the first time
         for query in queries:
             self._free.wait(max(self._held_until - self._clock(), 0.0))
@@ -216,7 +222,7 @@ class Rehearsal:
             end = self._clock() + ONE_QUERY
             try:
                 with query as once:
-                    for _ in range(ROUNDS):
+                    for _ in range(self._rounds):
                         if self._ending.is_set() or self._clock() > end:
                             break
                         sign()
@@ -299,7 +305,7 @@ class Rehearsal:
         in_file = self._spark.java.scala_context.isLocal()  # executors on other machines would not see it
         if in_file:
             made.write.mode("overwrite").parquet(self._path)
-        for _ in range(ROUNDS):
+        for _ in range(self._rounds):
             if self._ending.is_set():
                 return
             rows = session.read.schema(_SCHEMA).parquet(self._path) if in_file else made
