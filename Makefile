@@ -26,10 +26,12 @@ drill: setup
 fences: setup
 	$(PYTEST) tests/fences $(PART)
 
-# Two processes share the files, fast layers first: most of the time of a real failover is waiting.
+# Two processes share the files, in the order of tests/conftest.py. The code is compiled first: where PYTHONDONTWRITEBYTECODE is
+# set, each of the hundreds of processes that tests start would compile it anew.
 TESTS ?= $(wildcard tests/unit tests/contract tests/sim tests/integration)
 PROCESSES ?= 2
 test: setup
+	@$(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
 	$(PYTEST) --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder $(TESTS)
 
 # What touches Spark, with Spark 3.5 in an environment of its own. Java 17 is needed.

@@ -7,6 +7,7 @@ which it was, and why.
 
 from __future__ import annotations
 
+import gc
 import os
 import subprocess
 from collections.abc import Iterator
@@ -25,38 +26,63 @@ from tests.mysql import MySqlServer
 
 IMAGE = "JOBSERVER_MARIADB_IMAGE"
 MYSQL = "JOBSERVER_MYSQL"
-BUSY = frozenset(
-    f"test_{name}"
-    for name in (
-        "deaths_in_takeovers_on_spark",
-        "documents",
-        "drills",
-        "failover",
-        "faults",
-        "surviving_jobs",
-        "up",
-        "up_mysql",
-    )
-)
+BUSY = ("documents", "drills", "failover", "faults", "surviving_jobs", "up", "up_mysql")
 """Files, and folders of files, that start driver after driver, or have clients at work all the time: two of them at once would
 starve each other."""
+COMPUTING = (
+    "bad_jobs",
+    "job_kinds",
+    "hdfs_cluster",
+    "page",
+    "driver",
+    "main_job",
+    "driver_rehearsals",
+    "package",
+    "object_strategies",
+    "executors_elsewhere",
+    "frozen_cluster",
+    "spark_for_another_user",
+)
+"""The others with real Spark, the longest first."""
 
 _used: list[str] = []
 
 
+def share_of(nodeid: str) -> str:
+    """The name of the tests that go to one process with this one: its file, as a rule.
+
+    Files in a folder that is named as a test is share what it has started, and two files share an HDFS.
+    """
+    file = Path(nodeid.partition("::")[0])
+    unit = file.parent if file.parent.name.startswith("test_") else file
+    if unit.parent.name != "integration":
+        return str(unit)
+    name = unit.stem.removeprefix("test_")
+    return "busy" if name in BUSY else "hdfs" if name in ("hdfs_race", "hdfs_store") else name
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Fast layers first. Then the busy tests, beside those that mostly wait, so that no core is idle. Short ones last."""
+    places = {"busy": 1} | {name: place for place, name in enumerate(COMPUTING, 3)}
+    items.sort(
+        key=lambda item: places.get(share_of(item.nodeid), 2 if "tests/integration/" in item.nodeid else 0)
+    )
+
+
+def pytest_collection_finish() -> None:
+    """Modules and thousands of tests stay to the end: the garbage collector need not look at them again and again."""
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
-    """Whole files to each process of a parallel run, and to one of them all in `BUSY`, one after the other.
-
-    Files in a folder that is named as a test is share what it has started: they go to one process, as a file does.
-    """
+    """Whole files to each process of a parallel run, and to one of them all in `BUSY`, one after the other."""
     from xdist.scheduler import LoadScopeScheduling
 
     class ByFile(LoadScopeScheduling):  # type: ignore[misc]
         def _split_scope(self, nodeid: str) -> str:
-            file = Path(nodeid.partition("::")[0])
-            unit = file.parent if file.parent.name.startswith("test_") else file
-            return "busy" if unit.stem in BUSY else str(unit)
+            return share_of(nodeid)
 
     return ByFile(config, log)
 

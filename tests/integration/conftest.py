@@ -17,8 +17,19 @@ from jobserver.local.java import find_java
 from jobserver.local.ports import busy_ports, free_ports
 from jobserver.local.up import LocalCluster, Plan
 
-SHORT_LIVED = {"spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1"}
-"""Spark's settings for drivers that end within minutes: the optimizing compiler would take more than it gives."""
+SHORT_LIVED = {
+    "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m",
+    "spark.sql.extensions.test.loadFromCp": "false",
+    "spark.sql.ui.explainMode": "simple",
+}
+"""Spark's settings for drivers that end within minutes. Those of test_package.py and test_up.py have none of them.
+
+* The optimizing compiler would take more than it gives. Without it, Java would leave compiled code a fifth of its usual room.
+* The only extension among Spark's jars has functions for MLlib, which no test calls.
+* Nobody reads the plans that Spark writes down for its web page.
+"""
+REHEARSAL_ROUNDS = 2
+"""Further rounds would only make first answers quicker, which no test measures."""
 
 
 @pytest.fixture(scope="session")
@@ -76,7 +87,7 @@ def start_cluster():
 
     @contextlib.contextmanager
     def start(folder: Path, servers: int = 3, hdfs: bool = False, **sections):
-        driver = sections.get("driver", {})
+        driver = {"rehearsal_rounds": REHEARSAL_ROUNDS, **sections.get("driver", {})}
         driver = {**driver, "spark_conf": {**SHORT_LIVED, **driver.get("spark_conf", {})}}
         plan = Plan(folder, servers, _row_of_ports(servers), {**sections, "driver": driver}, hdfs=hdfs)
         with LocalCluster(plan, prepare_database=upgrade_url) as cluster:

@@ -197,9 +197,12 @@ class Live:
         ]
 
     def eventually(self, look: Callable[[], Any], good: Callable[[Any], Any], limit: float = 60.0) -> Any:
-        """What `look` gives, once it is good. While a server is on its way out a look may go without an answer."""
-        deadline, last = time.monotonic() + limit, None
-        while time.monotonic() < deadline:
+        """What `look` gives, once it is good. While a server is on its way out a look may go without an answer.
+
+        In a long wait, looks that cost the servers much come less often.
+        """
+        began, last = time.monotonic(), None
+        while (asked := time.monotonic()) < began + limit:
             try:
                 last = look()
             except NoAnswer as error:
@@ -207,5 +210,6 @@ class Live:
             else:
                 if good(last):
                     return last
-            time.sleep(0.05)
+            took = time.monotonic() - asked
+            time.sleep(max(0.05, min(20 * took, (asked - began) / 10, 0.4)))
         raise AssertionError(f"not within {limit:g} s; last seen: {last}")

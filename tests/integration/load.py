@@ -25,6 +25,20 @@ REST = 5.0
 """The same while they are at rest."""
 SETTLE = 90.0
 """Seconds after which every acknowledged job must be final."""
+WORK = """
+import time
+
+sums = {}
+
+def work(spark, env, config):
+    time.sleep(config["seconds"])
+    rows = spark.table("rows")
+    if env.epoch not in sums or config["n"] % 5 == 0:
+        sums[env.epoch] = rows.groupBy().sum("amount").first()[0]
+    return [config["n"], sums[env.epoch]]
+"""
+"""The code of a job for such clients. Every job asks the JVM for the named DataFrame `rows`. The first of each process after a
+takeover adds them up, and every fifth: if all did, they would take half a core."""
 
 
 def both_clients(

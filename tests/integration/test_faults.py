@@ -16,7 +16,7 @@ import pytest
 from far_apart import FarApart, far_apart
 from leftovers import context_nodes, end_contexts, no_process_left
 from live_cluster import Live
-from load import Load
+from load import WORK, Load
 from signals import freeze_between_writes, kill_server, other_than, process
 
 from jobserver.local.processes import ProcessId, identify, session_of, wait_until
@@ -46,10 +46,6 @@ def query(spark, env, config):
 def slow(spark, env, config):
     time.sleep(config["seconds"])
     return [env.attempt, env.epoch, query(spark, env, config)]
-
-def work(spark, env, config):
-    time.sleep(config["seconds"])
-    return [config["n"], query(spark, env, config)]
 """
 
 
@@ -72,7 +68,7 @@ def apart(live: Live) -> Iterator[FarApart]:
 
 @pytest.fixture(scope="module")
 def code(live: Live, apart: FarApart) -> str:
-    return live.upload(CODE, name="work")
+    return live.upload(CODE + WORK, name="work")
 
 
 @pytest.fixture(scope="module")
@@ -221,7 +217,7 @@ def test_zookeeper_killed_and_started_again_moves_nothing(
     before = live.agreed(PLACE)
     node = live.cluster.zookeeper
     node.stop(grace=0)
-    load.goes_on(count=20)
+    load.goes_on(count=30)  # with the pauses of clients, that is longer than a session
     if wiped:
         shutil.rmtree(node.directory / "data")
     node.launch(java)

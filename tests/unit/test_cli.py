@@ -59,7 +59,7 @@ def service(tmp_path):
             pass
 
     server = HTTPServer(("127.0.0.1", 0), Handler)
-    thread = threading.Thread(target=server.serve_forever, daemon=True)
+    thread = threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True)
     thread.start()
     server.answers, server.asked = answers, asked
     server.url = f"http://127.0.0.1:{server.server_port}"

@@ -32,6 +32,8 @@ def patient(spark, env, config):
     ends = time.monotonic() + 10
     while env.named_objects.get("release-" + config["name"]) is None and time.monotonic() < ends:
         assert spark.sql("select count(*) from rows").first()[0] == 1000
+        if env.attempt > 1:
+            time.sleep(0.5)  # leaves the cores to the new driver
     return spark.sql("select sum(amount) from rows").first()[0]
 
 def started(spark, env, config):

@@ -14,6 +14,7 @@ from jobserver.driver.code.uploads import Source
 from jobserver.driver.standby.query_shapes import QueryShape, decode
 from jobserver.model import BinaryType
 from test_driver.making import MAKE
+from tests.integration.conftest import REHEARSAL_ROUNDS
 
 
 def test_the_same_attempt_runs_once_and_an_older_one_never(running: Running) -> None:
@@ -162,7 +163,7 @@ def test_named_objects_are_restored_equal_in_the_next_driver(running: Running, t
     assert running.value(OWN_CLASS, "job:make") == 7
     root = str(running.files.url("x")).removeprefix("file://").removesuffix("/test/x")
     base = begin_epoch(running.files, "ctx-1", 50, "t50", b"cluster secret")
-    process = DriverProcess(tmp_path, checkpoint_root=root)
+    process = DriverProcess(tmp_path, checkpoint_root=root, rehearsal_rounds=REHEARSAL_ROUNDS)
     try:
         client = process.connect()
         assert client.ask("bind", context=CONTEXT)["rehearsing"]

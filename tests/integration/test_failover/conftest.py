@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from leftovers import end_contexts, no_process_left
 from live_cluster import Live
-from load import Load
+from load import WORK, Load
 
 from test_failover.clients import DRIVER_TIMEOUT, PLACE
 
@@ -49,10 +49,6 @@ def steps(spark, env, config):
         while True:  # ends at once when it is killed
             time.sleep(0.001)
     return {"attempt": env.attempt, "begins at": done}
-
-def work(spark, env, config):
-    time.sleep(config["seconds"])
-    return [config["n"], spark.table("rows").groupBy().sum("amount").first()[0]]
 """
 
 
@@ -66,7 +62,7 @@ def live(start_cluster: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 @pytest.fixture(scope="package")
 def code(live: Live) -> str:
-    return live.upload(CODE, name="work")
+    return live.upload(CODE + WORK, name="work")
 
 
 @pytest.fixture(scope="package")
