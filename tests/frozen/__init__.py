@@ -7,6 +7,7 @@ Whoever raises the format of manifests or changes a table runs `python -m tests.
 that release to `SAMPLES`. Until the release its sample is made anew when the format changes again. The others stay as they are.
 
 Tokens and scorecards are single files of the checkpoint store. Each of their formats has one here: `token_1`, `scorecard_1.json`.
+What a Livy session saves is in `cells_1.tar.xz`, and the plan of a DataFrame in `cells_1_plan.xz`.
 A schema that only adds tables has an export with rows of these: `export_0004.jsonl`.
 """
 

@@ -1,6 +1,7 @@
 """What cells leave in Spark comes back in another driver. The fixture fills two sessions and kills their driver."""
 
 import json
+import lzma
 import os
 import signal
 import uuid
@@ -11,6 +12,7 @@ import pytest
 from driver_client import DriverProcess, Running, eventually
 
 from jobserver.model.cells import OLDER_RELEASE, Cell, Language, closing_spec
+from tests.frozen import FOLDER
 
 SPARK_4 = not pyspark.__version__.startswith("3.")
 SALES = "def run(spark, env, config):\n    env.named_objects.update('sales', lambda: spark.range(0, config['n'], 1, 1))\n"
@@ -27,6 +29,11 @@ local = spark.createDataFrame([(1, "x"), (2, "y")], "id int, word string")
 csv = spark.read.csv(f"{here}/lines.csv", schema="id int, letter string")
 joined = local.join(csv, "id").cache()
 column, window, grouped = csv.id + 1, Window.partitionBy("letter").orderBy("id"), csv.groupBy()
+uploaded = spark.read.json(sc.parallelize(['{"n": 6}'], 1), "n int")
+ml = sc._jvm.org.apache.spark.ml  # pyspark.ml needs numpy
+points = spark.range(0, 2, 1, 1).select(F.col("id").alias("label"), F.array("id").cast("array<double>").alias("x"))._jdf
+model = ml.regression.LinearRegression().fit(points.withColumn("features", ml.functions.array_to_vector(points.col("x"))))
+del ml
 first_sales = spark.read.table("sales")
 chance = spark.range(1).select(F.rand())
 drawn = chance.first()
@@ -125,6 +132,8 @@ def sessions(tmp_path_factory):
         ),
         ("sorted(map(tuple, csv.select(column, F.rank().over(window)).collect()))", "[(2, 1), (3, 1)]"),
         ("grouped.sum('id').first()[0]", "3"),
+        ("uploaded.collect()", "[Row(n=6)]"),
+        ("round(model.coefficients().apply(0)), model.hasSummary()", "(1, False)"),
         ("chance.first() == drawn", "True"),
         ("words.foreach(lambda pair: counted.add(pair[1] * shared.value['k'])); counted.value", "7"),
         ("spark.sql('select plus(max(id)) as n from more').select(plus('n')).first()[0]", "17"),
@@ -200,6 +209,15 @@ def test_a_session_has_its_own_settings_and_its_end_removes_what_it_saved(sessio
     assert sessions.running.outcome(sessions.send(closing_spec("short")))["kind"] == "finished"
     assert not (sessions.checkpoint / "cells/short").exists()
     assert sessions.error("select 1", "short") == "The session was closed."
+
+
+def test_the_frozen_plan_opens_in_the_spark_that_wrote_it_and_no_other_takes_it(sessions):
+    data = lzma.decompress((FOLDER / "cells_1_plan.xz").read_bytes())
+    code = f"from jobserver.driver.job_process.cells import spark_values\nspark_values.java_object({data!r}, []).count()"
+    if pyspark.__version__.startswith("4.3."):
+        assert sessions.answer(code) == "3"
+    else:
+        assert "java.io.IOException" in sessions.error(code)
 
 
 def test_a_cell_from_an_owner_that_keeps_no_order_is_refused(sessions):

@@ -82,14 +82,18 @@ class Catalog:
             return
         saved, parts = self.store.load()
         context = self._spark.context
-        plans = java_classes.compiled(context, "SavedPlans")
-        self.java_class = java_classes.compiled(context, "Definitions", plans.getClassLoader())
+        self.java_class = java_classes.compiled(context, "SavedPlans")
+        for name in ("PlanWriter", "PlanReader", "Definitions"):
+            self.java_class = java_classes.compiled(context, name, self.java_class.getClassLoader())
         session = self._spark.root._jsparkSession
         java = java_classes.new(
             context, self.java_class, session, None, context.pythonExec, str(self._folder)
         )
         definitions = Definitions(java, lambda kind, name: kind == "global view" and self._is_named(name))
-        self.lost = [*saved.lost, *saved.unsaved, *definitions.restore(saved.items, parts)]
+        failed = definitions.restore(saved.items, parts)
+        if failed and self._journal is not None:
+            self._journal.check_store()  # a store in trouble proves no loss
+        self.lost = [*saved.lost, *saved.unsaved, *failed]
         for one in self.lost:
             log.warning("%s", one.sentence)
         self._move_warehouse(java)

@@ -3,7 +3,7 @@
  * Of a session: settings, temporary views and functions, variables, the current database. Of a context: global views, and the
  * databases, tables and functions of its catalog.
  *
- * Compiled like JobCalls.java. The class SavedPlans comes from the parent loader.
+ * Compiled like JobCalls.java. SavedPlans, PlanWriter and PlanReader come from the parent loaders.
  */
 package jobserver;
 
@@ -36,8 +36,12 @@ public final class Definitions {
         this.atFirst = folder == null ? this.ofSession() : new HashMap();
     }
 
-    public SavedPlans plans() {
-        return this.plans;
+    public PlanWriter writer() {
+        return new PlanWriter(this.plans);
+    }
+
+    public PlanReader reader() {
+        return new PlanReader(this.plans);
     }
 
     /** JSON: [kind, name, serial] of each definition, in the order in which they can be put back. */
@@ -58,19 +62,19 @@ public final class Definitions {
         return new ObjectMapper().writeValueAsString(lines);
     }
 
-    /** One definition of the last list, as `SavedPlans.write` tells it. */
+    /** One definition of the last list, as `PlanWriter.write` tells it. */
     public synchronized String write(String kind, String name, long limit) throws Exception {
         List parts = (List) this.known.get(pair(kind, name));
         URI location = location(parts.get(0));
         if (parts.get(0) == null || location != null && ("" + location.getPath()).startsWith(this.folder + "/")) {
             return "{\"why\": \"it lies in the folder of the driver\", \"reads\": []}";
         }
-        return this.plans.write(parts, limit);
+        return this.writer().write(parts, limit);
     }
 
     /** Puts back what `write` has written. In the catalog, what has that name by now stays. */
     public void restore(String kind, String data) throws Exception {
-        List parts = (List) this.plans.read(data);
+        List parts = (List) this.reader().read(data);
         Object first = parts.get(0);
         if (kind.equals("setting")) {
             this.plans.state.conf().setConfString((String) first, (String) parts.get(1));

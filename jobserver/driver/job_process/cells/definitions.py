@@ -29,7 +29,7 @@ class Written:
 
 
 def written_of(answer: str, limit: int) -> Written:
-    """Read an answer of `SavedPlans.write`."""
+    """Read an answer of `PlanWriter.write`."""
     told = json.loads(answer)
     return Written(base64.b64decode(told.get("data", "")), told["reads"], told.get("why", ""), limit)
 

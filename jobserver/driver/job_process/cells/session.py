@@ -48,8 +48,13 @@ def serve(control: Channel, spark: SparkObjects, frames: NamedFrames, opening: M
     control.send({"t": "restored"})
     while True:
         order, _ = control.receive()
-        if order["t"] == "cell":
-            session.run(order)
+        try:
+            if order["t"] == "cell":
+                session.run(order)
+        except Exception:
+            # not as a program ends: the driver would wait for the threads that cells have left
+            logging.exception("the session cannot be saved, and goes on from its last saved state")
+            os._exit(1)
 
 
 class Session:

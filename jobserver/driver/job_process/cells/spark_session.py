@@ -51,7 +51,7 @@ class SessionSpark:
             DEFINITIONS, [self._session._jsparkSession, spark.place.updates(), spark.context.pythonExec, None]
         )
         self._definitions = Definitions(java, lambda kind, name: kind == "view" and self._shows(name))
-        self.values = SparkValues(self.given, java.plans())
+        self.values = SparkValues(self.given, java.writer(), java.reader())
         self._replace_queries()
         for method in ("addFile", "addPyFile", "addArchive"):
             self._replace_adding(method)

@@ -22,14 +22,15 @@ _UNCHANGING = ("Dataset", "Column", "WindowSpec", "RelationalGroupedDataset", "J
 
 
 class SparkValues:
-    """One in a process. `given`: `spark`, `sc` and `sqlContext`. `plans`: the JVM's SavedPlans object."""
+    """One in a process. `given`: `spark`, `sc` and `sqlContext`. `writer`, `reader`: the JVM's PlanWriter and PlanReader."""
 
     here: ClassVar[SparkValues]
 
-    def __init__(self, given: dict[str, Any], plans: Any) -> None:
+    def __init__(self, given: dict[str, Any], writer: Any, reader: Any) -> None:
         SparkValues.here = self
         self.given = given
-        self.plans = plans
+        self._writer = writer
+        self.reader = reader
         self.limit = DEFAULT_LIMIT
         self.written: WeakKeyDictionary[Any, Written] = WeakKeyDictionary()
 
@@ -68,7 +69,7 @@ class SparkValues:
         if written is None or not written.holds_for(self.limit):
             name = java.getClass().getName()
             if name.rpartition(".")[2] in _UNCHANGING or name.startswith("org.apache.spark.ml."):
-                written = written_of(self.plans.write(java, self.limit), self.limit)
+                written = written_of(self._writer.write(java, self.limit), self.limit)
             else:
                 written = Written(b"", [], f"it holds a {name}", self.limit)
             self.written[java] = written
@@ -102,8 +103,8 @@ def given(name: str) -> Any:
 
 
 def java_object(data: bytes, reads: list[str]) -> Any:
-    """The object that `SavedPlans` has written."""
-    java = SparkValues.here.plans.read(base64.b64encode(data).decode())
+    """The object that `PlanWriter` has written."""
+    java = SparkValues.here.reader.read(base64.b64encode(data).decode())
     SparkValues.here.written[java] = Written(data, reads)
     return java
 

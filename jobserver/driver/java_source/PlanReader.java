@@ -1,0 +1,163 @@
+/* Reads what PlanWriter has written. See SavedPlans.java, which comes from the parent loader. */
+package jobserver;
+
+import static jobserver.SavedPlans.call;
+import static jobserver.SavedPlans.constructor;
+import static jobserver.SavedPlans.field;
+import static jobserver.SavedPlans.get;
+import static jobserver.SavedPlans.list;
+import static jobserver.SavedPlans.tags;
+
+import jobserver.SavedPlans.Deep;
+import jobserver.SavedPlans.StandIn;
+import java.io.*;
+import java.lang.reflect.*;
+import java.util.*;
+import java.util.concurrent.atomic.AtomicLong;
+import org.apache.commons.lang3.reflect.*;
+import org.apache.hadoop.fs.Path;
+import org.apache.spark.SparkContext;
+import org.apache.spark.api.java.JavaSparkContext;
+import org.apache.spark.rdd.RDD;
+import org.apache.spark.sql.execution.datasources.*;
+import org.apache.spark.sql.execution.metric.SQLMetrics;
+import org.apache.spark.storage.StorageLevel;
+import org.objenesis.ObjenesisStd;
+import scala.Option;
+
+public final class PlanReader {
+    private final SavedPlans plans;
+
+    public PlanReader(SavedPlans plans) {
+        this.plans = plans;
+    }
+
+    /** The value of `data`, in this session. The message of the IOException says why it cannot be had. */
+    public Object read(String data) throws Exception {
+        final Input in = new Input(this.plans, new ByteArrayInputStream(Base64.getDecoder().decode(data)));
+        in.release = in.readUTF();
+        AtomicLong[] counters = this.plans.counters();
+        for (int i = 0; i < counters.length; i++) { // what is made from now on must not get the ids of what is read
+            counters[i].addAndGet(Math.max(0L, in.readLong() - counters[i].get()));
+        }
+        return new Deep() {
+            public Object work() throws Exception {
+                return in.readObject();
+            }
+        }.result();
+    }
+
+    static final class Input extends ObjectInputStream {
+        String release;
+        private final SavedPlans plans;
+        private final SparkContext context;
+
+        Input(SavedPlans plans, InputStream bytes) throws IOException {
+            super(bytes);
+            this.plans = plans;
+            this.context = plans.session.sparkContext();
+            this.enableResolveObject(true);
+        }
+
+        /** Also finds the classes of jars that were added. */
+        protected Class resolveClass(ObjectStreamClass description) throws IOException, ClassNotFoundException {
+            try {
+                return super.resolveClass(description);
+            } catch (ClassNotFoundException added) {
+                return Class.forName(description.getName(), false, this.plans.session.sharedState().jarClassLoader());
+            }
+        }
+
+        protected Object resolveObject(Object value) throws IOException {
+            try {
+                if (value instanceof RDD) {
+                    this.adopt(value);
+                }
+                return value instanceof StandIn ? this.resolved(((StandIn) value).kind, ((StandIn) value).parts) : value;
+            } catch (Exception refused) {
+                throw new IOException(refused);
+            }
+        }
+
+        private Object resolved(String kind, Object[] parts) throws Exception {
+            if (!this.release.equals(this.plans.release())) {
+                throw new IOException("it was saved by Spark " + this.release);
+            }
+            switch (kind) {
+                case "SparkSession": return this.plans.session;
+                case "SparkContext": return this.context;
+                case "SessionCatalog": return this.plans.state.catalog();
+                case "python": return this.plans.python;
+                case "updates": return this.plans.updates;
+                case "metric": return SQLMetrics.createMetric(this.context, "restored");
+                case "broadcast": return new JavaSparkContext(this.context).broadcast(parts[0]);
+                case "frame":
+                    return MethodUtils.invokeStaticMethod(this.plans.datasets, "ofRows", new Object[] {this.plans.session, parts[0]});
+                case "object": return ((Class) parts[0]).getField("MODULE$").get(null);
+                case "files": return this.files(parts);
+                case "copy": return copy((Class) parts[0], (Map) parts[1]);
+                case "made": return made((Class) parts[0], (Object[]) parts[1]);
+                case "node": return node(parts);
+                default: throw new IOException("it was saved by a later release");
+            }
+        }
+
+        private static Object made(Class type, Object[] given) throws Exception {
+            return constructor(type, given).newInstance(given);
+        }
+
+        private static Object node(Object[] parts) throws Exception {
+            Object node = made((Class) parts[0], (Object[]) parts[1]);
+            tags().set(node, parts[2]);
+            if (((Boolean) parts[3]).booleanValue()) {
+                call(node, "setAnalyzed");
+            }
+            return node;
+        }
+
+        private static Object copy(Class type, Map values) throws Exception {
+            Object copy = new ObjenesisStd().newInstance(type);
+            for (Iterator i = values.keySet().iterator(); i.hasNext();) {
+                String name = (String) i.next();
+                field(copy, name).set(copy, values.get(name));
+            }
+            return copy;
+        }
+
+        private Object files(Object[] parts) throws Exception {
+            List key = Arrays.asList(parts);
+            if (!this.plans.listings.containsKey(key)) {
+                org.apache.hadoop.conf.Configuration settings =
+                    this.plans.state.newHadoopConfWithOptions((scala.collection.immutable.Map) parts[1]);
+                for (Iterator i = list(parts[0]).iterator(); i.hasNext();) {
+                    Path root = (Path) i.next();
+                    if (!root.getFileSystem(settings).exists(root)) { // Spark would take it for empty
+                        throw new IOException(root + " is gone");
+                    }
+                }
+                Object[] given = {this.plans.session, parts[0], parts[1], parts[2], NoopCache$.MODULE$, Option.empty(), Option.empty()};
+                this.plans.listings.put(key, made(InMemoryFileIndex.class, given));
+            }
+            return this.plans.listings.get(key);
+        }
+
+        /** Makes an RDD one of this application. */
+        private void adopt(Object rdd) throws Exception {
+            int id = this.context.newRddId();
+            field(rdd, "_sc").set(rdd, this.context);
+            field(rdd, "id").set(rdd, Integer.valueOf(id));
+            field(rdd, "deps").set(rdd, get(rdd, "dependencies_"));
+            field(rdd, "storageLevel").set(rdd, StorageLevel.NONE());
+            field(rdd, "creationSite").set(rdd, this.context.getCallSite());
+            Field[] all = FieldUtils.getAllFields(rdd.getClass());
+            for (int i = 0; i < all.length; i++) {
+                all[i].setAccessible(true);
+                if (all[i].getType() == Option.class && all[i].get(rdd) == null) {
+                    all[i].set(rdd, Option.empty());
+                } else if (all[i].getName().endsWith("CacheKey")) { // by these a HadoopRDD finds its paths
+                    all[i].set(rdd, ((String) all[i].get(rdd)).replaceFirst("\\d+", "" + id));
+                }
+            }
+        }
+    }
+}
