@@ -63,8 +63,9 @@ def test_a_task_of_the_release_before_starts_on_the_upgraded_schema_and_takes_th
     agents: Agents, live: Live, load: Load, before: Release, today: Release
 ) -> None:
     host = next(name for name in agents.servers if name != live.agreed(CONTEXT)["owner"])
+    agents.upgrade_schema(today)
+    drain(live, host)
     agents.end(host)
-    agents.upgrade_schema(before)
     agents.start(host, before)
     agents.ready(host)
     own(live, host, keep_driver=False)
