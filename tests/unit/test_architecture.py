@@ -26,7 +26,7 @@ from jobserver.settings.units import Duration
 ROOT = Path(__file__).parent.parent.parent
 DOCUMENTS = sorted(
     str(path.relative_to(ROOT))
-    for folder in (".", "docs", "deploy/*")
+    for folder in (".", "docs", "docs/clients", "deploy/*")
     for path in ROOT.glob(f"{folder}/*.md")
 )
 PICTURES = {"ownership": mermaid, "jobs": jobs, "contexts": contexts}
