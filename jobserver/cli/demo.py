@@ -25,7 +25,7 @@ DEMO = drill.Order(
 
 def sections(standby: str | None) -> dict[str, Any]:
     """The settings of such a cluster. Its drivers live for seconds, in which Java's optimizing compiler only takes processors."""
-    quick = {"spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1"}
+    quick = {"spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m"}
     return {**base_sections(standby, None, drills=True), "driver": {"spark_conf": quick}}
 
 
