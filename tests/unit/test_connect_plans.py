@@ -77,7 +77,7 @@ def test_a_streaming_query_is_a_loss_unless_its_client_has_stopped_it():
 
 def test_what_was_replaced_is_no_loss_and_many_losses_are_counted():
     assert losses([(1, Step("view v"), "gone"), (2, Step("view v"), None)]) == {}
-    assert "without a, b, c, d, e, f, g, h and 2 more:" in loss_sentence(list("abcdefghij"))
+    assert "without a, b, c, d, e, f and 4 more:" in loss_sentence(list("abcdefghij"))
 
 
 @pytest.mark.parametrize(

@@ -17,12 +17,13 @@ from weakref import WeakSet
 
 from grpclib.config import Configuration
 from grpclib.const import Cardinality, Handler, Status
+from grpclib.exceptions import GRPCError
 from grpclib.protocol import H2Protocol
 from grpclib.server import Server, Stream
 
 from jobserver.api.connect.calls import Calls
 from jobserver.api.connect.messages import METHODS, Method
-from jobserver.api.connect.statuses import RawDetails, RawMessages, failure, failure_of
+from jobserver.api.connect.statuses import RawDetails, RawMessages, failure, failure_of, shortened
 from jobserver.api.connections import BACKLOG, SPARE_FILES, allow_files
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.rejections import too_large, too_slow
@@ -128,6 +129,8 @@ class _Door:
             await self._calls.serve(method, headers, self._requests(stream), stream.send_message)
         except JobServerError as error:
             raise failure_of(error) from error
+        except GRPCError as error:
+            raise shortened(error) from error
 
     async def _requests(self, stream: Stream[bytes, bytes]) -> AsyncIterator[bytes]:
         """The messages of a call. grpclib's own reading has no limit."""

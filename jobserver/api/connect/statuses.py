@@ -11,12 +11,12 @@ from grpclib.const import Status
 from grpclib.encoding.base import CodecBase, StatusDetailsCodecBase
 from grpclib.exceptions import GRPCError
 
-from jobserver.api.connect.wire import written
+from jobserver.api.connect.wire import Message, written
 from jobserver.model.errors import JobServerError, QueueFull, SessionEnded
 
 NOT_FOUND = "INVALID_HANDLE.OPERATION_NOT_FOUND"
 """Spark's error on which a client that has no answer yet sends its plan again."""
-_LONGEST = 1500
+_LONGEST = 1200
 """Bytes of a sentence. It is sent twice, in headers of which clients take 8 KiB."""
 _BY_HTTP_STATUS = {
     400: Status.INVALID_ARGUMENT,
@@ -32,7 +32,7 @@ _BY_HTTP_STATUS = {
 
 def failure(status: Status, sentence: str, error_class: str | None = None) -> GRPCError:
     """An error that clients show as this sentence. Without its `google.rpc.Status` they show a dump of the call."""
-    sentence = sentence.encode(errors="replace")[:_LONGEST].decode(errors="ignore")
+    sentence = _cut(sentence)
     detail = None
     if error_class is not None:
         info = written({3: written({1: "errorClass", 2: error_class})})
@@ -48,6 +48,16 @@ def failure_of(error: JobServerError) -> GRPCError:
     if isinstance(error, QueueFull):
         return failure(Status.RESOURCE_EXHAUSTED, error.message)
     return failure(_BY_HTTP_STATUS.get(error.http_status, Status.FAILED_PRECONDITION), error.message)
+
+
+def shortened(error: GRPCError) -> GRPCError:
+    """Spark's error, with a text that fits into headers in any script. Clients ask for the whole text by another call."""
+    text = _cut(error.message or "")
+    return GRPCError(error.status, text, error.details and Message(error.details).changed({2: text}))
+
+
+def _cut(text: str) -> str:
+    return text.encode(errors="replace")[:_LONGEST].decode(errors="ignore")
 
 
 def says(error: GRPCError, error_class: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-NAMED = 8
+NAMED = 6
 """Most losses that the sentence names."""
 
 
