@@ -26,6 +26,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "api_overhead": ("api_overhead", {}),
     "sync_jobs": ("sync_jobs", {}),
     "queries": ("queries", {}),
+    "clients": ("clients", {}),
     "throughput": ("throughput", {}),
     "job_processes": ("job_processes", {}),
     "context_start": ("context_start", {}),

@@ -183,19 +183,23 @@ def cluster(
     *,
     hdfs: bool = False,
     mysql: bool = False,
+    connect: bool = False,
     contexts: Mapping[str, Any] | None = None,
 ) -> Iterator[BenchCluster]:
     """A running cluster with the same Spark settings as the plain process. Ends it, with all its drivers, afterwards.
 
     With warm standbys, each server has a pool of one driver; otherwise there is no pool. `contexts`: settings of that section.
-    `mysql`: the cluster has its metadata in its own MariaDB.
+    `mysql`: the cluster has its metadata in its own MariaDB. `connect`: its servers have ports for Spark Connect.
     """
-    port = next(first for first in range(19000, 28000, 20) if not busy_ports(range(first, first + servers)))
+    port = next(
+        first for first in range(19000, 28000, 20) if not busy_ports(range(first, first + 2 * servers))
+    )
     conf = {key: value for key, value in SETTINGS.items() if not key.startswith("spark.driver.")}
     warm = 1 if standby == "warm" else 0
     driver = {"master": MASTER, "spark_conf": conf, "warm_drivers": warm}
     with tempfile.TemporaryDirectory(prefix="jobserver-bench-") as folder:
         sections = {"ha": {"standby": standby}, "driver": driver, "contexts": dict(contexts or {})}
+        sections["server"] = {"connect_port": port + servers if connect else None}
         plan = Plan(Path(folder), servers, port, sections, mysql=mysql, hdfs=hdfs)
         with LocalCluster(plan, prepare_database=upgrade_url) as started:
             bench = BenchCluster(started, warm)
