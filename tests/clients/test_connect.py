@@ -100,7 +100,7 @@ def test_named_dataframes_are_tables_and_operations_are_jobs_of_the_user(live, s
     with pytest.raises(ClientError, match=r"AnalysisException: \[TABLE_OR_VIEW_NOT_FOUND"):
         python.run("spark.table('nowhere').collect()")
     assert live.job(newest_job(live))["status"] == "ERROR"
-    with pytest.raises(ClientError, match="ü{5000}"):
+    with pytest.raises(ClientError, match=r"ü{5000}"):
         python.run("spark.range(1).select(f.raise_error(f.lit('ü' * 5000))).collect()")
 
     python.run("shared = spark.table('from_connect')")
