@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import logging
 import os
 import secrets
 import signal
@@ -30,6 +31,10 @@ from jobserver.model.launch_spec import LOCAL, LaunchSpec
 from jobserver.model.protocol import HURRY
 from jobserver.standby.driver_folders import remove_local_files
 
+log = logging.getLogger(__name__)
+
+STARTS = 3
+"""Most starts of a driver that is killed each time before it is ready."""
 CLEARED_AFTER = 3.0
 """Seconds from a driver's end until Spark's files of it are removed. To remove gigabytes at once would slow the first answers of
 the driver that replaces it."""
@@ -86,6 +91,10 @@ class Launcher(Protocol):
         """Tells the drivers that are being started that a context waits: they yield no processor to others any more."""
 
 
+class _EndedSilently(ContextInitFailed):
+    """A driver has ended before it was ready, and told no error."""
+
+
 class ProcessLauncher:
     """Drivers as processes of this machine."""
 
@@ -94,6 +103,16 @@ class ProcessLauncher:
         self._starting: set[subprocess.Popen[bytes]] = set()
 
     async def start(self, spec: LaunchSpec, *, warm_up: bool) -> DriverRecord:
+        """A driver with wrong settings tells its error. One that ends silently may have been killed, so another is tried."""
+        for number in range(1, STARTS + 1):
+            try:
+                return await self._start(spec, warm_up)
+            except _EndedSilently as error:
+                why = error.message
+                log.warning("start %d of at most %d failed: %s", number, STARTS, why)
+        raise ContextInitFailed(why)
+
+    async def _start(self, spec: LaunchSpec, warm_up: bool) -> DriverRecord:
         driver_id = secrets.token_hex(8)
         secret = secrets.token_hex(32)
         folder = self._settings.folder / driver_id
@@ -218,7 +237,7 @@ class ProcessLauncher:
             transport.close()
         if not line:
             tail = await asyncio.to_thread(_tail, folder / "stderr")
-            raise ContextInitFailed(f"the driver ended before it was ready; its last output: {tail}")
+            raise _EndedSilently(f"the driver ended before it was ready; its last output: {tail}")
         ready: dict[str, Any] = json.loads(line)
         if "error" in ready:
             why = str(ready["error"]).partition("\n\nJVM stacktrace:")[

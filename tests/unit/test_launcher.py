@@ -66,6 +66,24 @@ async def test_a_driver_hears_that_a_context_waits_though_it_was_told_before_it_
         await starting
 
 
+@pytest.mark.parametrize(
+    ("kills", "starts", "told"), [(0, 1, "came up"), (2, 3, "came up"), (9, 3, "before it was ready")]
+)
+async def test_a_driver_that_is_killed_while_it_starts_is_started_again_but_not_one_that_tells_an_error(
+    launcher, tmp_path, kills, starts, told
+):
+    (script := tmp_path / "driver.py").write_text(f"""#!{sys.executable}
+import os, sys
+if len(os.listdir("..")) <= {kills}:
+    os.kill(os.getpid(), 9)
+os.write(int(sys.argv[-1]), b'{{"error": "came up"}}')
+""")
+    script.chmod(0o700)
+    with pytest.raises(ContextInitFailed, match=told):
+        await launcher.start(LaunchSpec((), "1g", str(script)), warm_up=False)
+    assert len(list((tmp_path / "drivers").iterdir())) == starts
+
+
 def this_process(host="127.0.0.1"):
     """As if it were a driver."""
     return DriverRecord("d1", host, 1, os.getpid(), own_start_ticks(), "", 1)
