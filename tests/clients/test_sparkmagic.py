@@ -21,7 +21,8 @@ from sparkmagic.livyclientlib.sparkstorecommand import SparkStoreCommand
 from sparkmagic.livyclientlib.sqlquery import SQLQuery
 
 conf.override("livy_server_heartbeat_timeout_seconds", 120)
-endpoint = Endpoint(url, Basic(types.SimpleNamespace(user="ann", password=password)))
+conf.override("heartbeat_refresh_seconds", 3)  # the end of a session waits for this pause
+endpoint = Endpoint(url, Basic(types.SimpleNamespace(url=url, user="ann", password=password)))
 controller = SparkController(MagicMock())
 controller.add_session("notebook", endpoint, False, {"kind": "pyspark", "conf": {"spark.jobserver.context": shop}})
 

@@ -15,6 +15,7 @@ from jobserver.api import ApiLimits
 from jobserver.api.openapi import livy as described
 from jobserver.api.requests.routes import target
 from jobserver.model import AttemptRef, ErrorInfo, JobState, OutcomeKind
+from jobserver.service.livy import logs
 from tests.contract.conftest import served
 from tests.fakes.cluster import FakeCluster, until
 from tests.fakes.database import Link
@@ -169,6 +170,7 @@ def sections():
 
 @pytest.fixture
 async def cluster(sections, tmp_path, monkeypatch):
+    monkeypatch.setattr(logs, "END_SECONDS", PATIENCE)  # on a busy machine the last lines would be left out
     for name in ("HADOOP_CONF_DIR", "YARN_CONF_DIR"):
         monkeypatch.delenv(name, raising=False)
     async with AsyncExitStack() as stack:

@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 
@@ -230,3 +231,26 @@ async def test_what_is_not_there_is_a_404_with_a_sentence(livy):
         *(f"{session}/statements/{n}" for n in (0, -1, "x", 10**30)),
     ):
         assert (await livy.ask("GET", path)).status == 404
+
+
+async def test_a_session_whose_context_sleeps_is_idle_and_only_a_statement_wakes_it(cluster, livy):
+    session = await livy.session(conf={"start-asleep": True})
+    await livy.get(f"{session}/log")
+    assert cluster.context.asleep
+    assert (await livy.run(session, "1"))["output"]["status"] == "ok"
+
+
+async def test_requests_and_running_statements_keep_a_session_that_would_be_dead_without_them(
+    cluster, livy, shop
+):
+    polled, working, left = [await livy.session(conf=IN_SHOP, heartbeatTimeoutInSecond=10) for _ in range(3)]
+    await livy.post(f"{working}/statements", code="hold")
+    moments = [cluster.first.store.now()]
+    cluster.first.store.now = cluster.second.store.now = lambda: moments[-1]
+    for _ in range(6):
+        moments.append(moments[-1] + timedelta(seconds=5))
+        await livy.get(f"{polled}/state")
+        await cluster.second.core.session_rounds.round()
+        await cluster.round()
+    assert [each["state"] for each in (await livy.get("/sessions"))["sessions"]] == ["idle", "busy", "dead"]
+    assert "no request for 10 s" in (await livy.get(left))["log"][-1]
