@@ -1,7 +1,9 @@
 """What servers and drivers both know of JDBC: the types of columns, and the result of a statement's job. Pure.
 
-The job's `Operation.details` are ``user``, ``state`` (of the connection), ``settings`` (for this statement only), and for a
-listing ``patterns``; then its text is the name of the call. Its result is JSON in lines, so that it can be read from any row on::
+The job's `Operation.details` are ``user``, ``state`` (of the connection), and a statement's ``effect`` and own ``settings``.
+A listing has ``patterns`` instead, and its text is the name of the call.
+
+The result is JSON in lines, so that it can be read from any row on::
 
     {"schema":[{"name":"n","type":"int","nullable":false}],"rows":[
     [1],

@@ -177,6 +177,8 @@ def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
     for text in state:
         jdbc(text)
         python.run("pyhive.execute(text), impyla.execute(text)", text=text)
+    jdbc("create schema reports")
+    assert jdbc("create table reports.north using parquet as select * from north") == "[]"
     jdbc("prepare select count(*) * ${factor} from north where region = ?")
     jdbc("open select * from range(2000)")
     first_half = int(jdbc("sum 1000"))
@@ -196,6 +198,8 @@ def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
     balancer.inject(Fault.CLOSED)
     assert first_half + int(jdbc("sum 5000")) == sum(range(2000))
     assert beeline(total + ";") == "2000"
+    assert jdbc("select count(*) from reports.north") == "[[250]]"
+    jdbc("drop schema reports cascade")
     assert jdbc("with north") == "[[500]]"
     assert python.run("impyla.fetchall()") == [[4, "null"]]
     with pytest.raises(ClientError, match="not run again"):

@@ -69,8 +69,9 @@ class Connection:
 
     async def execute(self, text: str, settings: dict[str, str], timeout: int = 0) -> Entry:
         """Begins a statement. `timeout`: the client's own time limit in seconds, if above 0."""
-        asked = self._submission(text, {"settings": settings})
-        if effect_of(text) is Effect.WRITE:
+        effect = effect_of(text)
+        asked = self._submission(text, {"settings": settings, "effect": effect.value})
+        if effect is Effect.WRITE:
             asked = replace(asked, on_failover=OnFailover.FAIL)
         if timeout > 0:
             asked = replace(asked, time_limit=min(float(timeout), asked.time_limit or float("inf")))

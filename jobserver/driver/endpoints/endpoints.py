@@ -14,11 +14,11 @@ from jobserver.driver.endpoints.forwarded import Forwarded, Listening
 from jobserver.driver.endpoints.jdbc import JdbcEndpoint
 from jobserver.driver.endpoints.names import Names
 from jobserver.driver.jobs.orders import RunOrder
-from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model.operations import CONNECT, JDBC, operation_of
 from jobserver.model.protocol import Refused
+from jobserver.model.sql_effects import Effect
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -49,14 +49,11 @@ class OperationJob:
 
 
 class Endpoints:
-    """Thread-safe. `registry` returns the context's named objects. `enter` lets the calling thread use Spark for an attempt."""
+    """Thread-safe. `new_names` is called once, for the first client."""
 
-    def __init__(
-        self, spark: Spark, registry: Callable[[], Registry], enter: Callable[[RunningAttempt], None]
-    ) -> None:
+    def __init__(self, spark: Spark, new_names: Callable[[], Names]) -> None:
         self._spark = spark
-        self._registry = registry
-        self._enter = enter
+        self._new_names = new_names
         self._starting = threading.RLock()
         self._started: dict[str, Any] = {}
         self.secret = secrets.token_hex(32)
@@ -84,9 +81,11 @@ class Endpoints:
             else:
                 self.forwarded.run(self.listening(order.main_class), attempt, operation)
                 yield "null"
+        if operation.details.get("effect") == Effect.WRITE:
+            names.save_tables()
 
     def _names(self) -> Names:
-        return self._once("names", lambda: Names(self._spark, self._registry(), self._enter))
+        return self._once("names", self._new_names)
 
     def _once(self, name: str, start: Callable[[], T]) -> T:
         if name not in self._started:

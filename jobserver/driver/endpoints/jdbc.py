@@ -23,7 +23,7 @@ from jobserver.driver.threads.jobthreads import RunningAttempt, set_entered
 from jobserver.model import ErrorInfo
 from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.operations import Operation
-from jobserver.model.sql_effects import Effect, effect_of
+from jobserver.model.sql_effects import Effect
 
 KEPT_SESSIONS = 128
 """Sessions of so many connections are kept; that of another one is made again from its state."""
@@ -68,7 +68,7 @@ class JdbcEndpoint:
         settings = operation.details["settings"]
         with session.using(settings):
             frame = session.sql(operation.text)
-        if effect_of(operation.text) is not Effect.QUERY:
+        if operation.details["effect"] != Effect.QUERY:
             session.note(operation.text)
         yield first_line(
             {"schema": json.loads(session.catalog.columns(frame)), **self._news(session, operation)}

@@ -1,7 +1,8 @@
 """Named DataFrames in the sessions of clients: `NAME`, `default.NAME` and `global_temp.NAME`.
 
 Spark asks for each name when it needs it (`NamedTables.java`), so updates, removals and restores need no notice, and a listing
-reads no data. A global view that a client makes or drops is a named DataFrame that is updated or removed.
+reads no data. A global view that a client makes or drops is a named DataFrame that is updated or removed. Its tables are
+saved as those of Livy sessions are.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ from typing import Any
 from py4j.protocol import Py4JError
 from pyspark.sql import DataFrame
 
+from checkpoint.errors import CheckpointError
+from jobserver.driver.cells.catalog import Catalog
 from jobserver.driver.jobs.environment import JobNamedObjects
+from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import Held
 from jobserver.driver.objects.named_objects import Registry
@@ -25,6 +29,7 @@ from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
 from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.model import ErrorInfo
 
 FINDERS = 8
 """Threads that find DataFrames. One that is being restored, or made by its recipe, holds up its thread."""
@@ -42,9 +47,12 @@ class _Busy:
 class Names:
     """Answers Spark's questions. `enter` lets the calling thread use Spark for an attempt."""
 
-    def __init__(self, spark: Spark, registry: Registry, enter: Callable[[RunningAttempt], None]) -> None:
+    def __init__(
+        self, spark: Spark, registry: Registry, catalog: Catalog, enter: Callable[[RunningAttempt], None]
+    ) -> None:
         self._spark = spark
         self._registry = registry
+        self._catalog = catalog
         self._enter = enter
         self._global = spark.root.conf.get("spark.sql.globalTempDatabase")
         self._java = java_classes.new(
@@ -57,8 +65,20 @@ class Names:
         threading.Thread(target=self._listen, name="names", daemon=True).start()
 
     def attach(self, java_session: Any, session: str) -> None:
-        """Show the names to a Java session. `session`: as its operations name it. May be repeated."""
-        self._java.attach(java_session, java_session.sessionState().catalog(), session)
+        """Show the names to a Java session. `session`: as its operations name it. May be repeated. Raises CheckpointError."""
+        self._catalog.use()
+        state = java_session.sessionState()
+        if self._catalog.warehouse is not None:
+            state.conf().setConfString("spark.sql.warehouse.dir", self._catalog.warehouse)
+        self._java.attach(java_session, state.catalog(), session)
+
+    def save_tables(self) -> None:
+        """Seal the tables and schemas that a write has made or dropped. Raises JobFailed."""
+        try:
+            self._catalog.save()
+        except CheckpointError as error:
+            text = f"The statement ran to its end, but the catalog could not be saved: {error}. The next write saves it."
+            raise JobFailed(ErrorInfo(text, "NotSaved")) from error
 
     @contextlib.contextmanager
     def used_by(self, attempt: RunningAttempt, session: str) -> Iterator[None]:

@@ -15,6 +15,7 @@ from jobserver.driver.cells.sessions import Sessions
 from jobserver.driver.code.uploads import Source, Uploads
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.endpoints.endpoints import Endpoints
+from jobserver.driver.endpoints.names import Names
 from jobserver.driver.job_process.channel import Channel
 from jobserver.driver.job_process.statements import words_in
 from jobserver.driver.jobs.applications import as_script
@@ -92,7 +93,9 @@ class ContextJobs:
         self._judge = Judge(spark)
         self._reuse: Reuse | None = None
         self.repeats = Repeats()
-        self.endpoints = Endpoints(spark, lambda: self.served.registry, self._enter)
+        self.endpoints = Endpoints(
+            spark, lambda: Names(spark, self.served.registry, self.sessions.catalog, self._enter)
+        )
         self.kinds: dict[str, Callable[[RunningAttempt, RunOrder], RunnableJob]] = {}
         """Jobs that have neither an upload nor a query, by their main class."""
         self.kinds |= dict.fromkeys(ENDPOINTS, self.endpoints.job)
