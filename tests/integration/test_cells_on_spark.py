@@ -211,6 +211,11 @@ def test_a_session_has_its_own_settings_and_its_end_removes_what_it_saved(sessio
     assert sessions.error("select 1", "short") == "The session was closed."
 
 
+def test_a_session_is_saved_while_its_default_catalog_is_not_defined(sessions):
+    assert sessions.answer("spark.conf.set('spark.sql.defaultCatalog', 'later'); n = 1") == ""
+    assert sessions.answer("spark.conf.unset('spark.sql.defaultCatalog'); n") == "1"
+
+
 def test_the_frozen_plan_opens_in_the_spark_that_wrote_it_and_no_other_takes_it(sessions):
     data = lzma.decompress((FOLDER / "cells_1_plan.xz").read_bytes())
     code = f"from jobserver.driver.job_process.cells import spark_values\nspark_values.java_object({data!r}, []).count()"

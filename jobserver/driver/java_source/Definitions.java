@@ -161,9 +161,13 @@ public final class Definitions {
         for (int i = 0; i < OF_SESSIONS.length; i++) {
             this.addEntries(OF_SESSIONS[i], found);
         }
-        String[] database = this.plans.state.catalogManager().currentNamespace();
-        String catalog = this.plans.state.catalogManager().currentCatalog().name();
-        found.put(pair("current database", String.join(".", database)), pair(catalog, Arrays.asList(database)));
+        try {
+            String[] database = this.plans.state.catalogManager().currentNamespace();
+            String catalog = this.plans.state.catalogManager().currentCatalog().name();
+            found.put(pair("current database", String.join(".", database)), pair(catalog, Arrays.asList(database)));
+        } catch (Exception undefined) {
+            return found; // the default catalog is named, and a later statement will define it
+        }
         return found;
     }
 

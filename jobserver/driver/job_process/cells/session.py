@@ -88,6 +88,7 @@ class Session:
         ]
         if saved.items or lost:
             _log("The session goes on in a new process, with what it saved after its last statement.")
+            _log("Threads, cached tables and the state inside modules, such as a random seed, begin anew.")
         for one in lost:
             _log(one.sentence)
 
