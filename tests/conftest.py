@@ -39,6 +39,7 @@ COMPUTING = (
     "driver_rehearsals",
     "package",
     "object_strategies",
+    "cells_on_spark",
     "executors_elsewhere",
     "frozen_cluster",
     "spark_for_another_user",

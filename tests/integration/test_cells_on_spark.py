@@ -31,9 +31,9 @@ joined = local.join(csv, "id").cache()
 column, window, grouped = csv.id + 1, Window.partitionBy("letter").orderBy("id"), csv.groupBy()
 uploaded = spark.read.json(sc.parallelize(['{"n": 6}'], 1), "n int")
 ml = sc._jvm.org.apache.spark.ml  # pyspark.ml needs numpy
-points = spark.range(0, 2, 1, 1).select(F.col("id").alias("label"), F.array("id").cast("array<double>").alias("x"))._jdf
-model = ml.regression.LinearRegression().fit(points.withColumn("features", ml.functions.array_to_vector(points.col("x"))))
-del ml
+vectors = ml.feature.VectorAssembler().setInputCols(spark.range(1)._jdf.columns()).setOutputCol("features")
+model = ml.regression.LinearRegression().setLabelCol("id").fit(vectors.transform(spark.range(0, 2, 1, 1)._jdf))
+del ml, vectors
 first_sales = spark.read.table("sales")
 chance = spark.range(1).select(F.rand())
 drawn = chance.first()
