@@ -415,3 +415,18 @@ def test_the_end_of_the_template_is_that_of_the_driver_whose_jobs_run_again_then
         driver.run(job("os.kill(os.getppid(), signal.SIGKILL)\ntime.sleep(60)"))
     assert driver.processes.lost, "so this is not told as the job's own end"
     assert gone.is_set()
+
+
+def test_the_template_starts_although_what_it_imports_ahead_fails(tmp_path):
+    (tmp_path / "broken.py").write_text("raise AttributeError('np.NaN was removed')")
+    code = (
+        f"import sys; sys.path.append({str(tmp_path)!r}); from jobserver.driver.job_process import template; "
+        "template._FIRST_CALL = 'broken'; template.main()"
+    )
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with (
+        subprocess.Popen([sys.executable, "-c", code, str(theirs.fileno())], pass_fds=[theirs.fileno()]),
+        ours,
+    ):
+        theirs.close()
+        assert ours.recv(100) == b'{"ready": true}'

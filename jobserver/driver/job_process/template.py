@@ -123,7 +123,8 @@ class Template:
 def main() -> None:
     """Import what jobs need, and serve. The argument: the descriptor of the connection to the driver."""
     orders = socket.socket(fileno=int(sys.argv[1]))
-    with contextlib.suppress(ImportError):  # it needs packages that only some jobs have
+    # it needs packages that only some jobs have; that of PySpark 3.5 raises AttributeError beside NumPy 2
+    with contextlib.suppress(Exception):
         importlib.import_module(_FIRST_CALL)
     gc.collect()
     gc.freeze()  # otherwise a collection in a job process would copy every page that it marks
