@@ -12,6 +12,7 @@ from jobserver.model import tls
 from jobserver.model.operations import CONNECT
 from jobserver.model.proxy_users import ProxyUsers
 from jobserver.model.sessions import Dialect, Session, TimeLimits
+from jobserver.service.saved import nested
 from jobserver.service.service import Service
 from jobserver.settings import Settings
 
@@ -31,9 +32,15 @@ async def connect_port(settings: Settings, service: Service) -> AsyncIterator[No
     from jobserver.api.connect.port import listening
 
     principals = Everybody() if users is None else UsersFile(users, tokens=service.tokens)
+    limits = ApiLimits(
+        max_body=api.max_body,
+        max_config=api.max_config,
+        proxy_users=ProxyUsers(settings.access.proxy_users),
+        job_defaults=nested(settings.contexts.job_defaults),
+    )
     async with listening(
-        Calls(service, principals, ProxyUsers(settings.access.proxy_users), TimeLimits(idle=IDLE)),
-        ApiLimits(max_body=api.max_body, max_config=api.max_config),
+        Calls(service, principals, limits, TimeLimits(idle=IDLE)),
+        limits,
         server.host,
         server.connect_port,
         api.max_connections,

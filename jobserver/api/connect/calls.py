@@ -23,10 +23,11 @@ from jobserver.api.connect.operations import Execution
 from jobserver.api.connect.sessions import SparkSessions
 from jobserver.api.connect.wire import Message, written
 from jobserver.api.requests.calls import told_of
+from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.principals import Principals
 from jobserver.api.requests.routes import NEEDS, Route
 from jobserver.model.errors import BadRequest, NotFound, SessionEnded, SessionExists
-from jobserver.model.proxy_users import ProxyUsers, stored_name
+from jobserver.model.proxy_users import stored_name
 from jobserver.model.sessions import Dialect, Document, Session, TimeLimits
 from jobserver.model.users import Caller
 from jobserver.service.service import Service
@@ -57,14 +58,14 @@ class _Call:
 
 
 class Calls:
-    """Serves every call. `limits`: of new sessions."""
+    """Serves every call. `times`: of new sessions."""
 
     def __init__(
-        self, service: Service, principals: Principals, proxy_users: ProxyUsers, limits: TimeLimits
+        self, service: Service, principals: Principals, limits: ApiLimits, times: TimeLimits
     ) -> None:
         self._service = service
         self._principals = principals
-        self._proxy_users = proxy_users
+        self._times = times
         self._limits = limits
         self._sparks = SparkSessions(service)
         self._handlers = {
@@ -114,7 +115,7 @@ class Calls:
         """The session that was found, else a new one, in the context that the address names."""
         if not (named := headers.get("Context") or headers.get("X-Jobserver-Context")):
             raise BadRequest(NO_CONTEXT)
-        context = stored_name(self._proxy_users, caller, named)
+        context = stored_name(self._limits.proxy_users, caller, named)
         with told_of(named, context):
             session = found or await self._open(caller, client_id, context)
         if session.ended:
@@ -131,7 +132,7 @@ class Calls:
         sessions, name = self._service.sessions, _name(caller, client_id)
         try:
             return await sessions.open(
-                caller, Opening(Dialect.CONNECT, context, name, document or {}, self._limits)
+                caller, Opening(Dialect.CONNECT, context, name, document or {}, self._times)
             )
         except SessionExists:  # another call of the client was quicker
             return await sessions.find(caller, Dialect.CONNECT, name)
@@ -175,7 +176,12 @@ class Calls:
 
     def _execution(self, call: _Call, operation_id: str) -> Execution:
         return Execution(
-            self._service, self._sparks, call.session, checked_id(operation_id, "operation"), call.answer
+            self._service,
+            self._limits,
+            self._sparks,
+            call.session,
+            checked_id(operation_id, "operation"),
+            call.answer,
         )
 
     async def _release(self, call: _Call) -> None:

@@ -13,6 +13,7 @@ import contextlib
 import hashlib
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
 
 from grpclib.const import Status
 from grpclib.exceptions import GRPCError
@@ -32,12 +33,13 @@ from jobserver.api.connect.plans import Meaning
 from jobserver.api.connect.sessions import SparkSessions
 from jobserver.api.connect.statuses import NOT_FOUND, failure, says
 from jobserver.api.connect.wire import Message, written
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.submissions import usual_submission
 from jobserver.model import ErrorInfo, JobRecord, JobState, OnFailover
 from jobserver.model.errors import JobServerError, KeyReused
 from jobserver.model.operations import CONNECT, Operation
 from jobserver.model.sessions import Session
 from jobserver.model.sql_effects import Effect
-from jobserver.service.jobs import Submission
 from jobserver.service.service import Service
 from jobserver.standby.link import LinkBroken
 
@@ -58,12 +60,14 @@ class Execution:
     def __init__(
         self,
         service: Service,
+        limits: ApiLimits,
         sparks: SparkSessions,
         session: Session,
         operation_id: str,
         send: Callable[[bytes], Awaitable[None]],
     ) -> None:
         self._service = service
+        self._limits = limits
         self._sparks = sparks
         self._session = session
         self._id = operation_id
@@ -108,15 +112,13 @@ class Execution:
 
     async def _submit(self) -> JobRecord:
         session, details = self._session, {"id": self._id, "effect": self._meaning.effect.value}
-        submission = Submission(
+        usual = usual_submission(session.user, self._limits)
+        submission = replace(
+            usual,
             main_class=CONNECT,
-            binaries=(),
             config=Operation(session.id, self._meaning.text, details).config(),
             context=session.context_name,
-            sync=False,
-            wait_seconds=0,
-            on_failover=OnFailover.FAIL if self._writes else OnFailover.RERUN,
-            principal=session.user,
+            on_failover=OnFailover.FAIL if self._writes else usual.on_failover,
             idempotency_key=f"{session.id}/{self._id}",
             request_digest=hashlib.sha256(self._meaning.text.encode()).hexdigest(),
         )

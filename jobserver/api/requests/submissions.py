@@ -121,6 +121,12 @@ def submission(
     )
 
 
+def usual_submission(user: str, limits: ApiLimits) -> Submission:
+    """A submission without code, with the time limit, priority and the like of `contexts.job_defaults`."""
+    config = {"jobserver": limits.job_defaults.get("jobserver")}
+    return replace(submission({"sql": "select 1"}, config, Waiting(False, 0), Asker(user), limits), sql=None)
+
+
 def _callback(query: Query, limits: ApiLimits) -> str | None:
     url = CALLBACK.read(query)
     return None if url is None else check_url(url, private=limits.private_callbacks)
