@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Any
 
 from pyspark.rdd import _load_from_socket
@@ -26,8 +26,11 @@ def all_rows(frame: Any) -> Iterator[Any]:
     rdd = frame.rdd
     context, count, step = rdd.context, rdd.getNumPartitions(), 1
     if count > 1:
-        estimate = frame._jdf.queryExecution().optimizedPlan().stats().sizeInBytes()
-        step = at_once(count, int(str(estimate)), context.defaultParallelism)
+        with suppress(
+            ValueError
+        ):  # joins multiply estimates: after many, Python refuses to read so many digits
+            estimate = frame._jdf.queryExecution().optimizedPlan().stats().sizeInBytes()
+            step = at_once(count, int(str(estimate)), context.defaultParallelism)
     for first in range(0, count, step):
         wanted = list(range(first, min(first + step, count)))
         # SparkContext.runJob would send the rows through Python workers

@@ -22,6 +22,13 @@ def rows(spark, env, config):
 def kept_by_spark(spark, env, config):
     return spark.sparkContext._jsc.sc().dagScheduler().activeQueryToJobs().size()
 
+def overrated(spark, env, config):
+    frame = spark.range(1, numPartitions=1)
+    for _ in range(7):
+        frame = frame.join(frame, "id").join(frame, "id").join(frame, "id").localCheckpoint()
+    return frame.repartition(2)
+
+
 def many(spark, env, config):
     return spark.range(300_000).selectExpr("id", "cast(id as string) as name", "id * 0.5 as half")
 """
@@ -57,6 +64,10 @@ def test_rows_come_whole_and_in_order_however_they_lie_in_partitions(
         reply = live.ask("POST", f"/jobs?sql={query}&context={context}&sync=true&timeout=120{limit}")
         assert reply.json["result"]["rows"] == [[number] for number in range(most)]
         assert reply.json["result"]["truncated"] is (most < rows)
+
+
+def test_rows_come_although_joins_have_given_their_estimated_size_thousands_of_digits(live, context, frames):
+    assert run_frame(live, context, frames, "overrated", "*/*").json["result"]["rows"] == [[0]]
 
 
 @pytest.mark.skipif(MAJOR < 4, reason="Spark 3.5 keeps no such list")
