@@ -10,6 +10,8 @@ import java.io.StringWriter;
 import java.lang.reflect.Method;
 import java.util.Arrays;
 import java.util.Iterator;
+import java.util.Properties;
+import org.apache.spark.SparkContext;
 import org.apache.spark.sql.Dataset;
 import org.apache.spark.sql.Row;
 import org.apache.spark.sql.execution.HiveResult;
@@ -24,6 +26,7 @@ public final class JdbcRows {
 
     private final StructField[] fields;
     private final Dataset frame;
+    private final scala.collection.Iterable settings;
     private Iterator rows;
     private Method spell;
     private Object[] spelling;
@@ -33,6 +36,7 @@ public final class JdbcRows {
     public JdbcRows(Dataset frame) throws Exception {
         this.fields = frame.schema().fields();
         this.frame = frame;
+        this.settings = frame.sparkSession().conf().getAll();
         for (Method method : HiveResult.class.getMethods()) {
             if (method.getName().equals("toHiveString")) { // Spark 4 has one more parameter, for bytes
                 Object[] given = {null, Boolean.FALSE, HiveResult.getTimeFormatters()};
@@ -44,6 +48,24 @@ public final class JdbcRows {
 
     /** The next rows, each after a line break; empty at the end. */
     public String piece() throws Exception {
+        // Tasks read their settings from the thread's properties. Spark puts them there only while it makes the iterator.
+        SparkContext context = this.frame.sparkSession().sparkContext();
+        Properties own = context.getLocalProperties();
+        context.setLocalProperties((Properties) own.clone());
+        try {
+            for (scala.collection.Iterator all = this.settings.iterator(); all.hasNext();) {
+                scala.Tuple2 pair = (scala.Tuple2) all.next();
+                if (((String) pair._1()).startsWith("spark")) {
+                    context.setLocalProperty((String) pair._1(), (String) pair._2());
+                }
+            }
+            return this.nextRows();
+        } finally {
+            context.setLocalProperties(own);
+        }
+    }
+
+    private String nextRows() throws Exception {
         if (this.rows == null) {
             scala.Option most = this.frame.queryExecution().optimizedPlan().maxRows();
             boolean few = this.frame.isLocal() || most.isDefined() && ((Number) most.get()).longValue() <= FEW;

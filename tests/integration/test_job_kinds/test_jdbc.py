@@ -44,6 +44,14 @@ async def test_values_of_all_types_arrive_and_so_do_their_nulls(client):
     ]
 
 
+@pytest.mark.parametrize("size", [10, 200_000])
+async def test_settings_reach_the_tasks_of_small_and_large_queries(client, size):
+    query = f"select try_to_timestamp('2020-1-1 x', if(id = 0, 'yyyy-MM-dd', 'y')) from range({size}) where id = 0"
+    for policy, wanted in (("LEGACY", "2020-01-01 00:00:00"), ("CORRECTED", None)):
+        await client.rows(f"set spark.sql.legacy.timeParserPolicy = {policy}")
+        assert await client.rows(query) == [(wanted,)]
+
+
 async def test_named_data_is_listed_and_read_from_its_cache_under_all_its_names(client):
     assert ("default", "") in await client.listing("GetSchemas")
     assert [row[1:4] for row in await client.listing("GetTables", "def%", "rows_of%")] == [
