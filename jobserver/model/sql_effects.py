@@ -44,6 +44,17 @@ def effect_of(sql: str) -> Effect:
     return Effect.STATE if _STATE.match(" ".join(head)) else Effect.WRITE
 
 
+def without_comments(sql: str) -> str:
+    """The statement with a blank in the place of each comment or hint."""
+    parts, start, at = [], 0, 0
+    while found := _TOKEN.search(sql, at):
+        at = _end_of_comment(sql, found.end()) if found[0] == "/*" else found.end()
+        if found[0].startswith(("--", "/*")):
+            parts.append(sql[start : found.start()])
+            start = at
+    return " ".join([*parts, sql[start:]]).strip()
+
+
 def _words(sql: str) -> Iterator[str]:
     """The words in lower case, without comments. What is quoted is one word, with its quotes."""
     at = 0

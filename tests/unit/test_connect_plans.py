@@ -37,6 +37,16 @@ def catalog(kind):
         (sql("create global temp view v as select 1"), "write", None),
         (sql("drop view if exists v"), "write", "view v"),
         (sql("drop view if exists shop.v"), "write", None),
+        (sql("/* /* a */ b */ drop /* c */ view -- d\n v"), "write", "view v"),
+        (sql("drop view system.session.v"), "write", "view v"),
+        (sql("drop view identifier(:n)"), "write", 'what "drop view identifier(:n)" may have changed in it'),
+        (sql("drop view v${n}"), "write", 'what "drop view v${n}" may have changed in it'),
+        (
+            sql("alter table v rename to w"),
+            "write",
+            'what "alter table v rename to w" may have changed in it',
+        ),
+        (sql("alter table shop.v rename to w"), "write", None),
         (sql("set fs.key = secret"), "state", '"set fs.key"'),
         (sql("alter view v rename to w"), "write", 'what "alter view v rename to w" may have changed in it'),
         (command(Command.SQL_COMMAND, written({1: "use shop"})), "state", '"use shop"'),
@@ -48,6 +58,7 @@ def catalog(kind):
         (command(Command.WRITE_OPERATION), "write", None),
         (command(999), "write", None),
         (catalog(Catalog.DROP_TEMP_VIEW), "state", "view v"),
+        (catalog(Catalog.DROP_TABLE), "write", "view v"),
         (catalog(4), "query", None),
         (catalog(999), "write", None),
         (Message(nested(3, 1, 8, 1, 10, 1, value="insert into t values (1)")), "write", None),
@@ -59,6 +70,21 @@ def test_a_plan_is_a_write_unless_it_is_known_to_be_none_and_no_write_is_repeate
     assert meaning.is_job or effect == "query"
     if meaning.step and meaning.step.repeatable:
         assert plans.meaning(Message(plans.repetition(meaning.step, plan))).effect == "state"
+
+
+@pytest.mark.parametrize(
+    ("text", "repeatable"),
+    [
+        ("declare run = uuid()", False),
+        ("DECLARE began TIMESTAMP DEFAULT CURRENT_TIMESTAMP", False),
+        ("set var seen =\n(select max(id) from sales)", False),
+        ("declare rate decimal(4, 2) default 1.5", True),
+        ("set variable seen = seen + 1", True),
+        ("set variant = f(x)", True),
+    ],
+)
+def test_a_variable_is_told_as_lost_rather_than_given_another_value(text, repeatable):
+    assert plans.meaning(sql(text)).step.repeatable is repeatable
 
 
 def test_the_job_of_a_dataframe_names_what_it_reads():

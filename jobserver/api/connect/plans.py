@@ -21,7 +21,7 @@ from jobserver.api.connect.messages import (
 from jobserver.api.connect.steps import Step
 from jobserver.api.connect.wire import Message, written
 from jobserver.model.errors import BadRequest
-from jobserver.model.sql_effects import Effect, effect_of
+from jobserver.model.sql_effects import Effect, effect_of, without_comments
 
 LONGEST_TEXT = 10_000
 """Characters of a statement that its job shows."""
@@ -74,6 +74,7 @@ class Catalog(IntEnum):
     CACHE_TABLE = 19
     UNCACHE_TABLE = 20
     SET_CURRENT_CATALOG = 25
+    DROP_TABLE = 27
     DROP_VIEW = 28
 
 
@@ -88,13 +89,21 @@ _REGISTERED: dict[int, str] = {
     Command.REGISTER_TABLE_FUNCTION: "table function",
     Command.REGISTER_DATA_SOURCE: "data source",
 }
-_COMMENTS = re.compile(r"\A(?:\s|--[^\n]*+|/\*.*?\*/)*+", re.DOTALL)
 _VIEW = re.compile(
     r"(?:create\s+(?:or\s+replace\s+)?temp(?:orary)?\s+view|(drop)\s+(?:view|table))\s+(?:if\s+(?:not\s+)?exists\s+)?+"
-    r"(?:`([^`]+)`|(\w++))(?![.`]|(?<=identifier)\()",
+    r"(?:(?:system\.)?session\.)?(?:`([^`]+)`|(\w++))(?!`|\s*\.|(?<=identifier)\s*\(|\$)",
     re.IGNORECASE,
 )
-_MAY_CHANGE_SESSION = re.compile(r"(?:alter\s+view|execute\s+immediate|begin)\b", re.IGNORECASE)
+_MAY_CHANGE_SESSION = re.compile(
+    r"(?:alter\s+view|alter\s+table\s+(?:\w+|`[^`]+`)\s+rename\s+to|execute\s+immediate|begin)\b"
+    r"|drop\s+(?:view|table)\s+(?:if\s+exists\s+)?(?:identifier\s*\(|\w*\$\{[^.]*$)",
+    re.IGNORECASE,
+)
+_COMPUTES_VARIABLE = re.compile(
+    r"(?:declare|set\s+var(?:iable)?)\s(?>.*?(?:=|\bdefault\b)).*?(?:\(|\bcurrent_)",
+    re.IGNORECASE | re.DOTALL,
+)
+"""By a function or a query, which may give another value in a new driver."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,21 +154,24 @@ def _source(relation: Message) -> Message:
 
 def _of_sql(sql: str) -> Meaning:
     effect, text = effect_of(sql), sql[:LONGEST_TEXT]
-    bare = _COMMENTS.sub("", sql)
+    if effect is Effect.QUERY:
+        return Meaning(effect, text)
+    bare = without_comments(sql[: 10 * LONGEST_TEXT])
     # only up to a value, which may be a password
     quoted = f'"{" ".join(bare[:200].partition("=")[0].split())[:60]}"'
     if view := _VIEW.match(bare):
         return Meaning(effect, text, _view(view[2] or view[3], removes=bool(view[1])))
     if _MAY_CHANGE_SESSION.match(bare):
         return Meaning(effect, text, Step(f"what {quoted} may have changed in it", repeatable=False))
-    return Meaning(effect, text, Step(quoted) if effect is Effect.STATE else None)
+    step = Step(quoted, repeatable=not _COMPUTES_VARIABLE.match(bare))
+    return Meaning(effect, text, step if effect is Effect.STATE else None)
 
 
 def _of_catalog(kind: int, name: str) -> Meaning:
     match kind:
-        case Catalog.DROP_TEMP_VIEW | Catalog.DROP_VIEW:
+        case Catalog.DROP_TEMP_VIEW | Catalog.DROP_VIEW | Catalog.DROP_TABLE:
             effect = Effect.STATE if kind == Catalog.DROP_TEMP_VIEW else Effect.WRITE
-            return Meaning(effect, f"drop view {name}", _view(name, removes=True))
+            return Meaning(effect, f"drop {name}", _view(name.strip("`"), removes=True))
         case Catalog.SET_CURRENT_DATABASE:
             return Meaning(Effect.STATE, f"use {name}", Step("its current database"))
         case Catalog.SET_CURRENT_CATALOG:
