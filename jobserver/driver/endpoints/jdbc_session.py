@@ -4,7 +4,7 @@ The state is read from the session, not collected from statements. So it does no
 value, and no write can be among what is repeated. It is JSON:
 
 * ``version`` counts the changes. ``settings``: those that differ from a new session's. ``schema``: the parts of the current one.
-* ``views``: temporary views with their texts. ``variables``: the statements that give each its type and value.
+* ``views``: temporary views with their texts. ``variables``: the default, type and value of each.
 * ``made``: pairs of what cannot be read back (jars, functions, views of files) and the statement that made it, in their order.
 """
 
@@ -69,7 +69,7 @@ class JdbcSession:
     def note(self, text: str) -> None:
         """Bring `state` up to date after this statement."""
         with self._lock:
-            found = self._read(text if effect_of(text) is Effect.STATE else None)
+            found = self._read(self.catalog.filledIn(text) if effect_of(text) is Effect.STATE else None)
             if any(self.state.get(key) != value for key, value in found.items()):
                 self.state = {**found, "version": self.state["version"] + 1}
 
@@ -95,17 +95,24 @@ class JdbcSession:
                 f"view {name}",
                 partial(self.catalog.restoreView, name, columns, text, [*chain(*properties.items())]),
             )
-        for name, statements in state.get("variables", {}).items():
-            yield f"variable {name}", partial(self._repeat, *statements)
+        for name, parts in state.get("variables", {}).items():
+            yield f"variable {name}", partial(self._declare, name, *parts)
         for what, text in state.get("made", []):
             yield what, partial(self._repeat, text)
 
-    def _repeat(self, *statements: str | None) -> None:
-        for text in statements:
-            if text is None:
-                raise ValueError("it was made by a statement that may not run twice")
-            self.sql(text)
-            self._read(text)
+    def _repeat(self, text: str | None) -> None:
+        if text is None:
+            raise ValueError("it was made by a statement that may not run twice")
+        self.sql(text)
+        self._read(text)
+
+    def _declare(self, name: str, default: str, kind: str, value: str) -> None:
+        """The default is not computed again: what it reads may be gone."""
+        literal = self.catalog.unpacked(kind, value)
+        self.java.sql(f"DECLARE {_quoted(name)} INT")
+        variables = self._variable_map()
+        blank = variables.apply(name)
+        variables.update(name, blank.copy(blank.identifier(), default, literal))
 
     def _read(self, maker: str | None) -> State:
         """The state without its version. `maker`: the statement that has made whatever is new."""
@@ -125,17 +132,17 @@ class JdbcSession:
         }
 
     def _variables(self) -> Iterator[tuple[str, list[str]]]:
-        manager = self.java.sessionState().catalogManager().tempVariableManager()
-        if manager.isEmpty():
-            return
-        field = manager.getClass().getDeclaredField("variables")
-        field.setAccessible(True)
-        pairs = field.get(manager).iterator()
+        pairs = self._variable_map().iterator()
         while pairs.hasNext():
             pair = pairs.next()
-            name, value = _quoted(pair._1()), pair._2().currentValue()
-            declare = f"DECLARE {name} {value.dataType().sql()} DEFAULT {pair._2().defaultValueSQL()}"
-            yield pair._1(), [declare, f"SET VAR {name} = {value.sql()}"]
+            value = json.loads(self.catalog.packed(pair._2().currentValue()))
+            yield pair._1(), [pair._2().defaultValueSQL(), *value]
+
+    def _variable_map(self) -> Any:
+        manager = self.java.sessionState().catalogManager().tempVariableManager()
+        field = manager.getClass().getDeclaredField("variables")
+        field.setAccessible(True)
+        return field.get(manager)
 
 
 def message_of(error: Exception) -> str:

@@ -7,6 +7,10 @@ import java.util.*;
 import org.apache.spark.sql.catalyst.FunctionIdentifier;
 import org.apache.spark.sql.catalyst.TableIdentifier;
 import org.apache.spark.sql.catalyst.catalog.*;
+import org.apache.spark.sql.catalyst.expressions.GenericInternalRow;
+import org.apache.spark.sql.catalyst.expressions.Literal;
+import org.apache.spark.sql.catalyst.expressions.UnsafeProjection;
+import org.apache.spark.sql.catalyst.expressions.UnsafeRow;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.*;
 import scala.Option;
@@ -50,6 +54,27 @@ public final class JdbcCatalog {
         String[] pairs = (String[]) properties.toArray(new String[0]);
         CatalogTable view = NamedTables.view(null, name, (StructType) DataType.fromJson(columns), text, pairs);
         this.catalog.createTempView(name, new TemporaryViewRelation(view, Option.empty()), true);
+    }
+
+    /** A value's type and bytes. Its SQL would not do: that of a time lacks the offset, and Spark has none for some structs. */
+    public String packed(Literal value) {
+        StructType type = new StructType().add("value", value.dataType());
+        UnsafeRow row = (UnsafeRow) UnsafeProjection.create(type).apply(new GenericInternalRow(new Object[] {value.value()}));
+        return NamedTables.json(new String[] {type.json(), Base64.getEncoder().encodeToString(row.getBytes())});
+    }
+
+    /** The value that `packed` was given. */
+    public Literal unpacked(String typeJson, String base64) {
+        DataType type = ((StructType) DataType.fromJson(typeJson)).fields()[0].dataType();
+        byte[] bytes = Base64.getDecoder().decode(base64);
+        UnsafeRow row = new UnsafeRow(1);
+        row.pointTo(bytes, bytes.length);
+        return new Literal(row.get(0, type), type);
+    }
+
+    /** The text with the present values of its `${names}`, in the calling thread's active session. */
+    public String filledIn(String text) {
+        return new org.apache.spark.sql.internal.VariableSubstitution().substitute(text);
     }
 
     public String currentSchema() {
