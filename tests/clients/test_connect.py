@@ -179,7 +179,8 @@ def test_what_dies_with_the_driver_is_told_once(live, shop, python):
         open("gone.csv", "w").write("1")
         spark.read.csv(f"{folder}/gone.csv").createTempView("gone")
         os.remove("gone.csv")
-        spark.range(3).createTempView("kept")
+        spark.range(3).write.saveAsTable("saved_by_connect")
+        spark.table("saved_by_connect").createTempView("kept")
         fixed = spark.range(3).localCheckpoint()
         stream = spark.readStream.format("rate").load().writeStream.format("noop").trigger(processingTime="1 hour").start()
         rows = spark.range(0, 2000, 1, 20).selectExpr("repeat('x', 50000)").toLocalIterator()
@@ -193,6 +194,7 @@ def test_what_dies_with_the_driver_is_told_once(live, shop, python):
     ):
         python.run("spark.table('kept').count()")
     assert python.run("spark.table('kept').count()") == 3
+    python.run("spark.sql('drop table saved_by_connect'); spark.stop()")
 
 
 def test_over_tls_a_session_goes_on_after_a_planned_move_and_a_sleep(client, tmp_path):
