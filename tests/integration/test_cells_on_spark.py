@@ -34,6 +34,8 @@ ml = sc._jvm.org.apache.spark.ml  # pyspark.ml needs numpy
 vectors = ml.feature.VectorAssembler().setInputCols(spark.range(1)._jdf.columns()).setOutputCol("features")
 model = ml.regression.LinearRegression().setLabelCol("id").fit(vectors.transform(spark.range(0, 2, 1, 1)._jdf))
 del ml, vectors
+lines = spark.read.text(f"{here}/lines.csv")
+lines.write.option("compression", "none").saveAsTable("copied")
 first_sales = spark.read.table("sales")
 chance = spark.range(1).select(F.rand())
 drawn = chance.first()
@@ -134,6 +136,7 @@ def sessions(tmp_path_factory):
         ("grouped.sum('id').first()[0]", "3"),
         ("uploaded.collect()", "[Row(n=6)]"),
         ("round(model.coefficients().apply(0)), model.hasSummary()", "(1, False)"),
+        ("len(lines.union(spark.table('copied')).collect())", "4"),
         ("chance.first() == drawn", "True"),
         ("words.foreach(lambda pair: counted.add(pair[1] * shared.value['k'])); counted.value", "7"),
         ("spark.sql('select plus(max(id)) as n from more').select(plus('n')).first()[0]", "17"),

@@ -95,6 +95,7 @@ public final class PlanReader {
                     return MethodUtils.invokeStaticMethod(this.plans.datasets, "ofRows", new Object[] {this.plans.session, parts[0]});
                 case "object": return ((Class) parts[0]).getField("MODULE$").get(null);
                 case "files": return this.files(parts);
+                case "map": return map(parts);
                 case "copy": return copy((Class) parts[0], (Map) parts[1]);
                 case "made": return made((Class) parts[0], (Object[]) parts[1]);
                 case "node": return node(parts);
@@ -113,6 +114,15 @@ public final class PlanReader {
                 call(node, "setAnalyzed");
             }
             return node;
+        }
+
+        private static Object map(Object[] pairs) throws Exception {
+            scala.collection.mutable.Builder map = scala.collection.immutable.Map$.MODULE$.newBuilder();
+            Method add = scala.collection.mutable.Builder.class.getMethod("$plus$eq", new Class[] {Object.class});
+            for (int i = 0; i < pairs.length; i++) {
+                add.invoke(map, new Object[] {pairs[i]});
+            }
+            return map.result();
         }
 
         private static Object copy(Class type, Map values) throws Exception {

@@ -144,7 +144,12 @@ public final class PlanWriter {
                     || value instanceof Table || value instanceof Broadcast || value instanceof AccumulatorV2 || hidesData(value)) {
                 // if these are serializable, it is for executors, and without what the driver needs
                 throw new NotSerializableException(value.getClass().getName());
-            } else if (!(value instanceof Serializable) && (value instanceof FileFormat || COPIED.contains(name))) {
+            } else if (!(value instanceof Serializable) && value instanceof scala.collection.immutable.Map) {
+                return new StandIn("map", list(value).toArray()); // a view of another, in Scala 2.12
+            } else if (!(value instanceof Serializable) && value instanceof FileFormat
+                    && constructor(value.getClass(), new Object[0]) != null) {
+                return made(value.getClass(), new Object[0]);
+            } else if (!(value instanceof Serializable) && COPIED.contains(name)) {
                 return copied(value);
             }
             return value;
