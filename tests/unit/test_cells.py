@@ -185,6 +185,12 @@ COUNTER = (
         ),
         (["with open('/dev/null') as file: pass"], "file.closed, file.name", "(True, '/dev/null')"),
         (["text = 'x' * 9999\nclass K:\n  __hash__ = lambda _: len(text)\nkeys = {K()}"], "len(keys)", "1"),
+        (["import os\nfrom os import environ"], "environ['A'] = 'b'; os.getenv('A')", "'b'"),
+        (
+            ["import random as r\nfrom random import randint, random"],
+            "len({(r.seed(1), randint(0, 10**9), random()) for _ in 'ab'})",
+            "1",
+        ),
         (["x = 1", "del x"], "'x' in globals()", "False"),
     ],
 )
@@ -251,6 +257,31 @@ def test_the_largest_names_are_left_out_until_there_is_room(notebook):
     notebook("del small")
     notebook.fail_over()
     assert notebook("len(large) >> 20") == "3"
+
+
+RELATED = "class P: pass\none = P()\nlarge, small = [P(), bytes(3 * 2**20)], [one, bytes(2 * 2**20)]"
+
+
+def test_a_name_without_room_takes_none_with_it_that_shares_an_object(notebook):
+    for code in (RELATED, "pass"):
+        notebook(code)
+        assert notebook.sessions[-1].unsaved() == ["large"]
+    notebook.fail_over()
+    assert notebook("small[0] is one, type(one) is P") == "(True, True)"
+
+
+@pytest.mark.parametrize(
+    ("large", "smaller"),
+    [
+        (RELATED, "del small"),
+        ("large = {'rows': bytes(2**23)}", "large['rows'] = b''"),
+        ("import io\nlarge = io.BytesIO(bytes(2**23))", "large.truncate(1)"),
+    ],
+)
+def test_a_name_is_saved_once_it_fits(notebook, large, smaller):
+    notebook(large)
+    notebook(smaller)
+    assert notebook.sessions[-1].unsaved() == []
 
 
 def test_a_value_that_is_too_large_is_not_pickled_after_each_statement(notebook):

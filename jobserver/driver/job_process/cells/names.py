@@ -7,6 +7,7 @@ stored, and a value that fails takes no other with it.
 
 from __future__ import annotations
 
+import ast
 import datetime
 import decimal
 import enum
@@ -74,6 +75,12 @@ class Names:
             str, tuple[tuple[Any, ...], int]
         ] = {}  # the mark of the value, and its least size
 
+    def note_use(self, tree: ast.AST) -> None:
+        """Code may make the values that it names smaller: those that had no room get another try."""
+        for node in ast.walk(tree) if self._too_large else ():
+            if isinstance(node, ast.Name):
+                self._too_large.pop(node.id, None)
+
     def save(self, saving: Saving) -> None:
         """Add all names; if there is not room for all, the small ones."""
         values = {
@@ -81,7 +88,7 @@ class Names:
             for name, value in list(namespace().items())
             if not (name in self._given and self._given[name] is value) and name != "__warningregistry__"
         }
-        # what had no room is not pickled after each statement, only when it is another value or there is room now
+        # what had no room is not pickled after each statement, only when it is used or replaced, or there is room now
         known = self._too_large.items()
         self._too_large = {
             name: was for name, was in known if name in values and was[0] == _mark(values[name])
@@ -114,7 +121,11 @@ class Names:
     def _look_at(self, name: str, value: Any, before: _Seen | None, saving: Saving) -> None:
         self._too_large.pop(name, None)
         sink = _Sink(saving.room, keep=False)
-        pickler = self._pickled({name: value}, sink, saving)
+        try:
+            pickler = self._pickled({name: value}, sink, saving)
+        except _NoRoom:
+            self._leave_out(name, value, sink.size, saving)
+            return
         if pickler is None:
             return
         digest = sink.digest.hexdigest()
@@ -139,18 +150,27 @@ class Names:
         if len(names) == 1 and first.digest in saving.stored and first.size <= saving.room:
             saving.keep(Item(NAME, names, first.digest), first.size)
             return
-        sink = _Sink(saving.room, keep=True)
-        if self._pickled(values, sink, saving) is not None:
-            saving.add(NAME, names, b"".join(sink.pieces))
+        for largest in sorted(names, key=lambda name: -self._seen[name].size):
+            sink = _Sink(saving.room, keep=True)
+            try:
+                if self._pickled(values, sink, saving) is not None:
+                    saving.add(NAME, list(values), b"".join(sink.pieces))
+            except _NoRoom:
+                self._leave_out(largest, values.pop(largest), self._seen[largest].size, saving)
+            else:
+                return
+
+    def _leave_out(self, name: str, value: Any, size: int, saving: Saving) -> None:
+        self._too_large[name] = (_mark(value), size)
+        saving.leave_out(NAME, [name])
 
     def _pickled(self, values: dict[str, Any], sink: _Sink, saving: Saving) -> Pickler | None:
-        """The pickler that has written the values into the sink; None if they had to be left out."""
+        """The pickler that has written the values into the sink; None if they cannot be pickled. Raises _NoRoom."""
         pickler = Pickler(sink, self._of_spark)
         try:
             pickler.dump(values)
         except _NoRoom:
-            self._too_large.update({name: (_mark(value), sink.size) for name, value in values.items()})
-            saving.leave_out(NAME, list(values))
+            raise
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's classes may raise anything
             saving.leave_out(NAME, list(values), reason(error))
         else:

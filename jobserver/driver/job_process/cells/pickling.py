@@ -33,6 +33,13 @@ _MARKS = {
     for name in ("MISSING", "_HAS_DEFAULT_FACTORY", "_FIELD", "_FIELD_CLASSVAR", "_FIELD_INITVAR")
 }
 """Objects that dataclasses compare by identity."""
+_OF_MODULES = {
+    "_Environ": ("os", "environ"),
+    "Random": ("random", "_inst"),
+    "RandomState": ("numpy.random.mtrand", "_rand"),
+    "RcParams": ("matplotlib", "rcParams"),
+}
+"""The state of modules, by its class. With a copy, `random.seed` would no longer reach a `shuffle` that was imported by name."""
 _STEADY = 2
 """The last version of marshal that gives the same bytes for the same code each time."""
 
@@ -67,7 +74,14 @@ def _reduced(value: Any) -> Any:
         return cached, (value.__wrapped__, value.cache_parameters())
     if id(value) in _MARKS:
         return getattr, (dataclasses, _MARKS[id(value)])
-    return _of_file(value) if issubclass(kind, io.IOBase) else None
+    return _of_file(value) if issubclass(kind, io.IOBase) else _of_module(value)
+
+
+def _of_module(value: Any) -> Any:
+    place = _OF_MODULES.get(type(value).__name__)
+    if place is not None and getattr(sys.modules.get(place[0]), place[1], None) is value:
+        return getattr, (sys.modules[place[0]], place[1])
+    return None
 
 
 def _of_cell(value: types.CellType) -> Any:

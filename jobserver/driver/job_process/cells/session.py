@@ -131,6 +131,7 @@ class Session:
         file = f"{_FILE}{order['number']}>"
         tree = parsed(order["code"], file)
         self._losses.check_python(tree)
+        self._names.note_use(tree)
         try:
             return self._interpreter.run(tree, file)
         finally:
