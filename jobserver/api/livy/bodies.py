@@ -99,7 +99,7 @@ def _common(body: Body) -> Wanted:
     user_in_conf = settings.pop(PROXY_USER, None)
     return Wanted(
         join=settings.pop(JOIN, None),
-        attempts=max(_count(_ATTEMPTS, settings.pop(_ATTEMPTS, 3)), 1),
+        attempts=max(_count(_ATTEMPTS, settings.pop(_ATTEMPTS)), 1) if _ATTEMPTS in settings else None,
         settings=settings,
         shown={"conf": conf, **files, **named},
         name=check_text("name", _optional(body, "name") or "", MAX_NAME) or None,

@@ -14,14 +14,14 @@ from jobserver.api.requests.names import check_code, check_key
 from jobserver.api.requests.parameters import Whole, Word
 from jobserver.api.requests.rejections import Rejected
 from jobserver.api.requests.routes import Route
-from jobserver.api.requests.submissions import request_digest
+from jobserver.api.requests.submissions import request_digest, usual_submission
 from jobserver.model.errors import BadRequest, NotFound
 from jobserver.model.launch_spec import PROXY_USER
 from jobserver.model.proxy_users import proxy_user, stored_name
 from jobserver.model.sessions import Dialect, Session
 from jobserver.service.livy.holding import Hold
 from jobserver.service.livy.logs import framed
-from jobserver.service.livy.openings import JOIN
+from jobserver.service.livy.openings import JOIN, with_job_defaults
 from jobserver.service.livy.sessions import Asker
 from jobserver.service.livy.statements import Posted
 from jobserver.service.livy.states import Seen
@@ -58,6 +58,7 @@ class LivyCall:
         call, path = self._call, PATHS[self._dialect]
         key, body = check_key(call.idempotency_key), await call.body()
         wanted = bodies.session(body) if self._dialect is Dialect.LIVY else bodies.batch(body)
+        wanted = with_job_defaults(wanted, usual_submission(call.principal, call.limits))
         check_code(wanted.settings, call.limits.max_binaries)
         wanted = replace(wanted, proxy_user=self._proxy_user(self._asker.do_as or wanted.proxy_user))
         if wanted.join is not None:

@@ -1,19 +1,21 @@
 """Decides in which context a new session or batch runs, and what its record holds. Pure.
 
-The record's document has `shown` (what answers repeat) and `notes` (first lines of the log). That of a session also has the
-`settings` of its statements, that of a batch its `application` and the most `attempts`.
+The record's document has `shown` (what answers repeat), `notes` (first lines of the log) and `job` (fields of all its JobSpecs).
+That of a session also has the `settings` of its statements, that of a batch its `application` and the most `attempts`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
+from jobserver.model import OnFailover
 from jobserver.model.applications import Application
 from jobserver.model.errors import BadRequest
 from jobserver.model.launch_spec import LaunchSpec
 from jobserver.model.sessions import Dialect, TimeLimits
+from jobserver.service.jobs import Submission
 from jobserver.service.sessions import Opening, OwnContext
 
 JOIN = "spark.jobserver.context"
@@ -48,8 +50,17 @@ class Wanted:
     join: str | None = None
     proxy_user: str | None = None
     application: Application | None = None
-    attempts: int = 3
+    attempts: int | None = None
+    job: Mapping[str, Any] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
+
+
+def with_job_defaults(wanted: Wanted, usual: Submission) -> Wanted:
+    """`usual`: a job that has only `contexts.job_defaults`."""
+    attempts = wanted.attempts or (1 if usual.on_failover == OnFailover.FAIL else usual.max_attempts)
+    return replace(
+        wanted, attempts=attempts, job={"time_limit": usual.time_limit, "priority": usual.priority}
+    )
 
 
 def in_own_context(
@@ -104,6 +115,7 @@ def _opening(wanted: Wanted, context: str | OwnContext) -> Opening:
     document: dict[str, Any] = {
         "shown": {**wanted.shown, "proxyUser": wanted.proxy_user},
         "notes": list(wanted.notes),
+        "job": wanted.job,
     }
     if wanted.application is None:
         return Opening(

@@ -110,5 +110,7 @@ class Work:
 def _spec(session: Session, entry: Entry) -> JobSpec:
     whole, own = session.document, entry.document
     if session.dialect is Dialect.BATCH:
-        return Application(**whole["application"]).spec(whole["attempts"])
-    return Cell(session.id, entry.number, Language(own["kind"]), own["code"], whole["settings"]).spec()
+        spec = Application(**whole["application"]).spec(whole["attempts"])
+    else:
+        spec = Cell(session.id, entry.number, Language(own["kind"]), own["code"], whole["settings"]).spec()
+    return replace(spec, **whole["job"])

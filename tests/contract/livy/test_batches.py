@@ -159,3 +159,22 @@ def test_a_bare_path_belongs_to_the_default_file_system(tmp_path, monkeypatch):
     assert rules.checked("/a.py", "s3a://bucket/") == "s3a://bucket/a.py"
     with pytest.raises(BadRequest, match=r"binaries\.addresses"):
         rules.checked(__file__, "file:///")
+
+
+@pytest.mark.parametrize(
+    ("defaults", "conf", "attempts"),
+    [
+        ({"max-attempts": 2}, {}, 2),
+        ({"on-failover": "fail"}, {}, 1),
+        ({"on-failover": "fail"}, {"spark.yarn.maxAppAttempts": 4}, 4),
+    ],
+)
+async def test_batches_and_statements_have_the_limits_of_all_jobs(cluster, defaults, conf, attempts):
+    livy = await cluster.client(job_defaults={"jobserver": {"timeout-run": 900, "priority": 5, **defaults}})
+    await livy.batch(conf=conf)
+    await livy.run(await livy.session(), "1")
+    specs = [job.spec for job in cluster.store.jobs.values()]
+    assert [(one.time_limit, one.priority, one.max_attempts) for one in specs] == [
+        (900, 5, attempts),
+        (900, 5, 1),
+    ]
