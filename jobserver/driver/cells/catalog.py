@@ -2,7 +2,7 @@
 
 Without a metastore, Spark keeps databases, tables and views in the driver's memory, and their files in its folder. From the
 first cell on, new tables have their files in the context's checkpoint, unless the context names a warehouse. The definitions are
-saved after each cell, with those that other jobs have made until then.
+saved after each cell and, once there are any, after each job that may have changed them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 from checkpoint import layout
 from jobserver.driver.cells.store import StateStore
 from jobserver.driver.job_process.cells.definitions import Definitions
-from jobserver.driver.job_process.cells.saved import ALL, Loss, Saving
+from jobserver.driver.job_process.cells.saved import ALL, Loss, Saved, Saving
 from jobserver.driver.job_process.statements import words_in
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.journal import Journal
@@ -50,6 +50,7 @@ class Catalog:
             "catalog", 1
         )  # the kill of a job must not look like a table that cannot be read
         self._definitions: Definitions | None = None
+        self._tried: Saved | None = None
         self.store = StateStore(journal, KEY)
         self.java_class: Any = None
         self.warehouse: str | None = None
@@ -60,9 +61,9 @@ class Catalog:
         if self._definitions is None:
             self._thread.submit(self._restore).result()
 
-    def save(self) -> None:
-        """Seal what has changed. Does nothing before `use`."""
-        self._thread.submit(self._save).result()
+    def save(self, *, again: bool = True) -> None:
+        """Seal what has changed. Does nothing before `use`. `again`: also if an earlier call has failed to seal the same."""
+        self._thread.submit(lambda: self._save(again=again)).result()
 
     def explained(self, error: ErrorInfo) -> ErrorInfo:
         """The error of a cell. If Spark has missed something that was lost, it says so, once."""
@@ -112,10 +113,12 @@ class Catalog:
                 java.move(f"{self.warehouse}/{path}", f"{aside}/{path}")
             java.moveDefault(self.warehouse)
 
-    def _save(self) -> None:
+    def _save(self, *, again: bool) -> None:
         if self._definitions is not None:
             saving = Saving(LIMIT, self.store.stored)
             self._definitions.save(saving)
             saved = saving.finish(self.lost)
             self.lost = saved.lost
-            self.store.save(saved, saving.parts)
+            if again or saved != self._tried:
+                self._tried = saved
+                self.store.save(saved, saving.parts)

@@ -19,6 +19,7 @@ from jobserver.driver.cells.store import StateStore
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.job_process.cells.saved import DEFINITIONS
 from jobserver.driver.job_process.channel import Message
+from jobserver.driver.job_process.frames import Produced
 from jobserver.driver.jobs.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.jobs.processes import JobProcesses
 from jobserver.driver.objects.journal import Journal
@@ -27,6 +28,7 @@ from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import AttemptRef, ErrorInfo
 from jobserver.model.cells import OLDER_RELEASE, SAVED, Cell, cell_of
+from jobserver.model.sql_effects import Effect, effect_of
 
 log = logging.getLogger(__name__)
 
@@ -82,6 +84,20 @@ class Sessions:
             self.catalog_waits = False
         except (CheckpointError, JobFailed, Py4JError) as error:
             log.warning("the catalog cannot be restored now: %s", error)
+
+    def saving_catalog(self, job: RunnableJob, order: RunOrder) -> RunnableJob:
+        """The job, which also saves the catalog if it may change one: else a table would come back without its new partitions."""
+        if not self.catalog.store.saved.items or (order.sql and effect_of(order.sql.text) is Effect.QUERY):
+            return job
+        return SavingJob(job, self._save_catalog)
+
+    def _save_catalog(self) -> None:
+        try:
+            self.catalog.save(again=False)  # a job that has changed nothing needs no store
+        except CheckpointError as error:
+            text = f"The job ran to its end, but its changes to the catalog could not be saved: {error}."
+            raise JobFailed(ErrorInfo(text, "NotSaved")) from error
+        self._hold_files(KEY)
 
     def unsaved(self) -> list[str]:
         """The names that sessions would lose with this driver."""
@@ -142,6 +158,29 @@ class Sessions:
     def _cancel(self, attempt: RunningAttempt) -> None:
         with contextlib.suppress(Py4JError):  # by the tag, as the cell may have named a job group of its own
             self._spark.java.scala_context.cancelJobsWithTag(attempt.group)
+
+
+class SavingJob:
+    """See `orders.RunnableJob`. Calls `save` after the job, also if that has failed."""
+
+    def __init__(self, job: RunnableJob, save: Callable[[], None]) -> None:
+        self._job = job
+        self._save = save
+
+    def validate(self) -> list[str]:
+        """See `orders.RunnableJob`."""
+        return self._job.validate()
+
+    def run(self) -> Produced:
+        """See `orders.RunnableJob`."""
+        try:
+            produced = self._job.run()
+        except Exception:
+            with contextlib.suppress(JobFailed, Py4JError):  # the job's own error is the one to tell
+                self._save()
+            raise
+        self._save()
+        return produced
 
 
 class SessionJob:

@@ -161,15 +161,18 @@ class ContextJobs:
 
     def job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         """Load the ordered job, or begin it in its process. Raises LoadRefused."""
-        served, limit = self.served, self._config.result_limit
         if self.sessions.catalog_waits:
             self.sessions.restore_catalog()
+        if not order.binaries and order.main_class in self.kinds:
+            return self.kinds[order.main_class](attempt, order)
+        return self.sessions.saving_catalog(self._ordinary_job(attempt, order), order)
+
+    def _ordinary_job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
+        served, limit = self.served, self._config.result_limit
         if order.sql is not None:
             return self._sql_job(attempt, order, order.sql)
         if not order.binaries and order.main_class.startswith(APPLICATION):
             order = as_script(order, self._config, self._spark)
-        if not order.binaries and order.main_class in self.kinds:
-            return self.kinds[order.main_class](attempt, order)
         if any(binary.type is BinaryType.JAR for binary in order.binaries):
             known = self._jars.session(order.binaries)
             attempt.session = self._session(attempt, known.java)
