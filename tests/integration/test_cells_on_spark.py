@@ -5,12 +5,14 @@ import lzma
 import os
 import signal
 import uuid
+from dataclasses import asdict
 from functools import partial
 
 import pyspark
 import pytest
 from driver_client import DriverProcess, Running, eventually
 
+from jobserver.model import JobSpec, SqlQuery
 from jobserver.model.cells import OLDER_RELEASE, Cell, Language, closing_spec
 from tests.frozen import FOLDER
 
@@ -47,15 +49,22 @@ spark.range(4).createGlobalTempView("four")
 spark.conf.set("spark.sql.session.timeZone", "Asia/Tokyo")
 spark.sql("create table log (n int) using csv")
 inserted = spark.sql("insert into log values (1)")
+spark.conf.unset("posted")
+factor = 2
+scaled, scale = sc.parallelize([1], 1).map(lambda n: n * factor).cache(), F.udf(lambda n: n * factor, "int")
+scale("id")
+factor = 100
 
 gone = spark.read.csv(f"{here}/gone.csv", schema="id int")
 pinned = spark.range(1).localCheckpoint(eager=False)
 pinned.createOrReplaceTempView("sales")
 """
+LATE = """run = lambda spark, *_: spark.sql("insert into shop.visits values (2, 'tue')").columns"""
 DBT = [
     "create database shop",
     "use shop",
     "create table orders using parquet partitioned by (day) as select 1 as id, 'mon' as day",
+    "create table visits (id int, day string) using csv partitioned by (day)",
     "create table dropped (id int) using csv",
     "create view orders_seen as select * from orders",
     "create temporary view sold as select count(*) as n from sales",
@@ -102,10 +111,11 @@ def sessions(tmp_path_factory):
     try:
         first = Sessions(Running(process, folder), folder)
         first.running.value(SALES, n=3)
-        first.answer(f"here = {str(folder)!r}\n{NOTEBOOK}")
+        first.answer(f"here = {str(folder)!r}\n{NOTEBOOK}", posted="1")
         for text in DBT:
             first.answer(text, "dbt")
         unsaved = first.unsaved()
+        first.running.value(LATE)
         os.kill(process.facts["jvm_pid"], signal.SIGKILL)
         process.stop()
         (folder / "gone.csv").unlink()
@@ -119,6 +129,7 @@ def sessions(tmp_path_factory):
             "run = lambda spark, *_: spark.catalog.tableExists('shop.orders')"
         )
         second.running.value(SALES, n=5)
+        second.answer("pass", posted="1")
         yield second
     finally:
         process.stop()
@@ -141,6 +152,8 @@ def sessions(tmp_path_factory):
         ("words.foreach(lambda pair: counted.add(pair[1] * shared.value['k'])); counted.value", "7"),
         ("spark.sql('select plus(max(id)) as n from more').select(plus('n')).first()[0]", "17"),
         ("spark.conf.get('spark.sql.session.timeZone')", "'Asia/Tokyo'"),
+        ("spark.conf.get('posted', 'unset')", "'unset'"),
+        ("scaled.collect(), spark.range(1, 2).select(scale('id')).first()[0]", "([2], 2)"),
         ("inserted.collect(), sqlContext.table('log').collect()", "([], [Row(n=1)])"),
         ("for row in spark.table('global_temp.four').toJSON().take(2): print(row)", '{"id":0}\n{"id":1}'),
     ],
@@ -154,6 +167,14 @@ def test_an_sql_session_goes_on_with_its_tables_views_and_settings(sessions):
     assert sessions.seen_by_a_job
     if SPARK_4:
         assert sessions.answer("select twice(seven)", "dbt") == [[14]]
+
+
+def test_what_other_jobs_change_in_a_saved_catalog_is_saved_before_they_end(sessions):
+    assert sessions.answer("select * from visits", "dbt") == [[2, "tue"]]
+    before = set(sessions.checkpoint.glob("cells/catalog/*"))
+    query = asdict(SqlQuery("alter table shop.visits add partition (day = 'wed')"))
+    assert sessions.running.outcome(sessions.send(JobSpec("sql", ()), sql=query))["kind"] == "finished"
+    assert set(sessions.checkpoint.glob("cells/catalog/*")) - before
 
 
 def test_a_dataframe_keeps_the_version_of_named_data_that_it_read(sessions):

@@ -76,7 +76,9 @@ public final class Definitions {
     public void restore(String kind, String data) throws Exception {
         List parts = (List) this.reader().read(data);
         Object first = parts.get(0);
-        if (kind.equals("setting")) {
+        if (kind.equals("setting") && parts.get(1) == null) {
+            this.plans.state.conf().unsetConf((String) first);
+        } else if (kind.equals("setting")) {
             this.plans.state.conf().setConfString((String) first, (String) parts.get(1));
         } else if (kind.equals("current database")) {
             this.plans.state.catalogManager().setCurrentCatalog((String) first);
@@ -157,6 +159,12 @@ public final class Definitions {
         for (Iterator i = SavedPlans.list(this.plans.state.conf().getAllConfs()).iterator(); i.hasNext();) {
             Tuple2 setting = (Tuple2) i.next();
             found.put(pair("setting", setting._1()), pair(setting._1(), setting._2()));
+        }
+        for (Iterator i = (this.atFirst == null ? found : this.atFirst).keySet().iterator(); i.hasNext();) {
+            List key = (List) i.next();
+            if (key.get(0).equals("setting") && !found.containsKey(key)) { // it was unset, and the next session begins with it
+                found.put(key, pair(key.get(1), null));
+            }
         }
         for (int i = 0; i < OF_SESSIONS.length; i++) {
             this.addEntries(OF_SESSIONS[i], found);

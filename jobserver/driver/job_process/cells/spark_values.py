@@ -12,12 +12,14 @@ from weakref import WeakKeyDictionary
 from py4j.java_gateway import JavaClass, JavaMember, JavaObject, JavaPackage, JVMView
 from pyspark import RDD, Accumulator, Broadcast, SparkContext
 from pyspark.sql import Column, DataFrame, SparkSession, SQLContext, WindowSpec
-from pyspark.sql.udf import UserDefinedFunction
 
 from jobserver.driver.job_process.cells.definitions import Written, written_of
 from jobserver.driver.job_process.cells.saved import DEFAULT_LIMIT, Unsavable
 
-_UNCHANGING = ("Dataset", "Column", "WindowSpec", "RelationalGroupedDataset", "JavaRDD", "JavaPairRDD")
+_UNCHANGING = (
+    *("Dataset", "Column", "WindowSpec", "RelationalGroupedDataset"),
+    *("JavaRDD", "JavaPairRDD", "UserDefinedPythonFunction"),
+)
 """Java classes whose objects are written only once. So are those of spark.ml, which get their parameters from Python."""
 
 
@@ -86,10 +88,8 @@ def _reduced(value: Any) -> Any:
     if isinstance(value, WindowSpec):
         return WindowSpec, (value._jspec,)
     if isinstance(value, RDD):
-        unmade = {"_jrdd_val": None, "_id": None} if "_jrdd_val" in vars(value) else {}
-        return rdd, (type(value), vars(value) | unmade, value.getStorageLevel() if value.is_cached else None)
-    if isinstance(value, UserDefinedFunction):
-        return object.__new__, (type(value),), vars(value) | {"_judf_placeholder": None}
+        # with its Java object, like a UDF: that has the values which the function's names had at its first use
+        return rdd, (type(value), vars(value), value.getStorageLevel() if value.is_cached else None)
     if isinstance(value, Broadcast):
         return broadcast, (value.value,)
     return (
