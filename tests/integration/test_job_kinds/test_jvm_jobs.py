@@ -129,8 +129,10 @@ def test_two_versions_of_a_class_run_side_by_side_also_on_executors(
 def test_code_that_spark_made_for_one_jobs_query_serves_the_same_query_of_the_next(
     live: Live, context: str, jvm: str
 ) -> None:
-    first, second = (live.value(jvm, "demo.Job", context, {"what": "compiled"}) for _ in range(2))
-    assert first == second > 0
+    # the count is that of the whole JVM, and grows by one now and then; without reuse, it would with every job
+    counts = [live.value(jvm, "demo.Job", context, {"what": "compiled"}) for _ in range(12)]
+    assert counts[0] > 0
+    assert counts[-1] - counts[0] < len(counts) - 1, counts
 
 
 EVERYBODYS_JARS = """
