@@ -11,13 +11,13 @@ from typing import Any
 from jobserver.driver.job_process import times
 from jobserver.driver.job_process.cells.interpreter import too_large
 from jobserver.driver.job_process.frames import CHUNK
+from jobserver.driver.job_process.partitions import all_rows
 from jobserver.driver.job_process.results import to_json
 
 
 def answer_of(frame: Any, limit: int) -> str:
     """The answer as JSON. No row is left out: over `limit` bytes it raises ResultTooLarge."""
-    # a partition at a time, so that a table of any size ends at the limit; see `frames.py` for why through the RDD
-    rows = iter(frame.collect() if frame.isLocal() else frame.rdd.toLocalIterator())
+    rows = iter(frame.collect()) if frame.isLocal() else all_rows(frame)
     shown, texts, size = times.shown(frame), [], 0
     while chunk := list(islice(rows, CHUNK)):
         texts.append(_text(shown(chunk))[1:-1])
