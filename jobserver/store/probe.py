@@ -4,28 +4,33 @@ from __future__ import annotations
 
 from typing import Final
 
-from sqlalchemy import bindparam, delete, insert
+from sqlalchemy import String, Table, bindparam, delete, insert
 
 from jobserver.store.engine.change import Change, Step, changed_one
 from jobserver.store.engine.statement import Statement
-from jobserver.store.tables import configs
+from jobserver.store.tables import contexts, jobs
 
 SIZE: Final = 1 << 20
-"""Bytes of the test write. A small one would tell nothing: a full InnoDB still has single pages for small tables, half a megabyte
-for each."""
+"""Bytes of the test write. A small one would tell nothing: a full InnoDB still has single pages here and there."""
 _NOBODY: Final = ""
-"""The name of the row. No config can have it."""
-
-_INSERT = Statement(
-    insert(configs).inline().values({column.name: bindparam(column.name) for column in configs.c})
-)
-_DELETE = Statement(delete(configs).where(configs.c.name == bindparam("probe")))
+"""The id of the rows. No context or job can have it."""
 
 
 def probe() -> Change[bool]:
-    """Inserts and deletes a row in one transaction, so nobody sees it.
+    """Inserts and deletes a job and its context in one transaction, so nobody sees them.
 
-    A write that changes no row would always work, and show nothing.
+    It must be a job: each table keeps the room that it once had, so another one may take rows while jobs are refused.
     """
-    row = {"name": _NOBODY, "body": "x" * SIZE, "principal": "", "created_at": 0, "changed_at": 0}
-    return Change((Step(_INSERT, row), Step(_DELETE, {"probe": _NOBODY})), changed_one)
+    steps = (_insertion(contexts), _insertion(jobs, spec="x" * SIZE), _deletion(jobs), _deletion(contexts))
+    return Change(steps, changed_one)
+
+
+def _insertion(table: Table, **given: str) -> Step:
+    needed = [column for column in table.c if not column.nullable]
+    row = {column.name: _NOBODY if isinstance(column.type, String) else 0 for column in needed}
+    statement = Statement(insert(table).inline().values({name: bindparam(name) for name in row}))
+    return Step(statement, {**row, **given})
+
+
+def _deletion(table: Table) -> Step:
+    return Step(Statement(delete(table).where(table.c.id == bindparam("probe"))), {"probe": _NOBODY})

@@ -26,9 +26,8 @@ def all_rows(frame: Any) -> Iterator[Any]:
     rdd = frame.rdd
     context, count, step = rdd.context, rdd.getNumPartitions(), 1
     if count > 1:
-        with suppress(
-            ValueError
-        ):  # joins multiply estimates: after many, Python refuses to read so many digits
+        # joins multiply estimates: after many, Python refuses to read so many digits
+        with suppress(ValueError):
             estimate = frame._jdf.queryExecution().optimizedPlan().stats().sizeInBytes()
             step = at_once(count, int(str(estimate)), context.defaultParallelism)
     for first in range(0, count, step):
