@@ -92,6 +92,7 @@ class Names:
             with busy.sharing:
                 self._share(attempt, session)
         except Exception:
+            # else the next operation would share the global views of this failed one
             if busy.attempts == [attempt] and (views := self._java.changed(session)):
                 views.changes().clear()
             raise

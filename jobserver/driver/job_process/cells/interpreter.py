@@ -85,7 +85,7 @@ class Interpreter:
         self._shown: dict[str, Any] | None = None
         sys.stdout = self._stdout = io.TextIOWrapper(
             self._printed, "utf-8", "backslashreplace", write_through=True
-        )  # type: ignore[type-var]
+        )  # type: ignore[type-var]  # the stubs want a `name` of the buffer, which is never needed
         namespace().update(__builtins__=sys.modules["builtins"], __magic__=self._magic)
 
     def run(self, tree: ast.Module, file: str) -> str:
