@@ -18,7 +18,7 @@ from jobserver.driver.jobs.orders import attempt_ref, run_order
 from jobserver.driver.listener import Connection
 from jobserver.driver.objects.orders import ObjectOrderRefused
 from jobserver.driver.threads.unkillable import UnkillableThreads
-from jobserver.model import ErrorInfo, ObjectDeed, ObjectOrder
+from jobserver.model import ErrorInfo, ObjectDeed, ObjectOrder, SqlQuery
 from jobserver.model.protocol import Message, ProtocolError, Refused, Request
 
 log = logging.getLogger(__name__)
@@ -53,6 +53,7 @@ class Commands:
             Request.HELLO: self._hello,
             Request.ADOPT: self._adopt,
             Request.RUN: self._run,
+            Request.RECALL: self._recall,
             Request.KILL: self._kill,
             Request.ACK: self._ack,
             Request.OBJECTS: self._objects,
@@ -185,6 +186,10 @@ class Commands:
             return {}
         connection.send_soon(_good(message, {}))
         return None
+
+    def _recall(self, connection: Connection, message: Message) -> Answer:
+        self._owner_only(connection)
+        return {"result": self._driver.recall(SqlQuery(**message["sql"]))}
 
     def _kill(self, connection: Connection, message: Message) -> Answer:
         self._owner_only(connection)

@@ -97,7 +97,7 @@ class Driver:
             config, spark, self._pool, self._sealers, self._stored_binary, self.data_file
         )
         self._jobs.processes.gone = lambda: self.end("the process that starts those of jobs has ended")
-        self.endpoints = self._jobs.endpoints
+        self.endpoints, self.recall = self._jobs.endpoints, self._jobs.recall
         self.killer = Killer(Kills(spark, self._jobs.processes), config.kill_grace)
         self.runner = Runner(self.attempts, self.killer, self, config.driver_id)
 

@@ -36,6 +36,8 @@ run        ``job_id``, ``attempt``, ``main_class``, ``binaries`` (``[{"name","ty
            with ``finished``), ``reuse`` (false: Spark runs the query even if its answer is kept), ``in_turn`` (true for a
            cell: this owner keeps the order of cells, which older ones do not). Answered at once.
            Refused: ``duplicate`` for the same job and attempt, ``stale-attempt`` for a lower attempt than the last one
+recall     ``sql``, as for run. Answer, at once: ``result``: the kept answer for the present versions of its data, as JSON
+           text; null if there is none, or a long one. Nothing runs
 kill       ``job_id``, ``attempt``; answers at once, the outcome ``killed`` follows as an event
 ack        ``job_id``, ``attempt``, ``ended``: the outcome is stored, so the driver may forget it; if ``ended`` (true if
            absent, as older owners do not send it), also what the job has saved. There is no reply
@@ -111,6 +113,7 @@ class Request(StrEnum):
     BIND = "bind"
     FILL = "fill"
     RUN = "run"
+    RECALL = "recall"
     KILL = "kill"
     ACK = "ack"
     OBJECTS = "objects"

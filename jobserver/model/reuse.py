@@ -1,4 +1,4 @@
-"""The setting of a context that says how many answers of queries its driver keeps. Pure."""
+"""How many answers of queries a driver keeps, and which of them it tells at once. Pure."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from jobserver.model.units import bytes_of
 
 REUSE_MEMORY: Final = "reuse-memory"
 DEFAULT: Final = "64MiB"
+RECALLED: Final = 2**16
+"""Most characters of a query, and of its answer, for `recall` of `protocol.py`: the driver hears nothing else meanwhile."""
 
 
 def reuse_memory(settings: Mapping[str, str]) -> int:

@@ -97,17 +97,17 @@ RECORD_END_OF_CONTEXT = Statement(
 )
 
 
-def record(job_id: str, move: JobMove, *, of_new: bool = False) -> Step:
+def record(job_id: str, move: JobMove, *, inserted: JobState | None = None) -> Step:
     """Records a move if the step before made it: then the job's row has that state, and this very time.
 
-    `of_new`: the step before inserts the job. Inserting many jobs at once fails unless each is inserted, so nothing is left to
-    check.
+    `inserted`: the step before inserts the job, in this state. Inserting many jobs at once fails unless each is inserted, so
+    nothing is left to check.
     """
     values = {
         "job_id": job_id,
         "this_job": job_id,
         "this_attempt": move.attempt,
-        "this_state": move.state.value,
+        "this_state": (inserted or move.state).value,
         "this_time": micros(move.at),
         "attempt": move.attempt,
         "state": move.state.value,
@@ -116,7 +116,7 @@ def record(job_id: str, move: JobMove, *, of_new: bool = False) -> Step:
         "epoch": move.epoch,
         "reason": None if move.reason is None else json_text(move.reason),
     }
-    return Step(RECORD, values, plain=_PLAIN, many=_PLAIN if of_new else _CHECKED)
+    return Step(RECORD, values, plain=_PLAIN, many=_PLAIN if inserted else _CHECKED)
 
 
 def reason_of(error: ErrorInfo | None) -> str | None:

@@ -113,10 +113,14 @@ INSERT_COUNTED = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES, counted=True)
 _STARTED = [*_INSERTED, "started_at"]
 INSERT_STARTED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contexts.c.id))
 INSERT_STARTED_COUNTED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contexts.c.id), counted=True)
+_ENDED = [*_INSERTED, *_UNSET_AT_FIRST]
+INSERT_ENDED = _insert(_ENDED, {ContextState.RUNNING}, fenced(contexts.c.id))
+INSERT_ENDED_COUNTED = _insert(_ENDED, {ContextState.RUNNING}, fenced(contexts.c.id), counted=True)
 ACCEPTING = _gate(ACCEPTING_CONTEXT_STATES)
 ACCEPTING_STARTED = _gate({ContextState.RUNNING}, fenced(contexts.c.id))
 INSERT_MANY = _insert_many(_INSERTED)
 INSERT_MANY_STARTED = _insert_many(_STARTED)
+INSERT_MANY_ENDED = _insert_many(_ENDED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,3 +135,4 @@ class Insertions:
 
 WAITING = Insertions(INSERT, INSERT_COUNTED, INSERT_MANY, ACCEPTING)
 BEGUN = Insertions(INSERT_STARTED, INSERT_STARTED_COUNTED, INSERT_MANY_STARTED, ACCEPTING_STARTED)
+ENDED = Insertions(INSERT_ENDED, INSERT_ENDED_COUNTED, INSERT_MANY_ENDED, ACCEPTING_STARTED)

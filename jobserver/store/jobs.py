@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from sqlalchemy import ColumnElement, Connection, Select, Update, bindparam, func, null, select, update
 
-from jobserver.model import AttemptOutcome, BinaryRef, ErrorInfo, Fence, JobRecord, JobState
+from jobserver.model import AttemptOutcome, BinaryRef, ErrorInfo, Fence, JobRecord, JobState, OutcomeKind
 from jobserver.model.history import JobMove
 from jobserver.model.lifecycle import (
     ENDABLE_JOB_STATES,
@@ -27,7 +27,7 @@ from jobserver.store.engine.change import Change, Gate, Step, changed_one
 from jobserver.store.engine.statement import Statement
 from jobserver.store.engine.transaction import Work
 from jobserver.store.guards import among, context_in, fence_gate, fence_values, fenced
-from jobserver.store.insertions import BEGUN, COUNT, TURN, WAITING, Insertions
+from jobserver.store.insertions import BEGUN, COUNT, ENDED, TURN, WAITING, Insertions
 from jobserver.store.rows import REUSED, error_text, job_of, job_values, json_text, micros, storable_json
 from jobserver.store.tables import jobs
 
@@ -110,9 +110,11 @@ def accept_started(
     at: datetime,
     server: str,
     latest: BinaryRef | None = None,
+    reused: str | None = None,
 ) -> Change[bool]:
-    """Like `accept`, by the owner of a running context. The first attempt begins in the same write."""
+    """Like `accept`, by the owner of a running context. The first attempt begins in the same write, and ends with `reused`."""
     begun = {
+        **job_values(record),
         "state": JobState.RUNNING.value,
         "attempt": 1,
         "started_at": micros(at),
@@ -124,7 +126,17 @@ def accept_started(
         **_conditions(queue_limit, latest),
     }
     move = JobMove(1, JobState.RUNNING, at, server, fence.epoch)
-    return _insertion(BEGUN, {**job_values(record), **begun}, conditions, move)
+    if reused is None:
+        return _insertion(BEGUN, begun, conditions, move)
+    ended = {
+        "state": JobState.FINISHED.value,
+        "ended_at": micros(at),
+        "outcome": OutcomeKind.FINISHED.value,
+        "error": REUSED,
+        "result": storable_json(reused),
+    }
+    end = JobMove(1, JobState.FINISHED, at, server, fence.epoch)
+    return _insertion(ENDED, begun | ended, conditions, move, end)
 
 
 def _conditions(queue_limit: int, latest: BinaryRef | None) -> dict[str, Any]:
@@ -133,14 +145,14 @@ def _conditions(queue_limit: int, latest: BinaryRef | None) -> dict[str, Any]:
 
 
 def _insertion(
-    ways: Insertions, values: dict[str, Any], conditions: dict[str, Any], move: JobMove
+    ways: Insertions, values: dict[str, Any], conditions: dict[str, Any], *moves: JobMove
 ) -> Change[bool]:
     context = values["context_id"]
     # hashed, as names of session variables ignore case and accents
     unfinished = hashlib.blake2b(context.encode(), digest_size=16).hexdigest()
     known = {**values, **conditions, "unfinished": unfinished}
     insertion = Step(ways.alone, known, turn=(TURN, COUNT), after_turn=ways.counted, many=ways.many)
-    steps = (insertion, history.record(values["id"], move, of_new=True))
+    steps = (insertion, *[history.record(values["id"], move, inserted=moves[-1].state) for move in moves])
     return Change(steps, changed_one, gate=partial(_gate, ways, conditions))
 
 

@@ -26,6 +26,7 @@ from jobserver.model import (
     JobRecord,
     JobState,
     ListedJob,
+    OutcomeKind,
     References,
 )
 from jobserver.model.errors import ContextExists, OutcomeUnknown, StoreUnavailable
@@ -277,17 +278,25 @@ class Metadata:
         at: datetime,
         callback_url: str | None = None,
         latest: BinaryRef | None = None,
+        reused: str | None = None,
     ) -> JobRecord:
         """Accepts a job and begins its first attempt in one write, when the server that accepts it is its owner.
+
+        With `reused`, a kept answer as JSON, the job also finishes in that write.
 
         If the owner is superseded or the context does not run, the job is only accepted, as by `insert_job` and with its errors.
         The state of the returned job says which. A job that was made before may be in any state.
         """
         check_insertable(record)
-        acceptance = jobs.accept_started(fence, record, queue_limit, at, self._server, latest)
+        acceptance = jobs.accept_started(fence, record, queue_limit, at, self._server, latest, reused)
         if await self._database.write_repeated(self._with_needs(acceptance, record, callback_url)):
             self._needed.learn(record)
-            return record.moved(JobState.RUNNING, attempt=1, started_at=at)
+            begun = record.moved(JobState.RUNNING, attempt=1, started_at=at)
+            if reused is None:
+                return begun
+            return begun.moved(
+                JobState.FINISHED, ended_at=at, outcome=OutcomeKind.FINISHED, result=reused, reused=True
+            )
         return await self.insert_job(
             record, queue_limit=queue_limit, callback_url=callback_url, latest=latest
         )

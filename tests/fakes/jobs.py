@@ -14,6 +14,7 @@ from jobserver.model import (
     JobRecord,
     JobState,
     ListedJob,
+    OutcomeKind,
     listed,
 )
 from jobserver.model.history import JobMove
@@ -57,6 +58,7 @@ class FakeJobs(Access):
         at: datetime,
         callback_url: str | None = None,
         latest: BinaryRef | None = None,
+        reused: str | None = None,
     ) -> JobRecord:
         check_insertable(record)
 
@@ -74,6 +76,17 @@ class FakeJobs(Access):
                 inserted = replace(record, state=JobState.RUNNING, attempt=1, started_at=at)
                 self._store.jobs[record.id] = inserted
                 self._store.history[record.id] = [JobMove(1, JobState.RUNNING, at, self._server, fence.epoch)]
+                if reused is not None:
+                    ended = {
+                        "ended_at": at,
+                        "outcome": OutcomeKind.FINISHED,
+                        "result": reused,
+                        "reused": True,
+                    }
+                    inserted = self._store.jobs[record.id] = inserted.moved(JobState.FINISHED, **ended)
+                    self._store.history[record.id].append(
+                        JobMove(1, JobState.FINISHED, at, self._server, fence.epoch)
+                    )
             return inserted
 
         return await self._call("insert_started_job", insert)

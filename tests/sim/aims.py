@@ -19,7 +19,7 @@ from tests.sim.world import Fences
 SEEDS = 8
 """Runs for each fence."""
 ENOUGH = 4
-"""So many of them notice that it is off, or the aim is lost; at the time of writing, six at least do."""
+"""So many of them notice that it is off, or the aim is lost."""
 
 
 @dataclass(frozen=True)
@@ -74,6 +74,13 @@ def superseded_owner_that_has_sql(random: Random, seed: int) -> Scenario:
     return _scenario(seed, (alone,), _asked(random, 0.9, 5.0, 24, "sleep 3"))
 
 
+def superseded_owner_that_has_answers(random: Random, seed: int) -> Scenario:
+    """Its driver keeps the answer of a query, and goes on to give it while another driver updates the data."""
+    alone = Fault(1.0, What.LONE_OWNER, "c1", 9.0)
+    asked = _asked(random, 0.0, 7.0, 90, "select a")
+    return _scenario(seed, (alone,), asked + _asked(random, 1.0, 6.0, 6, "work a"))
+
+
 def adopt_that_comes_late(random: Random, seed: int) -> Scenario:
     """The next owner's adopt lies at the driver until its epoch is spent and the one after it was taken."""
     late = Fault(random.uniform(1.0, 3.0), What.DELAY_ADOPT, "c1", random.uniform(2.1, 4.0))
@@ -100,6 +107,11 @@ def starts_that_meet_a_move(random: Random, seed: int) -> Scenario:
 AIMS = {
     "SQL compares no epoch": Aim(
         Fences(store=fences_off.NoEpochInSql), superseded_owner_that_has_sql, "still RUNNING"
+    ),
+    "SQL compares no epoch for a kept answer": Aim(
+        Fences(store=fences_off.NoEpochInSql),
+        superseded_owner_that_has_answers,
+        "read .* after .* were written",
     ),
     "any epoch adopts": Aim(
         Fences(driver=fences_off.AnyEpochAdopts), adopt_that_comes_late, "went from epoch"

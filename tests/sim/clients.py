@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from jobserver.model import JobRecord
+from jobserver.model import JobRecord, SqlQuery
 from jobserver.model.errors import (
     CallerError,
     ContextExists,
@@ -149,6 +149,7 @@ def _submission(number: int, request: Request) -> Submission:
         request.wait,
         max_attempts=request.max_attempts,
         on_failover=request.on_failover,
+        sql=SqlQuery(request.main) if request.main.startswith("select ") else None,
         idempotency_key=f"key-{number}" if request.keyed else None,
         request_digest="d" if request.keyed else None,
     )

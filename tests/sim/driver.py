@@ -227,6 +227,9 @@ class SimDriver:
         self._oracle.begun(ref, self.record.driver_id)
         self._running[ref] = asyncio.create_task(self._attempt(ref, main))
 
+    def _on_recall(self, end: DriverEnd, message: Message) -> None:
+        self._reply(end, message, {"result": self._programs.kept_answer(message["sql"]["text"])})
+
     def _on_kill(self, end: DriverEnd, message: Message) -> None:
         task = self._running.get(AttemptRef(message["job_id"], message["attempt"]))
         self._reply(end, message, {"running": task is not None})
@@ -277,17 +280,18 @@ class SimDriver:
     # Jobs
 
     async def _attempt(self, ref: AttemptRef, main: str) -> None:
-        kind, result, error = OutcomeKind.FINISHED, None, None
+        kind, result, error, kept = OutcomeKind.FINISHED, None, None, None
         try:
             self._tell(Event.ACCEPTED, {"job_id": ref.job_id, "attempt": ref.attempt})
             await asyncio.sleep(self._random.uniform(0.0, 0.1))
-            result = json.dumps(await self._programs.start(ref, main))
+            kept = self._programs.kept_answer(main)
+            result = kept or json.dumps(await self._programs.start(ref, main))
         except asyncio.CancelledError:
             kind, error = OutcomeKind.KILLED, ErrorInfo("killed")
         except (CheckpointError, RuntimeError) as failed:
             kind, error = OutcomeKind.FAILED, ErrorInfo(str(failed), type(failed).__name__)
         self._running.pop(ref, None)
-        outcome = AttemptOutcome(ref.job_id, ref.attempt, kind, result, error)
+        outcome = AttemptOutcome(ref.job_id, ref.attempt, kind, result, error, reused=kept is not None)
         if self.attempts.end(outcome):
             self._tell(Event.FINISHED, self._report(outcome))
 
@@ -295,5 +299,5 @@ class SimDriver:
         return outcome_message(outcome)
 
 
-_OWNERS_ONLY = (Request.RUN, Request.KILL, Request.ACK, Request.OBJECTS, Request.REST)
+_OWNERS_ONLY = (Request.RUN, Request.RECALL, Request.KILL, Request.ACK, Request.OBJECTS, Request.REST)
 _HANDLERS = {kind.value: f"_on_{kind.value}" for kind in Request}

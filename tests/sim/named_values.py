@@ -115,7 +115,7 @@ class NamedValues:
 
     # Updates
 
-    async def read(self, name: str) -> Any:
+    def read(self, name: str) -> Any:
         """How many entries are seen, and how many are acknowledged."""
         least = self._oracle.count(self._context_id, name)
         return {"name": name, "read": len(self.values.get(name, ())), "least": least}

@@ -2,7 +2,8 @@
 
 "add <name>", "work <name>" (several in a row), "once <name> [<steps>]" (saves steps, then seals an update with its progress),
 "late <name>" (`durability: async`: sealed a second later), "read <name>", "sleep <seconds>", "fail", "die",
-"hold <seconds>" (ends at once, and leaves something in the driver for so long that is in no checkpoint).
+"hold <seconds>" (ends at once, and leaves something in the driver for so long that is in no checkpoint),
+"select <name>" (a query: as "read", and its answer is reused until the value changes).
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ class Programs:
         self._oracle = oracle
         self._die = die
         self.unsaved: list[str] = []
+        self._kept: dict[str, int] = {}
 
     def start(self, ref: AttemptRef, main: str) -> Awaitable[Any]:
         """The work of an attempt; it gives the job's value. Raises CheckpointError, RuntimeError."""
@@ -47,7 +49,10 @@ class Programs:
             case "late":
                 return self._named.update_late(argument, f"{ref.job_id}/{ref.attempt}")
             case "read":
-                return self._named.read(argument)
+                return self._read(argument)
+            case "select":
+                self._kept[main] = self._named.read(argument)["read"]
+                return self._read(argument)
             case "sleep":
                 return asyncio.sleep(float(argument), "slept")
             case "hold":
@@ -57,6 +62,16 @@ class Programs:
             case "die":
                 self._die("its job ended it")
         return self._fail()
+
+    def kept_answer(self, query: str) -> str | None:
+        """The answer of a query that has run on the present value."""
+        if query not in self._kept:
+            return None
+        seen = self._named.read(query.partition(" ")[2])
+        return json.dumps(seen) if seen["read"] == self._kept[query] else None
+
+    async def _read(self, name: str) -> Any:
+        return self._named.read(name)
 
     async def _fail(self) -> None:
         raise RuntimeError("this job fails")

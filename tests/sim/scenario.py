@@ -215,7 +215,22 @@ def scenario_of(seed: int, often: tuple[What, ...] = TWO_OWNERS, share: float = 
         crashes=_crashes(random),
         sharing=random.choice(((), (), SERVERS[:2])),
     )
-    return _sleepy(random, scenario) if random.random() < 0.33 else scenario
+    scenario = _sleepy(random, scenario) if random.random() < 0.33 else scenario
+    return _with_dashboard(random, scenario) if random.random() < 0.2 else scenario
+
+
+def _with_dashboard(random: Random, scenario: Scenario) -> Scenario:
+    """The same query comes again and again: before each fault, just as it begins, and while it lasts."""
+    times = [
+        fault.at + random.uniform(*span)
+        for fault in scenario.faults[:3]
+        for span in ((-1.0, -0.7), (-0.5, -0.2), (-0.02, 0.0), (0.0, 0.3), (0.0, fault.seconds))
+    ]
+    asked = [
+        Request(round(max(at, 0.0), 3), random.choice(SERVERS), CONTEXTS[0], "select a", True, 10.0)
+        for at in times
+    ]
+    return replace(scenario, requests=(*scenario.requests, *asked))
 
 
 def _sleepy(random: Random, scenario: Scenario) -> Scenario:

@@ -92,4 +92,8 @@ def test_runs_use_what_they_are_meant_to_test():
     reports = [run(scenario_of(seed)) for seed in range(1, 31)]
     assert sum(report.acknowledgements for report in reports) > 150
     assert sum(report.wakings for report in reports) > 10
+    in_one_write = [
+        job for one in reports for job in one.jobs if job.reused and job.started_at == job.ended_at
+    ]
+    assert len(in_one_write) > 5
     assert len({fault.what for report in reports for fault in report.scenario.faults}) > 20

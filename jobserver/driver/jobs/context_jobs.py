@@ -43,7 +43,7 @@ from jobserver.driver.spark.sessions import JobSession, NamesInSql, SharedSessio
 from jobserver.driver.spark.shipping import Shipping
 from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_entered
 from jobserver.driver.threads.unkillable import UnkillableThreads
-from jobserver.model import BinaryType, SqlQuery
+from jobserver.model import BinaryType, ResultFormat, SqlQuery
 from jobserver.model.applications import APPLICATION
 from jobserver.model.cells import CELL, CLOSING
 from jobserver.model.operations import ENDPOINTS
@@ -148,6 +148,19 @@ class ContextJobs:
     def answers(self) -> dict[str, int] | None:
         """Numbers about kept answers; None where the context reuses none."""
         return self._reuse.answers.summary() if self._reuse else None
+
+    def recall(self, query: SqlQuery) -> str | None:
+        """The kept answer of a query in JSON, if there is a short one. Waits for nothing."""
+        reuse, registry = self._reuse, self.served.registry
+        if reuse is None or not (found := registry.frames_at_hand(words_in(query.text))):
+            return None
+        rows = reuse.answers.recall(
+            Question(query, ResultFormat.JSON, frozenset(held.serial for held in found))
+        )
+        if rows is not None:
+            registry.count_use(found)
+            reuse.repeats.reused(query)
+        return rows
 
     def shelf(self, folder: ContextFolder | None) -> SparkShelf:
         """Where the values of named objects are made and kept."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -29,7 +29,7 @@ from jobserver.driver.objects.origins import Recipe
 from jobserver.driver.objects.restoration import Restoration
 from jobserver.driver.objects.seals import Seals
 from jobserver.driver.objects.shown import shown_held, shown_record, shown_schema
-from jobserver.driver.objects.versions import BuildLock, Versions
+from jobserver.driver.objects.versions import BuildLock, Versions, has_outgrown_record
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import AttemptRef
 
@@ -108,6 +108,23 @@ class Registry:
     def find_frame(self, lower_name: str) -> Held | None:
         """The named DataFrame that SQL means by a name in lower case; None while it is being built for the first time."""
         return self._lookup.find_frame(lower_name)
+
+    def frames_at_hand(self, lower_names: Iterable[str]) -> list[Held] | None:
+        """The DataFrames among these names, without keeping them for the caller. None if one would have to be restored."""
+        versions = self._versions
+        with versions.lock:
+            names = [name for name in map(versions.frame_spelt, lower_names) if name is not None]
+            found = [held for held in map(versions.held, names) if held is not None]
+        return found if len(found) == len(names) else None
+
+    def count_use(self, used: Sequence[Held]) -> None:
+        """A kept answer from these versions was given. After a failover, what is used most is cached first."""
+        with self._versions.lock:
+            for held in used:
+                self._versions.use(held, None)
+            noted = [held for held in used if has_outgrown_record(held)]
+        if noted:
+            self._background.submit(partial(self._seals.note_uses, noted))
 
     def frame_columns(self, lower_name: str) -> tuple[str, str | None] | None:
         """The true name of that DataFrame, and its schema as JSON. Restores nothing."""

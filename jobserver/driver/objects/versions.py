@@ -177,7 +177,7 @@ class Versions:
         for held in self._held.values():
             if held.users and ref in held.users:  # there may be thousands, of which few are in use
                 held.users.discard(ref)
-                if held.record is not None and rank_of(held.uses) > held.record.used:
+                if has_outgrown_record(held):
                     noted.append(held)
         for held in (*self._retired, *self._forgotten):
             held.users.discard(ref)
@@ -224,6 +224,11 @@ class Versions:
     def _is_frame(self, name: str) -> bool:
         held = self._held.get(name)
         return (self.stored[name].kind if held is None else held.kind) == Kind.DATAFRAME
+
+
+def has_outgrown_record(held: Held) -> bool:
+    """Whether a version was used much more often than the manifest says."""
+    return held.record is not None and rank_of(held.uses) > held.record.used
 
 
 LOOK_AGAIN = 0.5

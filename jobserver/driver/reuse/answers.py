@@ -17,6 +17,7 @@ from typing import Any
 from jobserver.driver.job_process.frames import Columns, Produced
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import ResultFormat, SqlQuery
+from jobserver.model.reuse import RECALLED
 
 SHARE = 8
 """One answer may take an eighth of the memory, so that it cannot push out all others."""
@@ -83,6 +84,15 @@ class KeptAnswers:
         """Whether the answer is kept or being made. Then the query is valid, and its answer may be kept."""
         with self._lock:
             return self._find(question) is not None or (question, attempt.pool) in self._runs
+
+    def recall(self, question: Question) -> str | None:
+        """The kept answer, if it is short JSON. Waits for no run."""
+        with self._lock:
+            answer = self._find(question)
+            if answer is None or not isinstance(answer.rows, str) or len(answer.rows) > RECALLED:
+                return None
+            self._reused += 1
+            return answer.rows
 
     def answer(self, question: Question, attempt: RunningAttempt, make: Callable[[], Produced]) -> Produced:
         """The kept answer, or that of a run under way, or else what `make` returns. Sets `attempt.reused`.

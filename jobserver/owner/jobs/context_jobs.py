@@ -22,6 +22,7 @@ from jobserver.model.protocol import Event, Message, Request, outcome_of
 from jobserver.owner.jobs.delivery import BinaryPath, Delivery
 from jobserver.owner.jobs.looks import look
 from jobserver.owner.jobs.outcomes import JobEnded, Outcomes
+from jobserver.owner.jobs.recall import Recall
 from jobserver.owner.jobs.recovery import JobRecovery
 from jobserver.owner.jobs.recovery_plan import Held, after_loss
 from jobserver.owner.jobs.table import JobTable
@@ -33,6 +34,8 @@ from jobserver.standby.link import DriverLink
 from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
+
+_LOST = "this server has lost the context or its driver"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +69,9 @@ class ContextJobs:
         self._superseded = superseded
         self.table = JobTable(settings.max_jobs, self._start_next)
         self._limits = TimeLimits(self._over_time)
-        self._outcomes = Outcomes(self.table, self._writes, self._limits, waiters, link, job_ended)
+        self._recall = Recall(link, self.table)
+        self._job_ended = job_ended
+        self._outcomes = Outcomes(self.table, self._writes, self._limits, waiters, link, self._ended)
         self._delivery = Delivery(link, self._outcomes, waiters, binary_path)
         self._recovery = JobRecovery(self.table, self._writes, self._outcomes, self._limits, waiters, link)
         self._open = False
@@ -137,12 +142,18 @@ class ContextJobs:
             task.cancel()
 
     async def accept(self, new: NewJob) -> JobRecord:
-        """Accepts a new job; where a slot is free, its first attempt begins in the same write.
+        """Accepts a new job; where a slot is free, its first attempt begins in the same write, or even ends.
 
         Returns the job as committed, or the one that the same request made before. Raises as `Metadata.insert_job`, and
         OwnerUnavailable when this epoch ends meanwhile: then it may have been accepted.
         """
         job_id = new.record.id
+        if (
+            self._open
+            and self._recall.worth_asking(new.record.spec)
+            and (job := await self._accept_reused(new))
+        ):
+            return job
         if (
             self._closed
             or is_cell(new.record.spec)
@@ -154,7 +165,7 @@ class ContextJobs:
         accepted: asyncio.Future[JobRecord] = asyncio.get_running_loop().create_future()
         self.table.rows[job_id] = new.record
         task = self._begin(job_id, self._accept_started(new, accepted))
-        lost = OwnerUnavailable("this server has lost the context or its driver")
+        lost = OwnerUnavailable(_LOST)
         task.add_done_callback(lambda _: _settle(accepted, lost))
         return await accepted
 
@@ -243,6 +254,23 @@ class ContextJobs:
 
     def _started(self, job_id: str, _task: asyncio.Task[None]) -> None:
         self._starting.pop(job_id, None)
+
+    async def _accept_reused(self, new: NewJob) -> JobRecord | None:
+        """Accepts a query as finished, with its kept answer. None if there is none: then nothing was written."""
+        result = await self._recall.answer(new.record.spec)
+        job = None if result is None else await self._writes.insert_started(new, self._writes.now(), result)
+        if job is not None and job.state.final:
+            if job.id == new.record.id:
+                self._ended(job)
+        elif self._closed:  # the next epoch would not hear of the job until it sweeps
+            raise OwnerUnavailable(_LOST)
+        elif job is not None:
+            await self.arrive(job)
+        return job
+
+    def _ended(self, job: JobRecord) -> None:
+        self._recall.learn(job)
+        self._job_ended(job)
 
     async def _accept_started(self, new: NewJob, accepted: asyncio.Future[JobRecord]) -> None:
         """Accepts the job with its first attempt begun. The caller is answered after the commit, before the driver is asked."""

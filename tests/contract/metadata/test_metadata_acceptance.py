@@ -231,22 +231,62 @@ async def test_the_owner_accepts_and_starts_in_one_write(store: Store, other: St
     assert await store.finish_job(fence, an_outcome(), JobState.FINISHED, after(3))
 
 
+async def test_jobs_with_a_kept_answer_are_in_one_write_what_they_would_be_in_two(
+    store: Store, other: Store
+) -> None:
+    fence, rows = await owned(store, a_context(state=ContextState.RUNNING)), '["é%s"]'
+    await store.insert_started_job(fence, a_job(), queue_limit=9, at=after(1))
+    await store.finish_job(
+        fence, replace(an_outcome(), result=rows, reused=True), JobState.FINISHED, after(1)
+    )
+    names = [f"at-once-{number}" for number in range(6)]
+    told = await asyncio.gather(
+        *(
+            store.insert_started_job(fence, a_job(name), queue_limit=9, at=after(1), reused=rows)
+            for name in names
+        )
+    )
+    for name, job in zip(names, told, strict=True):
+        assert job == await other.job(name) == replace(await the_job(other), id=name)
+        assert await other.job_history(name) == await other.job_history("j1")
+
+
+@pytest.mark.parametrize("first", [None, "1"], ids=["running", "finished"])
+async def test_a_kept_answer_never_changes_a_job_that_is_there(store: Store, first: str | None) -> None:
+    fence = await owned(store, a_context(state=ContextState.RUNNING))
+    keyed = a_job(idempotency_key="k", request_digest="a")
+    job = await store.insert_started_job(fence, keyed, queue_limit=9, at=after(1), reused=first)
+    moves = await store.job_history("j1")
+    for again in (keyed, replace(keyed, id="j2")):
+        assert await store.insert_started_job(fence, again, queue_limit=9, at=after(1), reused="2") == job
+    assert (await store.job_history("j1"), await store.job("j2")) == (moves, None)
+
+
+ALSO_REUSED = pytest.mark.parametrize("reused", [None, "7"], ids=["to run", "with a kept answer"])
+
+
+@ALSO_REUSED
 @pytest.mark.parametrize("state", [ContextState.STARTED, ContextState.RESTARTING])
 async def test_a_job_of_a_context_that_does_not_run_is_accepted_and_not_started(
-    store: Store, state: ContextState
+    store: Store, state: ContextState, reused: str | None
 ) -> None:
     fence = await owned(store, a_context(state=state))
-    assert await store.insert_started_job(fence, a_job(), queue_limit=1, at=after(1)) == a_job()
+    assert (
+        await store.insert_started_job(fence, a_job(), queue_limit=1, at=after(1), reused=reused) == a_job()
+    )
     assert await store.job("j1") == a_job()
 
 
-async def test_a_superseded_owner_accepts_a_job_and_does_not_start_it(store: Store, other: Store) -> None:
+@ALSO_REUSED
+async def test_a_superseded_owner_accepts_a_job_and_does_not_start_it(
+    store: Store, other: Store, reused: str | None
+) -> None:
     stale = await owned(store, a_context(state=ContextState.RUNNING))
     stranger = await owned(store, a_context("c2", "other", state=ContextState.RUNNING))
     assert await other.grant("c1", 1, "s2", "i2", "t2")
     for number, fence in enumerate([stale, replace(stale, epoch=2), replace(stale, token="t2"), stranger]):
         job = a_job(f"j{number}")
-        assert await store.insert_started_job(fence, job, queue_limit=100, at=after(1)) == job
+        assert await store.insert_started_job(fence, job, queue_limit=100, at=after(1), reused=reused) == job
         assert await store.job(job.id) == job
 
 

@@ -51,7 +51,8 @@ class Asker:
         self.job("update", name=name, text=text, options=options)
 
     def runs_once(self, text, rows, **body):
-        assert [self(text, **body), self(text, **body)] == [(rows, False), (rows, True)]
+        """The third answer comes another way than the second: the owner recalls it."""
+        assert [self(text, **body) for _ in range(3)] == [(rows, False), (rows, True), (rows, True)]
 
 
 @pytest.fixture(scope="module")
