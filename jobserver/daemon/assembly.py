@@ -7,7 +7,6 @@ the same parts.
 from __future__ import annotations
 
 import asyncio
-import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
@@ -22,6 +21,7 @@ from jobserver.daemon.session_rounds import SessionRounds
 from jobserver.daemon.timeline import TimelineWriter
 from jobserver.model import BinaryRef, ContextRecord
 from jobserver.model.errors import JobServerError
+from jobserver.model.ids import new_id
 from jobserver.owner.answers import Answers
 from jobserver.owner.fail_points import Reach, nowhere
 from jobserver.owner.parts import KeeperParts, KeeperTimes, Run, TakeoverParts, new_token
@@ -57,11 +57,6 @@ from jobserver.standby.readiness import Readiness
 from jobserver.standby.start_lock import StartLock, no_lock
 from jobserver.standby.witnesses import SilentDrivers
 from jobserver.store.metadata import Metadata
-
-
-def new_id() -> str:
-    """An id that nobody else has."""
-    return str(uuid.uuid4())
 
 
 @dataclass(frozen=True, slots=True)

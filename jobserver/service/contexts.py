@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import uuid
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -27,6 +26,7 @@ from jobserver.model.errors import (
     Superseded,
     TimedOut,
 )
+from jobserver.model.ids import new_id
 from jobserver.owner.registry import ContextRegistry, OwnerMoved
 from jobserver.peers.questions import Claim, Incarnation, Stop
 from jobserver.service.kept_checkpoints import KeptCheckpoints, restore_source
@@ -77,7 +77,7 @@ class Contexts:
         check_code: Callable[[Mapping[str, Any]], Awaitable[None]],
         readiness: Readiness,
         kept: KeptCheckpoints,
-        new_id: Callable[[], str] = lambda: str(uuid.uuid4()),
+        new_id: Callable[[], str] = new_id,
     ) -> None:
         self._store = store
         self._registry = registry

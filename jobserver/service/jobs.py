@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import uuid
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -41,6 +40,7 @@ from jobserver.model.errors import (
     TimedOut,
 )
 from jobserver.model.history import JobMove
+from jobserver.model.ids import new_id
 from jobserver.model.proxy_users import belonging_to, with_proxy_user
 from jobserver.model.written_numbers import as_json
 from jobserver.owner.registry import OwnerMoved
@@ -141,7 +141,7 @@ class Jobs:
         queue_limit: int,
         new_adhoc_context: NewContext,
         start_context: Start,
-        new_id: Callable[[], str] = lambda: str(uuid.uuid4()),
+        new_id: Callable[[], str] = new_id,
     ) -> None:
         self._store = store
         self._names = KnownNames(store)

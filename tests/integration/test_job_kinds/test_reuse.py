@@ -71,6 +71,8 @@ def test_a_reused_answer_is_a_job_on_record_that_tells_so_and_is_counted(live, c
         job = live.job(reply.json["jobId"])
         assert (job["status"], job["reused"], job["result"]) == ("FINISHED", True, first.json["result"])
         assert reply.headers["X-Reused"] == "true"
+    begun, ended = live.get(f"/jobs/{again[-1].json['jobId']}/history")
+    assert {**begun, "state": "FINISHED"} == ended, "the last one was a single write"
     listed = {job["jobId"]: job.get("reused") for job in live.get("/jobs")}
     assert [listed[reply.json["jobId"]] for reply in (first, *again)] == [None, True, True]
     owner = live.running(context)["owner"]
