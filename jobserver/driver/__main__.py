@@ -9,6 +9,7 @@ import json
 import logging
 import os
 import signal
+import socket
 import sys
 import threading
 import time
@@ -126,13 +127,17 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
     last_step = jvm.watch(lambda code: ending.jvm_ended(code, config.driver_memory))
     # import everything, Spark above all, while the JVM starts
     importlib.import_module("jobserver.driver.commands")
-    from jobserver.driver.spark.root import check_user, connect, quicken_closures
+    from jobserver.driver.jobs.processes import start_template
+    from jobserver.driver.spark.root import check_user, connect, quicken_closures, set_environment
 
+    set_environment(config)
+    # else the first job would wait for its imports. A driver that warms up has time for that afterwards
+    template = None if config.warm_up else start_template()
     java_classes.keep_in(config.archive_dir)
     spark = connect(jvm, config)
     check_user(spark, config.proxy_user)
     quicken_closures(spark)
-    run(config, options, ending, listener, jvm, spark, courtesy)
+    run(config, options, ending, listener, jvm, spark, courtesy, template)
     last_step.join()
 
 
@@ -144,6 +149,7 @@ def run(
     jvm: Jvm,
     spark: Any,
     courtesy: Courtesy,
+    template: socket.socket | None,
 ) -> None:
     """Serve requests until the JVM has ended."""
     from jobserver.driver.commands import Commands
@@ -153,6 +159,8 @@ def run(
 
     now = time.monotonic()
     driver = Driver(config, spark, Lifetime(config.orphan_timeout, config.unbound_timeout, now, now))
+    if template is not None:
+        driver.processes.use_template(template)
     silence = watch_spark(lambda: spark_runs(spark), ending.ask)
     driver.end, ending.last_word = ending.ask, driver.last_word
     driver.hurry = courtesy.end if config.warm_up else jvm.optimizer.activated

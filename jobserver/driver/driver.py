@@ -96,9 +96,10 @@ class Driver:
         self._jobs = ContextJobs(
             config, spark, self._pool, self._sealers, self._stored_binary, self.data_file
         )
-        self._jobs.processes.gone = lambda: self.end("the process that starts those of jobs has ended")
+        self.processes = self._jobs.processes
+        self.processes.gone = lambda: self.end("the process that starts those of jobs has ended")
         self.endpoints, self.recall = self._jobs.endpoints, self._jobs.recall
-        self.killer = Killer(Kills(spark, self._jobs.processes), config.kill_grace)
+        self.killer = Killer(Kills(spark, self.processes), config.kill_grace)
         self.runner = Runner(self.attempts, self.killer, self, config.driver_id)
 
     def _warmed(self) -> None:
@@ -302,7 +303,7 @@ class Driver:
 
     def spark_ended(self) -> bool:
         """See `execution.Workplace`."""
-        if self._jobs.processes.lost:
+        if self.processes.lost:
             return True
         ended = spark_ended(self.spark)
         if ended:
@@ -374,7 +375,7 @@ class Driver:
     def give_back(self, attempt: RunningAttempt) -> None:
         """See `execution.Workplace`."""
         if attempt.process is not None:
-            self._jobs.processes.give_back(attempt.process)
+            self.processes.give_back(attempt.process)
 
     def acknowledged(self, ref: AttemptRef, *, ended: bool) -> None:
         """The owner has committed the outcome: forget it. `ended`: the job has no later attempt, so forget its saved progress."""

@@ -117,7 +117,8 @@ class Template:
             self._tell({"ended": pid, "status": os.waitstatus_to_exitcode(status)})
 
     def _tell(self, event: dict[str, int | str]) -> None:
-        self._orders.send(json.dumps(event).encode())
+        with contextlib.suppress(ConnectionError):  # the driver is gone, which the next read tells
+            self._orders.send(json.dumps(event).encode())
 
 
 def main() -> None:

@@ -51,6 +51,19 @@ _PIECES = 16
 _SECRETS = ("PYSPARK_GATEWAY_PORT", "PYSPARK_GATEWAY_SECRET")
 
 
+def start_template() -> socket.socket:
+    """Start the template, which needs no JVM yet, and return the connection to it. It ends with that connection."""
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    environment = {name: value for name, value in os.environ.items() if name not in _SECRETS}
+    with theirs:
+        subprocess.Popen(
+            [sys.executable, "-m", TEMPLATE, str(theirs.fileno())],
+            pass_fds=[theirs.fileno()], env=environment, stdin=subprocess.DEVNULL,
+            start_new_session=True,  # who kills the driver's group leaves it to end what jobs have begun
+        )  # fmt: skip
+    return ours
+
+
 class JobProcess:
     """One process, from the order to fork it to its end.
 
@@ -165,6 +178,10 @@ class JobProcesses:
                 self._begin()
             return self._places
 
+    def use_template(self, template: socket.socket) -> None:
+        """Use a template that was started ahead. Call it before anything else."""
+        self._orders = template
+
     def prepare(self) -> None:
         """Start the template and have a process ready. Returns at once."""
         threading.Thread(target=self._refill, name="job-processes-ready", daemon=True).start()
@@ -225,14 +242,7 @@ class JobProcesses:
         )
 
     def _start_template(self) -> None:
-        self._orders, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        environment = {name: value for name, value in os.environ.items() if name not in _SECRETS}
-        with theirs:
-            subprocess.Popen(
-                [sys.executable, "-m", TEMPLATE, str(theirs.fileno())],
-                pass_fds=[theirs.fileno()], env=environment, stdin=subprocess.DEVNULL,
-                start_new_session=True,  # who kills the driver's group leaves it to end what jobs have begun
-            )  # fmt: skip
+        self._orders = self._orders or start_template()
         self._selector.register(self._orders, selectors.EVENT_READ, self._hear_template)
 
     def _order(self, order: dict[str, int], descriptors: tuple[int, ...] = ()) -> None:

@@ -94,6 +94,14 @@ class Spark:
         return self.context.uiWebUrl or None
 
 
+def set_environment(config: DriverConfig) -> None:
+    """Set what PySpark reads, here and in job processes."""
+    os.environ["PYSPARK_PIN_THREAD"] = "true"
+    # PySpark has executors run what this variable names, and does not look at the setting
+    python = config.spark_conf.get("spark.pyspark.python") or os.environ.get("PYSPARK_PYTHON")
+    os.environ["PYSPARK_PYTHON"] = python or sys.executable
+
+
 def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     """Start the Spark application in a running JVM, with the settings that the JVM was given.
 
@@ -101,10 +109,7 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     """
     port, secret = jvm.gateway()
     os.environ["PYSPARK_GATEWAY_PORT"], os.environ["PYSPARK_GATEWAY_SECRET"] = str(port), secret
-    os.environ["PYSPARK_PIN_THREAD"] = "true"
-    # PySpark has executors run what this variable names, and does not look at the setting
-    python = config.spark_conf.get("spark.pyspark.python") or os.environ.get("PYSPARK_PYTHON")
-    os.environ["PYSPARK_PYTHON"] = python or sys.executable
+    set_environment(config)
     java_lookups.install()
     others = {key: value for key, value in config.spark_conf.items() if not key.startswith("spark.")}
     root = SparkSession.builder.config(map=others).getOrCreate()
