@@ -22,6 +22,7 @@ public final class PooledSession {
     private final String database;
     private final String catalog;
     private final int listeners;
+    private final int functions;
 
     /** Remembers the state of a new session. */
     public PooledSession(Object session, Object state, Object context) {
@@ -33,6 +34,7 @@ public final class PooledSession {
         this.database = this.state.catalog().getCurrentDatabase();
         this.catalog = this.state.catalogManager().currentCatalog().name();
         this.listeners = this.state.listenerManager().listListeners().length;
+        this.functions = this.countFunctions();
     }
 
     /** Lets the calling thread work in this session, without any properties of an earlier job. */
@@ -67,6 +69,7 @@ public final class PooledSession {
         for (int i = 0; i < views.size(); i++) {
             names.dropTempView((String) views.get(i));
         }
+        names.invalidateAllCachedTables(); // a session remembers a table's files, and would miss what other jobs write
         if (!names.listLocalTempViews("*").isEmpty()) {
             return "temporary views";
         }
@@ -75,6 +78,9 @@ public final class PooledSession {
         }
         if (!names.listTemporaryFunctions().isEmpty()) {
             return "temporary functions";
+        }
+        if (this.countFunctions() != this.functions) {
+            return "copies of the catalog's functions"; // other jobs may replace or drop these
         }
         if (!this.database.equals(names.getCurrentDatabase())
                 || !this.catalog.equals(this.state.catalogManager().currentCatalog().name())) {
@@ -91,6 +97,10 @@ public final class PooledSession {
             return "rules of its own";
         }
         return "";
+    }
+
+    private int countFunctions() {
+        return this.state.functionRegistry().listFunction().size() + this.state.tableFunctionRegistry().listFunction().size();
     }
 
     /** Finds the methods by name, because sessions of Spark 3 have no variables. */

@@ -101,6 +101,26 @@ def test_a_session_in_which_a_job_left_something_serves_no_other(running: Runnin
     assert used not in [running.value(SESSION, before="") for _ in range(8)]
 
 
+def test_a_job_sees_what_other_sessions_have_changed_in_the_catalog(running: Running) -> None:
+    source = """
+def run(spark, env, config):
+    for text in config["others"]:
+        spark.newSession().sql(text)
+    return spark.sql(config["query"]).first()[0]
+"""
+
+    def asked(query: str, *others: str) -> object:
+        return running.value(source, query=query, others=others)
+
+    count = "select count(*) from growing"
+    assert asked(count, "create table growing (id int) using parquet") == 0
+    assert [asked(count, "insert into growing values (1)") for _ in range(2)] == [1, 2]
+    if str(asked("select version()", "drop table growing")) >= "4":  # which has functions in SQL
+        replace = "create or replace function changing() returns int return {}"
+        assert [asked("select changing()", replace.format(number)) for number in range(3)] == [0, 1, 2]
+        asked("select 1", "drop function changing")
+
+
 def test_code_that_spark_made_for_one_jobs_query_serves_the_same_query_of_the_next(running: Running) -> None:
     source = """
 def run(spark, env, config):
