@@ -1,4 +1,4 @@
-"""A kept connection to one server that needs hardly any CPU time: it sends prepared bytes, and parses only the length."""
+"""A kept connection to one server that needs hardly any CPU time: it sends prepared bytes, and parses only lengths."""
 
 from __future__ import annotations
 
@@ -30,6 +30,8 @@ class Connection:
             self._socket, self._rest = self._opened(), b""
         self._socket.sendall(request)
         head = self._until(b"\r\n\r\n").lower()
+        if b"transfer-encoding: chunked" in head:
+            return int(head[9:12]), self._chunks()
         length = int(head.partition(b"content-length: ")[2].split(b"\r", 1)[0] or 0)
         return int(head[9:12]), self._exactly(length)
 
@@ -40,6 +42,14 @@ class Connection:
         opened = socket.create_connection(self._address, self._patience)
         opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return opened
+
+    def _chunks(self) -> bytes:
+        body = b""
+        while length := int(self._until(b"\r\n").partition(b";")[0], 16):
+            body += self._exactly(length + 2)[:-2]
+        while self._until(b"\r\n").strip():  # trailers, up to an empty line
+            pass
+        return body
 
     def _until(self, mark: bytes) -> bytes:
         while mark not in self._rest:

@@ -3,7 +3,7 @@
 With `KYUUBI_URL=http://localhost:10099` (`http://user:password@…` for a login) the clients of `make bench BENCH=queries` ask that
 server the same statements in turns, and the table gets a column for it. They open eight sessions there, cache a million rows as a
 temporary view, and close the sessions at the end. For a fair comparison run its engine on the same machine, with `local[2]` and
-the same Spark. This client follows Kyuubi's documentation, and is tested against a fake of that API only.
+the same Spark. This client follows Kyuubi's source, and is tested against a fake of that API only.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class KyuubiSession:
     def ask(self, text: str) -> tuple[float, list[list[Any]]]:
         """The seconds until the rows of a statement are here, and these. Nothing is polled, and closing does not count."""
         begin = time.perf_counter()
-        statement = {"statement": text, "runAsync": False}
+        statement = {"statement": text, "runAsync": False, "queryTimeout": 0}
         operation = self._call("POST", f"sessions/{self._session}/operations/statement", statement)[
             "identifier"
         ]

@@ -1,10 +1,13 @@
-"""The routes of Kyuubi's REST API that the benchmark uses, as its documentation describes them. Listens on loopback."""
+"""The routes of Kyuubi's REST API that the benchmark uses, as its source has them. Listens on loopback."""
 
 import json
 import threading
 import uuid
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+BUFFERED = 8192
+"""Most bytes of an answer whose length Jersey, which serves Kyuubi's routes, tells ahead."""
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -22,7 +25,11 @@ class _Handler(BaseHTTPRequestHandler):
             status, answer = 404, {"message": f"not found: {error}"}
         data = b"" if answer is None else json.dumps(answer).encode()
         self.send_response_only(status)
-        self.send_header("Content-Length", str(len(data)))
+        if len(data) > BUFFERED:
+            self.send_header("Transfer-Encoding", "chunked")
+            data = b"%X\r\n%b\r\n0\r\n\r\n" % (len(data), data)
+        else:
+            self.send_header("Content-Length", str(len(data)))
         self.end_headers()
         self.wfile.write(data)
 

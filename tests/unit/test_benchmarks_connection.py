@@ -30,6 +30,12 @@ def test_an_answer_in_pieces_is_put_together():
     assert got == [b"GET / HTTP/1.1\r\n\r\n"]
 
 
+def test_an_answer_in_chunks_is_put_together():
+    head = b"HTTP/1.1 404 Not Found\r\nTransfer-Encoding: chunked\r\n\r\n"
+    url, _ = _answering([head, b"2;x=y\r\n\r\n\r", b"\nA\r\n0123456789\r\n0\r\nLate: 1\r\n\r\n"])
+    assert Connection(url).ask(b"x") == (404, b"\r\n0123456789")
+
+
 def test_a_server_that_goes_away_in_an_answer_is_no_answer():
     url, _ = _answering([b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab"])
     with pytest.raises(EOFError):

@@ -8,14 +8,15 @@ from benchmarks.cluster import Refused
 from benchmarks.kyuubi import KyuubiSession
 from benchmarks.measure import Section, Series
 from benchmarks.report import table
-from tests.fakes.kyuubi import fake_kyuubi
+from tests.fakes.kyuubi import BUFFERED, fake_kyuubi
 
 
 def test_a_session_logs_in_gets_rows_tells_refusals_and_leaves_nothing_open():
-    with fake_kyuubi({"select 1, 'a'": [[1, "a"]]}.__getitem__) as server:
+    with fake_kyuubi({"select 1, 'a'": [[1, "a"]], "long": [["a" * BUFFERED]]}.__getitem__) as server:
         with closing(KyuubiSession(f"http://a:b%40@127.0.0.1:{server.server_port}", {"k": "v"})) as session:
             assert list(server.sessions.values()) == [("Basic YTpiQA==", {"k": "v"})]
             assert session.ask("select 1, 'a'")[1] == [[1, "a"]]
+            assert session.ask("long")[1] == [["a" * BUFFERED]]
             with pytest.raises(Refused, match=r"Kyuubi: POST .*404.*nonsense"):
                 session.ask("nonsense")
         assert (server.sessions, server.operations) == ({}, {})
