@@ -102,6 +102,29 @@ def test_a_builder_whose_job_was_killed_is_replaced_by_the_next_caller(context):
     assert context.registry.get_or_create("a", lambda: "mine", SYNC, LIMIT) == "mine"
 
 
+@pytest.mark.parametrize("spark_fails", [True, False])
+def test_who_waits_for_the_build_of_a_killed_job_builds_instead(context, spark_fails):
+    attempt = RunningAttempt(AttemptRef("killed", 1), "g", "batch")
+    building, waiting = threading.Event(), threading.Event()
+    plain_wait = context.registry._versions.changed.wait
+    context.registry._versions.changed.wait = lambda timeout: waiting.set() or plain_wait(timeout)
+
+    def build():
+        jobthreads.work_for(attempt)
+        building.set()
+        assert waiting.wait(LIMIT)
+        assert attempt.claim("killer")
+        if spark_fails:
+            raise RuntimeError("the job group was killed")
+        return "too late"
+
+    killed = in_thread(lambda: context.registry.get_or_create("a", build, SYNC, LIMIT))
+    assert building.wait(LIMIT)
+    assert context.registry.get_or_create("a", lambda: "mine", SYNC, LIMIT) == "mine"
+    with pytest.raises(RuntimeError, match="killed"):
+        killed()
+
+
 class KilledAtSeal:
     """Lets an attempt do something that needs a seal, and kills it while its thread waits for that.
 

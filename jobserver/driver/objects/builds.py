@@ -18,6 +18,7 @@ from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.origins import Recipe
 from jobserver.driver.objects.seals import Seals
 from jobserver.driver.objects.versions import BuildLock, Versions
+from jobserver.driver.threads.jobthreads import being_killed
 from jobserver.driver.threads.unkillable import UnkillableThreads
 
 
@@ -55,10 +56,11 @@ class Builds:
             self._seals.seal(build_locks, made, progress, lambda: self.abandon(made, progress))
             return made
         except Exception as error:
-            # all who wait for this build get its error; after a kill (no Exception) the next of them builds instead
-            with self._versions.lock:
-                for build_lock in build_locks.values():
-                    build_lock.error = error
+            # Those who wait get the error. A kill makes Spark's calls fail, too: then the next of them builds instead.
+            if not being_killed():
+                with self._versions.lock:
+                    for build_lock in build_locks.values():
+                        build_lock.error = error
             raise
         finally:
             for name in builds:
@@ -112,7 +114,7 @@ class Builds:
                 with self._versions.lock:
                     self._versions.tell_apart(made[-1])
             return made
-        except BaseException:  # a kill, too: no seal has been given any of these versions yet
+        except BaseException:  # the end of the job's process, too: none of these versions is sealed yet
             self.abandon(made, progress)
             raise
 

@@ -62,6 +62,12 @@ def current() -> RunningAttempt | None:
     return getattr(_here, "attempt", None)
 
 
+def being_killed() -> bool:
+    """Whether the calling thread works for an attempt that a killer has claimed."""
+    attempt = current()
+    return attempt is not None and attempt.killing
+
+
 def entered() -> RunningAttempt | None:
     """The attempt for which the calling thread's partner thread in the JVM was prepared last."""
     return getattr(_here, "entered", None)
