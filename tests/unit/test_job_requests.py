@@ -289,3 +289,14 @@ def test_what_sql_texts_streams_and_pickles_need_is_answered(begin):
     assert job.driver.ask("frames", words=["from", "sales"]) == {"frames": {"sales": "key of sales"}}
     assert job.env.streaming_checkpoint("copy") == "file:/streams/copy"
     assert job.driver.ask("code", source=["0123456789abcdef", "Zip", ""]) == {"folder": "/code/c0123456789ab"}
+
+
+def test_a_report_reaches_the_driver_short_and_with_a_fraction_that_json_has(begin):
+    job, told = begin(), []
+    job.process.env.progress.report = lambda *report: told.extend(report)
+    job.env.report(float("nan"), "x" * 1_000_000)
+    job.env.named_objects.names()  # answered after the report
+    fraction, message = told
+    assert fraction is None
+    assert len(message) < 100_000
+    assert "characters left out" in message

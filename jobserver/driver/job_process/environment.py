@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from jobserver.driver.job_process.asking import Driver
 from jobserver.driver.job_process.channel import Message
+from jobserver.driver.job_process.loading import MESSAGE_LIMIT, shortened
 from jobserver.driver.job_process.values import Exchange
 from sparkjobserver.api import JobEnvironment, NamedObjects, Progress, Streams
 
@@ -88,8 +90,10 @@ class AttemptProgress(Progress):
 
     def report(self, fraction: float | None, message: str = "") -> None:
         """See the base class."""
-        known = None if fraction is None else min(max(float(fraction), 0.0), 1.0)
-        self._driver.tell("report", fraction=known, message=str(message))
+        known = (
+            None if fraction is None or math.isnan(float(fraction)) else min(max(float(fraction), 0.0), 1.0)
+        )
+        self._driver.tell("report", fraction=known, message=shortened(str(message), MESSAGE_LIMIT))
 
     def save(self, value: Any) -> None:
         """See the base class."""

@@ -139,7 +139,7 @@ def error_info(error: BaseException) -> ErrorInfo:
     """An exception as clients see it, shortened."""
     kind = type(error)
     name = kind.__qualname__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}"
-    return ErrorInfo(_shortened(_message(error) or kind.__name__, MESSAGE_LIMIT), name, _stack(error))
+    return ErrorInfo(shortened(_message(error) or kind.__name__, MESSAGE_LIMIT), name, _stack(error))
 
 
 def _message(error: BaseException) -> str:
@@ -152,13 +152,13 @@ def _message(error: BaseException) -> str:
 
 def _stack(error: BaseException) -> str:
     try:
-        return _shortened("".join(traceback.format_exception(error)), STACK_LIMIT)
+        return shortened("".join(traceback.format_exception(error)), STACK_LIMIT)
     except Exception as unprintable:  # noqa: BLE001
         # formatting reads attributes of the job's own exception and of its causes
         return f"(the stack cannot be had: {type(unprintable).__name__})"
 
 
-def _shortened(text: str, limit: int) -> str:
+def shortened(text: str, limit: int) -> str:
     """Cut a long text in the middle, because the cause of an error is at its start or its end."""
     if len(text) <= limit:
         return text
