@@ -2,9 +2,11 @@
 
 import hashlib
 import io
+import os
 import sys
 import zipfile
 from contextlib import contextmanager
+from unittest import mock
 
 from checkpoint.errors import Missing
 from jobserver.driver.code.uploads import DriverBinary, Uploads
@@ -58,7 +60,8 @@ class Place:
         had to make way for it are there again."""
         path, modules = list(sys.path), dict(sys.modules)
         try:
-            yield self
+            with mock.patch.dict(os.environ):
+                yield self
         finally:
             sys.path[:] = path
             for name, module in sorted(sys.modules.items(), reverse=True):  # modules before their packages

@@ -1,6 +1,7 @@
 """Uploaded code on import paths, and how a job's class or function is found there. What is shipped is only recorded."""
 
 import hashlib
+import subprocess
 import sys
 from types import SimpleNamespace
 
@@ -225,3 +226,16 @@ def test_a_process_that_has_begun_with_the_code_does_not_begin_anew_again(place,
     with place.process():
         assert put_first(place.unpacked(zipped({"arrays.py": "", "job.py": ""})).folder, anew=True)
         assert sys.modules["arrays"] is loaded
+
+
+def test_code_that_brings_numpy_needs_a_new_process_where_pyarrow_is_loaded(place, monkeypatch):
+    monkeypatch.setitem(sys.modules, "pyarrow", SimpleNamespace())
+    assert not put_first(place.unpacked(zipped({"numpy/__init__.py": "", "job.py": ""})).folder)
+
+
+@pytest.mark.parametrize(("brought", "imported"), [("helping.py", "job"), ("colorsys.py", "colorsys")])
+def test_a_python_that_a_job_starts_finds_its_code_unless_that_hides_the_standard_library(
+    place, brought, imported
+):
+    assert put_first(place.unpacked(zipped({brought: "raise SystemExit(1)", "job.py": ""})).folder)
+    subprocess.run([sys.executable, "-c", f"import {imported}"], check=True)

@@ -36,7 +36,9 @@ def put_first(folder: Path, *, anew: bool = False) -> bool:
         for name, module in others.items()
         if str(getattr(module, "__file__", None)).endswith(_COMPILED)
     }
-    if compiled and not anew:
+    # pyarrow looks for numpy only when it is loaded, and crashes on the arrays of one that comes later
+    too_late = "numpy" in found and "pyarrow" in sys.modules
+    if (compiled or too_late) and not anew:
         return False
     for name in others:
         if name.partition(".")[0] not in compiled:
@@ -44,7 +46,14 @@ def put_first(folder: Path, *, anew: bool = False) -> bool:
     if str(folder) not in sys.path:
         sys.path.insert(0, str(folder))
     importlib.invalidate_caches()
+    if found.isdisjoint(sys.stdlib_module_names):  # a job's `types.py` would keep any Python from starting
+        _pass_on(folder)
     return True
+
+
+def _pass_on(folder: Path) -> None:
+    """Let the Pythons that a job starts, such as joblib's workers, find its code."""
+    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(folder), os.environ.get("PYTHONPATH")]))
 
 
 def _comes_first(name: str, folder: Path) -> bool:
