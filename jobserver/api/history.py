@@ -7,6 +7,7 @@ from datetime import timedelta
 from typing import Any
 
 from jobserver.api.envelopes import Answer, instant, json_answer
+from jobserver.api.private_jobs import check_open, find_open
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.parameters import Moment, Whole
 from jobserver.model.history import Operation
@@ -18,6 +19,7 @@ SINCE = Moment("since", "Only what has happened then or later; the last 30 days 
 
 async def job_history(call: Call) -> Answer:
     """GET /jobs/<id>/history: every state that the job has been in, oldest first."""
+    await check_open(call)
     moves = await call.service.jobs.history(call.name)
     return json_answer(
         [
@@ -36,7 +38,7 @@ async def job_history(call: Call) -> Answer:
 
 async def job_submission(call: Call) -> Answer:
     """GET /jobs/<id>/submission: who has submitted what, which the job's configuration need not say."""
-    job = await call.service.jobs.find(call.name)
+    job = await find_open(call)
     spec = job.spec
     what: dict[str, Any] = (
         {"cp": [binary.name for binary in spec.binaries]}

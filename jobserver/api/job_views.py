@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from jobserver.api.envelopes import JSON, Answer, Streamed, dumps, encoded, job_time, json_answer
 from jobserver.api.headers import FORMATS, preferred, submitted_format
+from jobserver.api.private_jobs import check_open, find_open
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.parameters import Whole, Word
 from jobserver.api.requests.rejections import malformed
@@ -32,6 +33,7 @@ _RANGE = re.compile(r"bytes=(\d{0,15})-(\d{0,15})")
 
 async def get_progress(call: Call) -> Answer:
     """GET /jobs/<id>/progress"""
+    await check_open(call)
     seen = await call.service.watch.progress(call.name)
     job = seen.job
     progress = seen.progress or JobProgress(
@@ -49,6 +51,7 @@ async def get_events(call: Call) -> Streamed:
     last = EventId.parse(text) if text else None
     if text and last is None:
         raise malformed("lastEventId", f"'{text[:200]}' is no id of an event")
+    await check_open(call)
     events = call.service.watch.events(call.name, last)
     first = await anext(events, None)  # an unknown job must be a 404, not a stream that breaks
     headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
@@ -73,6 +76,7 @@ def _event(event: JobEvent | None) -> bytes:
 async def get_log(call: Call) -> Answer | Streamed:
     """GET /jobs/<id>/log: what the job has written. The header `Range`, or `offset` and `limit`, ask for a part."""
     offset, limit = OFFSET.read(call.query), LIMIT.read(call.query)
+    await check_open(call)
     output = await call.service.watch.output(call.name)
     headers = {"X-Log-Size": str(output.size), "Cache-Control": "no-store"}
     if offset is None and limit is None:
@@ -85,7 +89,7 @@ async def get_log(call: Call) -> Answer | Streamed:
 
 async def get_result(call: Call) -> Answer | Streamed:
     """GET /jobs/<id>/result: only the result, in the format that `Accept` asks for, or a range of its bytes."""
-    job = await call.service.jobs.find(call.name)
+    job = await find_open(call)
     stored = stored_result(job.result)
     kept = ResultFormat.JSON if stored is None else stored.format
     accept = call.request.headers.get("Accept")

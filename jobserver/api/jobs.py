@@ -9,6 +9,7 @@ from jobserver.api import job_answers
 from jobserver.api.envelopes import JSON, Answer, Streamed, encoded, json_answer
 from jobserver.api.headers import applied, preferred_wait, submitted_format, tagged
 from jobserver.api.job_views import filled, valued
+from jobserver.api.private_jobs import PRIVATE, check_open, find_open, is_open, listed_for
 from jobserver.api.requests.bodies import configuration
 from jobserver.api.requests.calls import Call, next_page, of_context, told_of
 from jobserver.api.requests.names import check_key
@@ -42,7 +43,7 @@ async def list_jobs(call: Call) -> Answer:
     page = found[: query.limit]
     more = len(found) > query.limit > 0
     place = next_page(call, cursor=Place(page[-1].submitted_at, page[-1].id).cursor()) if more else None
-    return json_answer([job_answers.in_list(job) for job in page], headers=place)
+    return json_answer([job_answers.in_list(await listed_for(call, job)) for job in page], headers=place)
 
 
 def _job_query(call: Call) -> JobQuery:
@@ -69,8 +70,9 @@ async def get_job(call: Call) -> Answer | Streamed:
     asked, preferred = WAIT.read(call.query), preferred_wait(call.request.headers)
     seconds = preferred if asked is None else asked
     if not seconds:
-        job = await call.service.jobs.find(call.name)
+        job = await find_open(call)
         return await filled(call, _single(call, job), job)
+    await check_open(call)
     seconds = min(seconds, call.limits.max_wait)
     job = await call.service.jobs.wait_for_end(call.name, seconds)
     answer = _single(call, job)
@@ -87,7 +89,7 @@ def _single(call: Call, job: JobRecord) -> Answer:
 
 async def get_job_config(call: Call) -> Answer:
     """GET /jobs/<id>/config: the posted configuration, printed for people."""
-    job = await call.service.jobs.find(call.name)
+    job = await find_open(call)
     text = json.dumps(json.loads(job.spec.config), ensure_ascii=False, indent=2)
     return Answer(200, encoded(text), JSON)
 
@@ -134,7 +136,8 @@ async def _preferred(call: Call, outcome: Submitted, seconds: float) -> Answer |
 
 async def delete_job(call: Call) -> Answer:
     """DELETE /jobs/<id>"""
-    return job_answers.killed(await call.service.jobs.kill(call.name))
+    job = await call.service.jobs.kill(call.name)
+    return job_answers.killed(job if is_open(job, call.caller) else replace(job, error=PRIVATE))
 
 
 async def delete_jobs(call: Call) -> Answer:
