@@ -21,6 +21,7 @@ from typing import Any
 from jobserver.driver.job_process import times
 from jobserver.driver.job_process.partitions import all_rows
 from jobserver.driver.job_process.results import UnusableResult, to_json
+from jobserver.driver.job_process.spelling import fetchable
 from jobserver.model import ResultFormat
 
 CHUNK = 10_000
@@ -54,8 +55,9 @@ def rows_of(frame: Any, form: ResultFormat, result_limit: int, most: int | None 
     """The first `most` rows (None: all) as a result. Raises UnusableResult, or what Spark raises."""
     if form is not ResultFormat.JSON:
         return _columns(frame, form, most)
-    shown = times.shown(frame)
     head = f'{{"schema":{to_json(_schema(frame))},"rows":['
+    frame = fetchable(frame)
+    shown = times.shown(frame)
     if most is not None and most <= CHUNK:
         rows = shown(frame.take(most + 1))
         texts = to_json(rows[:most], result_limit)[1:-1]

@@ -86,11 +86,12 @@ def _plain(value: Any, depth: int, parents: tuple[int, ...]) -> Any:
 
 def _plain_container(value: Any, depth: int, parents: tuple[int, ...]) -> Any:
     if isinstance(value, dict):
-        return {_key(key): _plain(item, depth, parents) for key, item in value.items()}
+        return {key_text(key): _plain(item, depth, parents) for key, item in value.items()}
     return [_plain(item, depth, parents) for item in value]
 
 
-def _key(key: Any) -> str:
+def key_text(key: Any) -> str:
+    """The key of a map as that of a JSON object."""
     if isinstance(key, str):
         return key
     if key is None or isinstance(key, bool):

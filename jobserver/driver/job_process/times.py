@@ -10,6 +10,8 @@ from zoneinfo import ZoneInfo
 
 from pyspark.sql.types import ArrayType, DataType, MapType, StructType, TimestampType
 
+from jobserver.driver.job_process.spelling import types_in
+
 _ZONE = "spark.sql.session.timeZone"
 _OFFSET = re.compile(r"(?:UTC|GMT|UT)?([+-])(\d{1,2})(?::?(\d\d))?(?::?(\d\d))?")
 
@@ -34,13 +36,7 @@ def zone_of(name: str) -> tzinfo:
 
 
 def _has_times(kind: DataType) -> bool:
-    if isinstance(kind, StructType):
-        return any(_has_times(field.dataType) for field in kind.fields)
-    if isinstance(kind, ArrayType):
-        return _has_times(kind.elementType)
-    if isinstance(kind, MapType):
-        return _has_times(kind.keyType) or _has_times(kind.valueType)
-    return isinstance(kind, TimestampType)
+    return any(isinstance(one, TimestampType) for one in types_in(kind))
 
 
 def _change(kind: DataType, zone: tzinfo) -> Change:

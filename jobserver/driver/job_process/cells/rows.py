@@ -12,11 +12,13 @@ from jobserver.driver.job_process import times
 from jobserver.driver.job_process.cells.interpreter import too_large
 from jobserver.driver.job_process.frames import CHUNK
 from jobserver.driver.job_process.partitions import all_rows
-from jobserver.driver.job_process.results import to_json
+from jobserver.driver.job_process.results import key_text, to_json
+from jobserver.driver.job_process.spelling import fetchable
 
 
 def answer_of(frame: Any, limit: int) -> str:
     """The answer as JSON. No row is left out: over `limit` bytes it raises ResultTooLarge."""
+    schema, frame = frame.schema.json(), fetchable(frame)
     rows = iter(frame.collect()) if frame.isLocal() else all_rows(frame)
     shown, texts, size = times.shown(frame), [], 0
     while chunk := list(islice(rows, CHUNK)):
@@ -24,7 +26,7 @@ def answer_of(frame: Any, limit: int) -> str:
         size += len(texts[-1])
         if size > limit:
             raise too_large(limit)
-    return f'{{"application/json":{{"schema":{frame.schema.json()},"data":[{",".join(texts)}]}}}}'
+    return f'{{"application/json":{{"schema":{schema},"data":[{",".join(texts)}]}}}}'
 
 
 def _text(value: Any) -> str:
@@ -32,7 +34,7 @@ def _text(value: Any) -> str:
     if isinstance(value, (list, tuple)):
         return f"[{','.join(map(_text, value))}]"
     if isinstance(value, dict):
-        return f"{{{','.join(f'{to_json(str(key))}:{_text(one)}' for key, one in value.items())}}}"
+        return f"{{{','.join(f'{to_json(key_text(key))}:{_text(one)}' for key, one in value.items())}}}"
     if type(value) in (int, decimal.Decimal):
         return str(value)
     if isinstance(value, float):
