@@ -66,6 +66,7 @@ class ConnectDriver(FakeDriver):
         self.ran = {}
         self.users = set()
         self.asked = []
+        self.pool = None
         self.failing = {"nonsense"}
         self.refusal = None
         self.go = asyncio.Event()
@@ -94,6 +95,8 @@ class ConnectDriver(FakeDriver):
         if self.refusal:
             return {"refused": Refused.CANNOT, "message": self.refusal}
         self.asked.append(message.get("question", {}).get("do"))
+        if self.asked[-1] == "open":
+            self.pool = message["question"]["pool"]
         return {"secret": self.record.driver_id, "answer": None}
 
     def _running(self, message):

@@ -313,10 +313,11 @@ async def test_the_port_has_the_certificate_of_the_server_and_tells_clients_with
 
 
 async def test_operations_have_the_limits_that_the_settings_give_every_job(shop):
-    usual = {"timeout-run": 600, "priority": -3, "max-attempts": 2, "on-failover": "rerun"}
+    usual = {"timeout-run": 600, "priority": -3, "max-attempts": 2, "on-failover": "rerun", "pool": "batch"}
     client = Client(await shop.listen(contexts={"job_defaults": {"jobserver": usual}}))
     await client.run("select 1")
     await client.run("insert into t values (1)")
     specs = [job.spec for job in shop.jobs()]
     assert [(one.time_limit, one.priority, one.max_attempts) for one in specs] == [(600, -3, 2)] * 2
     assert [one.on_failover for one in specs] == ["rerun", "fail"]
+    assert {shop.driver.pool, *(one.pool for one in specs)} == {"batch"}

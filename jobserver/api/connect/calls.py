@@ -67,7 +67,7 @@ class Calls:
         self._principals = principals
         self._times = times
         self._limits = limits
-        self._sparks = SparkSessions(service)
+        self._sparks = SparkSessions(service, limits)
         self._handlers = {
             messages.EXECUTE: self._execute,
             messages.REATTACH: self._reattach,

@@ -25,6 +25,8 @@ from jobserver.api.connect.messages import EXECUTE, METHODS, Method
 from jobserver.api.connect.plans import dropping_view
 from jobserver.api.connect.statuses import failure
 from jobserver.api.connect.steps import Step, loss_sentence, losses
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.submissions import usual_submission
 from jobserver.model.errors import NotFound
 from jobserver.model.operations import CONNECT
 from jobserver.model.sessions import Document, Entry, Session
@@ -48,7 +50,8 @@ REMEMBERED = 1024
 class SparkSessions:
     """The sessions of Spark that stand for those of clients."""
 
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: Service, limits: ApiLimits) -> None:
+        self._limits = limits
         self._records = service.sessions
         self._endpoints = service.endpoints
         self._channels: dict[Way, DriverChannel] = {}
@@ -137,7 +140,8 @@ class SparkSessions:
         )
         if "spark" not in arrival.document:
             ours = SparkSession(channel, str(uuid.uuid4()), session.user, arrival)
-            await channel.way.ask(do="open", session=session.id, user=ours.user, spark=ours.id)
+            pool = usual_submission(session.user, self._limits).pool  # that of all its jobs
+            await channel.way.ask(do="open", session=session.id, user=ours.user, spark=ours.id, pool=pool)
             arrival = await self._complete(
                 arrival, {"spark": ours.id, "lost": await self._restore(session, ours)}
             )

@@ -60,7 +60,7 @@ class ConnectEndpoint:
         session = question["session"]
         match question["do"]:
             case "open":
-                self._open(session, question["user"], question["spark"])
+                self._open(session, question["user"], question["spark"], question["pool"])
             case "close":
                 self._close(session)
             case "wait":
@@ -85,10 +85,11 @@ class ConnectEndpoint:
         """See `forwarded.Listening`."""
         self._cancel(operation.session, operation.details["id"])
 
-    def _open(self, session: str, user: str, spark_id: str) -> None:
+    def _open(self, session: str, user: str, spark_id: str, pool: str) -> None:
         holder = self._service.getOrCreateIsolatedSession(user, spark_id, self._none)
         self._clients.setdefault(session, _Client()).holders.append(holder)
-        for key, value in SESSION_SETTINGS.items():
+        # operations run in Spark's own threads, which get the session's settings as their properties
+        for key, value in {**SESSION_SETTINGS, "spark.scheduler.pool": pool}.items():
             holder.session().conf().set(key, value)
         self._names.attach(holder.session(), session)
 
