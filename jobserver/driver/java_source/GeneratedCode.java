@@ -1,6 +1,6 @@
 /*
  * The cache of code that Spark has generated for queries. Each entry keeps the class loader of the job for which it was made,
- * and stays until 1,000 newer ones have come. Compiled like JobCalls.java.
+ * and stays until 100 newer ones have come. Compiled like JobCalls.java.
  */
 package jobserver;
 

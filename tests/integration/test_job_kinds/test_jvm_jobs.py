@@ -62,6 +62,7 @@ public class Job {
             return values;
         }
         if (what.equals("compiled")) {
+            spark.conf().set("spark.sql.adaptive.enabled", "false");
             spark.range(20).selectExpr("mod(id, 7) as left_over", "id").groupBy("left_over").sum("id").collect();
             return Long.valueOf(org.apache.spark.metrics.source.CodegenMetrics.METRIC_COMPILATION_TIME().getCount());
         }
@@ -129,10 +130,12 @@ def test_two_versions_of_a_class_run_side_by_side_also_on_executors(
 def test_code_that_spark_made_for_one_jobs_query_serves_the_same_query_of_the_next(
     live: Live, context: str, jvm: str
 ) -> None:
-    # the count is that of the whole JVM, and grows by one now and then; without reuse, it would with every job
-    counts = [live.value(jvm, "demo.Job", context, {"what": "compiled"}) for _ in range(12)]
+    # Spark keeps code by the class loader of the thread that compiles it. Adaptive stages are compiled in Spark's pools of
+    # threads, and each of these keeps the loader of the job that started it. So they are compiled once more for each such
+    # loader, in whichever job first meets it. That is why this query is not adaptive.
+    counts = [live.value(jvm, "demo.Job", context, {"what": "compiled"}) for _ in range(8)]
     assert counts[0] > 0
-    assert counts[-1] - counts[0] < len(counts) - 1, counts
+    assert len(set(counts)) == 1, counts
 
 
 EVERYBODYS_JARS = """
