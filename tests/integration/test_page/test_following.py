@@ -78,6 +78,11 @@ async def test_a_job_is_followed_while_its_driver_and_the_server_of_the_page_die
     owner = live.agreed("shop")["owner"]
     await shows(tab.card("Attempts"), f"attempt 1 on {before['owner']}", f"attempt 2 on {owner}")
     await there_are(1, tab.page.locator("[role=progressbar][aria-label=Tasks][aria-valuenow='5']"))
+    # the manual's picture should not show a folder of the machine that took it
+    shown = tab.card("Configuration").locator("pre")
+    await shown.evaluate(
+        "(pre, folder) => pre.textContent = pre.textContent.replace(folder, '…')", str(tmp_path)
+    )
     await tab.picture("job")
     (tmp_path / "go").touch()
     await shows(tab.main, '"total": 28', "all months are fitted")
