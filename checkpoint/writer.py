@@ -33,9 +33,6 @@ __all__ = ["Changes", "CheckpointWriter"]
 FULL_EVERY = 16
 """At least one of this many manifests in a row is full."""
 
-_LOOK_AGAIN = 1.0
-"""Seconds between two looks of a waiting thread whether the thread that seals is still alive."""
-
 _INTERRUPTED = "the seal was interrupted: its outcome is unknown"
 
 
@@ -82,12 +79,11 @@ class CheckpointWriter:
         self._context_id = context_id
         self._secret = secret
         self._full_every = full_every
-        # Entered directly, not through the condition: that enters it by steps in Python, where a kill may leave it held.
         self._lock = threading.RLock()
         self._changed = threading.Condition(self._lock)
         # guarded by _changed
         self._queue: list[_Waiting] = []
-        self._sealer: threading.Thread | None = None
+        self._sealing = False
         self._mine = Marker(epoch, token)
         self._superseded: int | None = None
         self._contents: Contents = base.contents
@@ -160,29 +156,24 @@ class CheckpointWriter:
             with self._lock:
                 self._queue.append(waiting)
                 if self._wait_for_turn(waiting):
-                    self._sealer = threading.current_thread()
+                    self._sealing = True
                     batch, self._queue = self._queue, []
             self._seal(batch)
         finally:
-            # also when a kill was raised in this thread: the others must not wait for ever
+            # whatever was raised, the others must not wait for ever
             if batch:
                 self._end_turn(batch)
         return waiting.outcome()
 
     def _wait_for_turn(self, waiting: _Waiting) -> bool:
         """Waits. True when the caller is to seal for all in the queue; False when another thread has decided its commit."""
-        while self._busy() and not waiting.decided:
-            self._changed.wait(_LOOK_AGAIN)
-        return not waiting.decided and any(one is waiting for one in self._queue)
-
-    def _busy(self) -> bool:
-        """Whether a living thread other than this one seals. A thread that was killed in its last steps does not count."""
-        sealer = self._sealer
-        return sealer is not None and sealer.is_alive() and sealer is not threading.current_thread()
+        while self._sealing and not waiting.decided:
+            self._changed.wait()
+        return not waiting.decided
 
     def _end_turn(self, batch: list[_Waiting]) -> None:
         with self._lock:
-            self._sealer = None
+            self._sealing = False
             self._unsure = self._doubt
             for one in batch:
                 if not one.decided:

@@ -61,7 +61,7 @@ log = logging.getLogger(__name__)
 PROGRESS_TOLD = 0.1
 """Least seconds between two reports of a job's progress to the owner."""
 SEALERS = 8
-"""Threads that commit. Commits that wait at the same time share one seal."""
+"""Threads that wait for the checkpoint store beside those of jobs."""
 
 
 class Driver:

@@ -59,7 +59,7 @@ class Connection:
         return self._write(frame(message))
 
     def send_soon(self, message: Message) -> None:
-        """Have a message written within `SOON` seconds. Takes no lock, as a kill could leave that locked."""
+        """Have a message written within `SOON` seconds. Never waits for the peer."""
         self._waiting.append(frame(message))
         # if two threads see this at once, the writing thread is woken twice, which does no harm
         if not self._expected:
@@ -67,10 +67,7 @@ class Connection:
             self._wanted.put(None)
 
     def flush(self) -> bool:
-        """Write all waiting messages in one piece. Returns False if the peer is gone.
-
-        Never call it in a thread that may be killed: the messages could be lost.
-        """
+        """Write all waiting messages in one piece. Returns False if the peer is gone."""
         with self.lock:
             data = bytearray()
             while self._waiting:
@@ -168,7 +165,7 @@ class Listener:
 
     def _attend(self, sock: socket.socket) -> None:
         """Let the peer prove that it knows the secret, and then serve it."""
-        with sock, contextlib.suppress(OSError, EOFError, ProtocolError), contextlib.ExitStack() as stack:
+        with sock, contextlib.suppress(OSError, EOFError, ProtocolError):
             _prepare(sock)
             nonce = secrets.token_hex(16)
             sock.sendall(
@@ -179,7 +176,7 @@ class Listener:
             answer = recv_frame(peer, _LARGEST_PROOF)
             if answer["t"] == "tls" and self._tls is not None:
                 sock.sendall(frame({"t": "tls"}))
-                peer = stack.enter_context(contextlib.closing(TlsSocket(sock, self._tls)))
+                peer = TlsSocket(sock, self._tls)
                 answer = recv_frame(peer, _LARGEST_PROOF)
             sock.settimeout(None)
             if answer.get("version") == VERSION and proof_fits(self._secret, nonce, answer.get("proof")):

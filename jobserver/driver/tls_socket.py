@@ -5,7 +5,6 @@ from __future__ import annotations
 import socket
 import ssl
 import threading
-from queue import SimpleQueue
 
 from jobserver.model.protocol import PIECE
 
@@ -13,8 +12,7 @@ from jobserver.model.protocol import PIECE
 class TlsSocket:
     """The accepting side of TLS, with those methods of a socket that `listener.py` needs. All raise OSError.
 
-    A thread of its own writes: a job's thread may be killed between encrypting and sending, and then nothing that follows could
-    be decrypted.
+    One thread at a time may write.
     """
 
     def __init__(self, plain: socket.socket, context: ssl.SSLContext) -> None:
@@ -23,11 +21,7 @@ class TlsSocket:
         self._arrived, self._leaving = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._arrived, self._leaving, server_side=True)
         self._lock = threading.Lock()  # for these three; never held while the network is waited for
-        self._writes: SimpleQueue[tuple[bytes | bytearray, SimpleQueue[OSError | None]] | None] = (
-            SimpleQueue()
-        )
         self._shake_hands()
-        threading.Thread(target=self._write_all, name="tls-writer", daemon=True).start()
 
     def recv(self, most: int) -> bytes:
         """The next bytes; none at the end of the connection."""
@@ -41,18 +35,15 @@ class TlsSocket:
 
     def sendall(self, data: bytes | bytearray) -> None:
         """Returns when the kernel has all of it."""
-        done: SimpleQueue[OSError | None] = SimpleQueue()
-        self._writes.put((data, done))
-        if error := done.get():
-            raise error
+        for start in range(0, len(data), PIECE):
+            with self._lock:
+                self._tls.write(data[start : start + PIECE])
+                encrypted = self._leaving.read()
+            self._plain.sendall(encrypted)
 
     def shutdown(self, how: int) -> None:
         """Ends the connection, also for threads that read or write it now."""
         self._plain.shutdown(how)
-
-    def close(self) -> None:
-        """Ends the writing thread. Nobody may write after this."""
-        self._writes.put(None)
 
     def _shake_hands(self) -> None:
         while True:
@@ -71,15 +62,3 @@ class TlsSocket:
         with self._lock:
             self._arrived.write(data)
         return bool(data)
-
-    def _write_all(self) -> None:
-        for data, done in iter(self._writes.get, None):
-            try:
-                for start in range(0, len(data), PIECE):
-                    with self._lock:
-                        self._tls.write(data[start : start + PIECE])
-                        encrypted = self._leaving.read()
-                    self._plain.sendall(encrypted)
-                done.put(None)
-            except OSError as error:
-                done.put(error)

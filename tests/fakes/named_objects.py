@@ -249,11 +249,10 @@ class Context:
         self.shelf = FiledShelf(self.journal.folder) if filed else PlainShelf()
         self.background = shared_threads("background", 1)
         self.rebuilder = PlainRebuilder()
-        self.sealers = shared_threads("sealer", 4)
         self.registry = Registry(
             self.shelf,
             self.journal,
-            self.sealers,
+            self.background,
             self.background,
             prepared,
             most=most,
@@ -275,7 +274,7 @@ class Context:
         """What an attempt of a job gets."""
         ref = AttemptRef(job, attempt)
         progress = JobProgress(
-            ref, self.journal, self.sealers, lambda *told: None, PlainValues(), lambda path: self.registry.hold(path, ref)
+            ref, self.journal, lambda *told: None, PlainValues(), lambda path: self.registry.hold(path, ref)
         )  # fmt: skip
         return JobEnvironment(
             job, JobNamedObjects(self.registry), None, attempt=attempt, progress=progress,

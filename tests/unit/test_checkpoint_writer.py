@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import pairwise
@@ -135,41 +134,33 @@ class TestGroupCommit:
             assert all(isinstance(other.exception(10), StoreUnavailable) for other in others)
         assert list(writer.objects()) == ["first"]
 
-    def test_a_killed_thread_that_seals_leaves_no_one_waiting(self, files: FaultyFiles) -> None:
+    def test_an_unforeseen_error_in_a_seal_leaves_no_one_waiting(self, files: FaultyFiles) -> None:
         writer = begin(files)
         held = files.hold("write_new", "/manifest/")
         with ThreadPoolExecutor(2) as pool:
-            killed = pool.submit(commit_and_be_killed, writer, files)
+            failed = pool.submit(commit_and_fail, writer, files)
             assert held.reached.wait(10)
             other = pool.submit(writer.commit, put("other"))
             wait_until_queued(writer, 1)
             held.release()
-            assert isinstance(killed.exception(10), Killed)
+            assert isinstance(failed.exception(10), Unforeseen)
             assert other.result(10)
         assert list(writer.objects()) == ["other"]
 
-    def test_a_thread_that_died_in_its_last_steps_is_not_waited_for(self, files: FaultyFiles) -> None:
-        writer = begin(files)
-        dead = threading.Thread(target=int)
-        dead.start()
-        dead.join()
-        writer._sealer = dead
-        assert writer.commit(put("a"))
+
+class Unforeseen(BaseException):
+    """No error of a store."""
 
 
-class Killed(BaseException):
-    """Stands for the exception that a kill raises in a job's thread."""
-
-
-def commit_and_be_killed(writer: CheckpointWriter, files: FaultyFiles) -> None:
+def commit_and_fail(writer: CheckpointWriter, files: FaultyFiles) -> None:
     original = files.names
 
-    def raise_killed(folder: str) -> list[str]:
+    def fail(folder: str) -> list[str]:
         files.names = original  # type: ignore[method-assign]
-        raise Killed
+        raise Unforeseen
 
-    files.names = raise_killed  # type: ignore[method-assign]
-    writer.commit(put("killed"))
+    files.names = fail  # type: ignore[method-assign]
+    writer.commit(put("failed"))
 
 
 def wait_until_queued(writer: CheckpointWriter, count: int) -> None:

@@ -125,33 +125,6 @@ def test_who_waits_for_the_build_of_a_killed_job_builds_instead(context, spark_f
         killed()
 
 
-class KilledAtSeal:
-    """Lets an attempt do something that needs a seal, and kills it while its thread waits for that.
-
-    `begins`: the seal begins before the kill, and this event tells so; otherwise it begins when `go_on` is set.
-    """
-
-    def __init__(self, context, work, begins=None):
-        self._plain, self._seals = context.sealers, context.registry._seals
-        self._begins = begins
-        self._seals._sealers = self
-        self._submitted, self.go_on = threading.Event(), threading.Event()
-        attempt = RunningAttempt(AttemptRef("killed", 1), "g", "batch")
-
-        def run():
-            jobthreads.work_for(attempt)
-            work()
-
-        self.result = in_thread(run)
-        assert (begins or self._submitted).wait(LIMIT)
-        assert attempt.claim("killer")
-
-    def submit(self, task):
-        self._seals._sealers = self._plain
-        self._submitted.set()
-        return self._plain.submit(task if self._begins else lambda: self.go_on.wait(LIMIT) and task())
-
-
 def late_deeds(registry, record):
     """Ways to change `a` that need a seal."""
     return {
@@ -194,14 +167,17 @@ def test_a_seal_that_goes_on_after_a_kill_comes_before_the_next_update(context, 
     held, waiting = threading.Event(), threading.Event()
     context.journal._superseded = lambda epoch: held.set()
     context.files.write_new("ctx/marker/000000000002-t2", b"")
-    killed = KilledAtSeal(context, work, begins=held)
+    attempt = RunningAttempt(AttemptRef("killed", 1), "g", "batch")
+    killed = in_thread(lambda: jobthreads.work_for(attempt) or work())
+    assert held.wait(LIMIT)
+    assert attempt.claim("killer")
     plain_wait = context.registry._versions.changed.wait
     context.registry._versions.changed.wait = lambda timeout: waiting.set() or plain_wait(timeout)
     update = in_thread(lambda: context.registry.update("a", lambda: "B", SYNC, LIMIT))
     assert waiting.wait(LIMIT), "the update did not wait for the seal that goes on"
     context.journal.readopt(3, "t3")
     assert update() == "B"
-    killed.result()
+    killed()
     assert context.registry.get("a", 0) == "B"
     assert context.journal.objects()["a"].inline == b"B"
 
@@ -209,12 +185,12 @@ def test_a_seal_that_goes_on_after_a_kill_comes_before_the_next_update(context, 
 @pytest.mark.parametrize("deed", ["update", "together", "remove", "put back"])
 def test_a_seal_that_begins_only_after_a_kill_is_not_made(context, deed):
     context.registry.update("a", lambda: "0", SYNC, LIMIT)
-    killed = KilledAtSeal(context, late_deeds(context.registry, context.registry.record("a"))[deed])
-    update = in_thread(lambda: context.registry.update("a", lambda: "B", SYNC, LIMIT))
-    killed.go_on.set()
+    work = late_deeds(context.registry, context.registry.record("a"))[deed]
+    attempt = RunningAttempt(AttemptRef("killed", 1), "g", "batch")
+    assert attempt.claim("killer")
     with pytest.raises(RuntimeError, match="killed before"):
-        killed.result()
-    assert update() == "B"
+        in_thread(lambda: jobthreads.work_for(attempt) or work())()
+    assert context.registry.update("a", lambda: "B", SYNC, 0.0) == "B"
     assert context.registry.get("a", 0) == "B"
     assert context.journal.objects()["a"].inline == b"B"
     context.settle()

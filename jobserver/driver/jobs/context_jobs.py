@@ -253,7 +253,7 @@ class ContextJobs:
         """What the requests of a Python job are answered with."""
         ref, served, recipe = attempt.ref, self.served, recipe_of(order)
         progress = JobProgress(
-            ref, served.journal, self._sealers, partial(served.report, attempt), self.shelf(served.folder),
+            ref, served.journal, partial(served.report, attempt), self.shelf(served.folder),
             lambda path: served.registry.hold(path, ref),
         )  # fmt: skip
         return JobEnvironment(

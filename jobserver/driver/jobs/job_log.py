@@ -1,8 +1,7 @@
-"""Keeps the output of jobs in the checkpoint store: what an attempt's threads write to stdout, stderr and the log.
+"""Keeps the output of jobs in the checkpoint store: what an attempt's process writes to stdout and stderr.
 
-A job's thread only appends to a queue, since a kill cannot interrupt that halfway. One thread of the driver stores the output in
-segments, at once when an attempt ends and now and then while it runs, so that the output survives the driver. `tails` returns
-what is not stored yet.
+One thread of the driver stores the output in segments, at once when an attempt ends and now and then while it runs, so that the
+output survives the driver. `tails` returns what is not stored yet.
 """
 
 from __future__ import annotations
@@ -11,7 +10,6 @@ import contextlib
 import logging
 import threading
 import time
-from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from queue import Empty, SimpleQueue
@@ -49,7 +47,7 @@ class Tail:
 
 
 class Backlog:
-    """Counts the bytes that are not stored yet. Takes no lock, as a kill could leave that locked; `counted` corrects errors."""
+    """Counts the bytes that are not stored yet. Roughly, without a lock: `counted` corrects it after each round of writes."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -88,7 +86,6 @@ class JobLog:
         self.ended = False
         self._limit = limit
         self._register = register
-        self._arrived: deque[bytes] = deque()
         self._received = 0
         self._registered = False
         self._lock = threading.Lock()
@@ -97,38 +94,32 @@ class JobLog:
         self._tried = 0
         self._backlog = backlog or Backlog(BACKLOG)
         self._gap = False
-        self._older: list[bytes] = []
-        self._newest: list[bytes] = []
-        self._newest_size = 0
+        self._end = bytearray()
         self._complete = False
         self._last, self._wait = time.monotonic(), FIRST_WAIT
 
     def write(self, data: bytes) -> None:
-        """Add output. Called from the job's threads. Where bytes over a limit are dropped, a line says so."""
-        room = self._limit - self._received
-        self._received += len(data)
-        if room > 0:
-            kept = data[:room]
-            if self._backlog.take(len(kept)):
-                self._gap = False
-                self._arrived.append(kept)
-            elif not self._gap:
-                self._gap = True
-                self._arrived.append(GAP)
-            if len(kept) < len(data):
-                self._arrived.append(b"\n... what comes here is over the limit of %d bytes\n" % self._limit)
-        if room < len(data):
-            self._keep_end(data[max(room, 0) :])
+        """Add output. Where bytes over a limit are dropped, a line says so."""
+        with self._lock:
+            room = max(self._limit - self._received, 0)
+            self._received += len(data)
+            if room:
+                self._keep(data[:room])
+            if 0 < room < len(data):
+                self._pending += b"\n... what comes here is over the limit of %d bytes\n" % self._limit
+            self._end += data[room:]
+            del self._end[:-END]
         if not self._registered:
             self._registered = True
             self._register(self)
 
-    def _keep_end(self, data: bytes) -> None:
-        """Keep the newest of the bytes over the limit, at least `END`: the older part goes when the newer one is full."""
-        self._newest.append(data[-END:])
-        self._newest_size += len(self._newest[-1])
-        if self._newest_size >= END:
-            self._older, self._newest, self._newest_size = self._newest, [], 0
+    def _keep(self, data: bytes) -> None:
+        fits = self._backlog.take(len(data))
+        if fits:
+            self._pending += data
+        elif not self._gap:
+            self._pending += GAP
+        self._gap = not fits
 
     @property
     def used(self) -> bool:
@@ -136,26 +127,22 @@ class JobLog:
         return self._registered
 
     def tail(self) -> Tail:
-        """The output that is not stored yet. Like `due` and `stored`, never called from a job's thread: it takes a lock."""
+        """The output that is not stored yet."""
         with self._lock:
-            self._gather()
+            self._add_end()
             return Tail(self.ref.attempt, self._stored, bytes(self._pending))
 
     def held(self) -> int:
-        """Number of bytes that are not stored yet. Never called from a job's thread."""
+        """Number of bytes that are not stored yet."""
         with self._lock:
-            self._gather()
+            self._add_end()
             return len(self._pending)
 
-    def _gather(self) -> None:
-        while self._arrived:
-            self._pending += self._arrived.popleft()
-        if self.ended and not self._complete:
+    def _add_end(self) -> None:
+        if self.ended and self._end and not self._complete:
             self._complete = True
-            end = b"".join(self._older + self._newest)[-END:]
-            if end:
-                missing = self._received - self._limit - len(end)
-                self._pending += b"... %d bytes are left out; the end is:\n" % missing + end
+            missing = self._received - self._limit - len(self._end)
+            self._pending += b"... %d bytes are left out; the end is:\n" % missing + self._end
 
     def due(self, now: float) -> Tail | None:
         """The segment to store now, or None. Returns the very same bytes again until `stored` is called."""
@@ -185,7 +172,7 @@ class JobLogs:
         self._limit = limit
         self._backlog = Backlog(backlog)
         self._open: dict[AttemptRef, JobLog] = {}
-        self._stirred: SimpleQueue[None] = SimpleQueue()  # written in C: a kill cannot leave it locked
+        self._stirred: SimpleQueue[None] = SimpleQueue()
         threading.Thread(target=self._keep_writing, name="job-logs", daemon=True).start()
 
     def begin(self, ref: AttemptRef) -> JobLog:

@@ -52,9 +52,7 @@ class Builds:
     ) -> list[Held]:
         """Build, seal and publish. The caller holds the build locks; they are released here."""
         try:
-            made = self._made_all(builds, options, progress, recipe)
-            self._seals.seal(build_locks, made, progress, lambda: self.abandon(made, progress))
-            return made
+            return self._made_and_sealed(builds, options, progress, recipe)
         except Exception as error:
             # Those who wait get the error. A kill makes Spark's calls fail, too: then the next of them builds instead.
             if not being_killed():
@@ -99,7 +97,7 @@ class Builds:
             held = self._shelf.reread(record, version)
         self._seals.seal_rebuilt(held, lambda: self.abandon([held], {}))
 
-    def _made_all(
+    def _made_and_sealed(
         self,
         builds: Mapping[str, Callable[[], Any]],
         options: Mapping[str, ObjectOptions],
@@ -113,8 +111,9 @@ class Builds:
                 made.append(self._made(name, build, options[name], recipe))
                 with self._versions.lock:
                     self._versions.tell_apart(made[-1])
+            self._seals.seal(made, progress)
             return made
-        except BaseException:  # the end of the job's process, too: none of these versions is sealed yet
+        except BaseException:  # the end of the job's process, too
             self.abandon(made, progress)
             raise
 

@@ -2,7 +2,7 @@
 
 * One caller at a time builds a name; others wait for it. Readers of an existing object never wait for its update.
 * `sync`: readers see a version only after its manifest is sealed, and they read the written data.
-* Sealing and publishing are one step in a thread that no kill reaches, so memory and manifest always agree.
+* Sealing and publishing are one step under the build lock, so memory and manifest always agree.
 * A replaced version stays until the last attempt that uses it has ended.
 * After a failover an object is only a record until somebody asks for it. An object with a recipe is then built again.
 """
@@ -44,6 +44,7 @@ Rebuild = Callable[["Registry", str, NamedObject, BuildLock], None]
 class Registry:
     """All named objects of one context. `journal` is None when the driver has no checkpoint.
 
+    * `sealers`: for the seals that no caller waits for.
     * `prepared`: objects that a standby has restored ahead; used if their version is still the sealed one.
     * `most`: how many objects the context may have.
     * `fill_caches`: whether restored objects are cached again, in the background. That yields while `jobs_run`.
@@ -65,13 +66,14 @@ class Registry:
     ) -> None:
         self._shelf = shelf
         self._journal = journal
+        self._sealers = sealers
         self._background = background
         self._versions = Versions(
             Records.of(journal.objects()) if journal else Records(),
             prepared or {},
             lambda old: background.submit(lambda: shelf.discard(old)),
         )
-        self._seals = Seals(self._versions, shelf, journal, sealers, limits or AsyncLimits())
+        self._seals = Seals(self._versions, shelf, journal, limits or AsyncLimits())
         self._pace = warming.Pace(jobs_run)
         self._restoration = Restoration(self._versions, shelf, self._pace, fill_caches)
         self._lookup = Lookup(self._versions, self._restoration, partial(rebuild, self) if rebuild else None)
@@ -124,7 +126,7 @@ class Registry:
                 self._versions.use(held, None)
             noted = [held for held in used if has_outgrown_record(held)]
         if noted:
-            self._background.submit(partial(self._seals.note_uses, noted))
+            self._sealers.submit(partial(self._seals.note_uses, noted))
 
     def frame_columns(self, lower_name: str) -> tuple[str, str | None] | None:
         """The true name of that DataFrame, and its schema as JSON. Restores nothing."""
@@ -208,9 +210,9 @@ class Registry:
         with self._versions.lock:
             if not self._versions.known(name):
                 return
-            build_lock = self._versions.build_locks.take(name, BUILD_LIMIT)
+            self._versions.build_locks.take(name, BUILD_LIMIT)
         try:
-            self._seals.seal_removal(name, build_lock, free)
+            self._seals.seal_removal(name, free)
         finally:
             self._versions.unlock_build(name)
 
@@ -247,10 +249,10 @@ class Registry:
     def put_back(self, record: NamedObject) -> None:
         """Make an older version of an object the current one, in memory and in the manifest. Raises ObjectDamaged."""
         with self._versions.lock:
-            build_lock = self._versions.build_locks.take(record.name, BUILD_LIMIT)
+            self._versions.build_locks.take(record.name, BUILD_LIMIT)
         try:
             held = self._held_from_sweeps(record)
-            self._seals.seal({record.name: build_lock}, [held], {})
+            self._seals.seal([held], {})
             self._let_go(record)  # its new manifest keeps it; it stays held if the seal's outcome is unknown
         finally:
             self._versions.unlock_build(record.name)

@@ -18,9 +18,8 @@ from checkpoint.manifest import INLINE_LIMIT
 from checkpoint.manifest import Progress as SavedProgress
 from checkpoint.sealing import persist
 from jobserver.driver.objects.journal import Journal
+from jobserver.driver.objects.seals import refuse_if_killed
 from jobserver.driver.progress import SavedFrame
-from jobserver.driver.threads.jobthreads import current
-from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import AttemptRef
 from sparkjobserver.api import ObjectDamaged, Progress
 
@@ -53,14 +52,12 @@ class JobProgress(Progress):
         self,
         ref: AttemptRef,
         journal: Journal | None,
-        sealers: UnkillableThreads,
         tell: Callable[[float | None, str], None],
         values: Values,
         in_use: Callable[[str], None],
     ) -> None:
         self._ref = ref
         self._journal = journal
-        self._sealers = sealers
         self._tell = tell
         self._values = values
         self._in_use = in_use
@@ -146,20 +143,15 @@ class JobProgress(Progress):
             raise
 
     def _commit(self, changes: Changes) -> None:
-        journal, attempt = self._needed_journal(), current()
-
-        def commit() -> None:
-            try:
-                if attempt is not None and attempt.killing:  # the job's code has caught the kill
-                    raise RuntimeError("the job was killed before its progress could be sealed")
-                journal.commit(changes)
-            except Exception:
-                for saved in changes.progress.values():
-                    if saved.path is not None:
-                        journal.release(saved.path)
-                raise
-
-        self._sealers.submit(commit).result()
+        journal = self._needed_journal()
+        try:
+            refuse_if_killed("its progress")
+            journal.commit(changes)
+        except Exception:
+            for saved in changes.progress.values():
+                if saved.path is not None:
+                    journal.release(saved.path)
+            raise
 
     def _needed_journal(self) -> Journal:
         if self._journal is None:

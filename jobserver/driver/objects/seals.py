@@ -1,4 +1,4 @@
-"""Seals and publishes named objects as one step, in a thread that no kill reaches: so memory and manifest always agree.
+"""Seals and publishes named objects as one step, under their build locks: so memory and manifest always agree.
 
 With `sync`, readers see a version only after its manifest is sealed. An async version is sealed later (`late_writes.py`).
 """
@@ -6,10 +6,8 @@ With `sync`, readers see a version only after its manifest is sealed. An async v
 from __future__ import annotations
 
 import logging
-import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 
 from checkpoint.contents import Changes
 from checkpoint.errors import CheckpointError
@@ -17,10 +15,9 @@ from checkpoint.manifest import NamedObject, Progress
 from jobserver.driver.objects.held import Held, Shelf
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.late_writes import AsyncLimits, LateWrites
-from jobserver.driver.objects.versions import BuildLock, Versions
+from jobserver.driver.objects.versions import Versions
 from jobserver.driver.objects.warming import rank_of
-from jobserver.driver.threads.jobthreads import RunningAttempt, current
-from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.driver.threads.jobthreads import RunningAttempt, being_killed, current
 
 log = logging.getLogger(__name__)
 
@@ -36,48 +33,45 @@ class Seals:
         versions: Versions,
         shelf: Shelf,
         journal: Journal | None,
-        sealers: UnkillableThreads,
         limits: AsyncLimits,
     ) -> None:
         self._versions = versions
         self._shelf = shelf
         self._journal = journal
-        self._sealers = sealers
         self.late = LateWrites(
             limits, self.write_late, self._release, journal.check_store if journal else _no_store
         )
 
-    # callers wait for these; each raises what its seal raises
+    # callers hold the build locks; each raises what its seal raises
 
-    def seal(
-        self,
-        build_locks: Mapping[str, BuildLock],
-        made: list[Held],
-        progress: Mapping[str, Progress],
-        failed: Callable[[], None] = lambda: None,
-    ) -> None:
-        """Seal new versions, together with progress, in one manifest, and publish them.
+    def seal(self, made: list[Held], progress: Mapping[str, Progress]) -> None:
+        """Seal new versions, together with progress, in one manifest, and publish them."""
+        refuse_if_killed(", ".join(held.name for held in made) or "its progress")
+        self._seal_and_publish(made, progress, current())
 
-        See `_under` for `build_locks` and `failed`.
-        """
-        user = current()
-        self._under(build_locks, lambda: self._seal_and_publish(made, progress, user), failed)
-
-    def seal_removal(self, name: str, build_lock: BuildLock, free: bool) -> None:
+    def seal_removal(self, name: str, free: bool) -> None:
         """Remove an object from the manifest and from memory. With `free`, free its cache once its last user is gone."""
-        self._under({name: build_lock}, lambda: self._remove(name, free))
+        refuse_if_killed(name)
+        if self._journal and name in self._versions.stored:
+            self._journal.commit(Changes(remove=[name]))
+        with self._versions.lock:
+            self._versions.forget(name, free)
+        self.late.drop(name)
 
     def seal_rebuilt(self, held: Held, failed: Callable[[], None]) -> None:
-        """Seal and publish a rebuilt version. Called by the thread that holds the build lock; no kill reaches that thread."""
+        """Seal and publish a rebuilt version. `failed` is called if it may not be sealed."""
         try:
-            self._sealers.submit(lambda: self._seal_and_publish([held], {})).result()
+            self._seal_and_publish([held], {})
         except Exception:
             failed()
             raise
 
     def show_rebuilt(self, held: Held) -> None:
         """Publish a rebuilt version whose record stays as it is."""
-        self._sealers.submit(lambda: self._publish(held)).result()
+        with self._versions.lock:
+            self._versions.publish([held])
+        self.late.drop(held.name)
+        self._release(held)
 
     # these run in the background
 
@@ -140,57 +134,6 @@ class Seals:
         if self._journal:
             self._journal.release(held.version)
 
-    # these run in a thread that no kill reaches
-
-    def _under(
-        self,
-        build_locks: Mapping[str, BuildLock],
-        seal: Callable[[], None],
-        failed: Callable[[], None] = lambda: None,
-    ) -> None:
-        """Run a seal in a thread that no kill reaches, and wait for it. Raises what the seal raises.
-
-        That thread takes the build locks over and releases them at its end. So if the caller is killed, nobody can seal a later
-        version first, which this seal would then replace by an older one.
-
-        `failed` is called when nothing was sealed, or when that is unknown. It is also called when the caller was killed before
-        the seal began: such a caller may still go on, since its code can catch the kill.
-        """
-        self._sealers.submit(partial(self._sealed_under, build_locks, seal, failed, current())).result()
-
-    def _sealed_under(
-        self,
-        build_locks: Mapping[str, BuildLock],
-        seal: Callable[[], None],
-        failed: Callable[[], None],
-        attempt: RunningAttempt | None,
-    ) -> None:
-        versions = self._versions
-        with versions.lock:
-            still_locked = [
-                name for name, lock in build_locks.items() if versions.build_locks.of(name) is lock
-            ]
-            may_seal = len(still_locked) == len(build_locks) and not (attempt is not None and attempt.killing)
-            for build_lock in build_locks.values() if may_seal else ():
-                build_lock.thread = threading.current_thread()
-        if not may_seal:
-            for name in still_locked:
-                versions.unlock_build(name)
-            failed()
-            raise RuntimeError(
-                f"the job was killed before {', '.join(build_locks) or 'its progress'} could be sealed"
-            )
-        try:
-            seal()
-        except Exception as error:
-            for build_lock in build_locks.values():
-                build_lock.error = error  # set before the lock is released, for those who wait
-            failed()
-            raise
-        finally:
-            for name in build_locks:
-                versions.unlock_build(name)
-
     def _seal_and_publish(
         self, made: list[Held], progress: Mapping[str, Progress], user: RunningAttempt | None = None
     ) -> None:
@@ -209,18 +152,11 @@ class Seals:
             if not held.options.kept:
                 self._release(held)
 
-    def _remove(self, name: str, free: bool) -> None:
-        if self._journal and name in self._versions.stored:
-            self._journal.commit(Changes(remove=[name]))
-        with self._versions.lock:
-            self._versions.forget(name, free)
-        self.late.drop(name)
 
-    def _publish(self, held: Held) -> None:
-        with self._versions.lock:
-            self._versions.publish([held])
-        self.late.drop(held.name)
-        self._release(held)
+def refuse_if_killed(what: str) -> None:
+    """Raises RuntimeError if the calling thread's job is being killed: its code may have caught that, and gone on."""
+    if being_killed():
+        raise RuntimeError(f"the job was killed before {what} could be sealed")
 
 
 def _no_store() -> None:

@@ -23,7 +23,6 @@ from jobserver.model import AttemptRef
 class Versions:
     """Call everything with `lock` held, except `unlock_build`, which takes it, and a single look at `held` or `stored`.
 
-    * `lock` is entered itself, not through `changed`: Condition's own steps are Python, and a kill in them would leave it locked.
     * `changed` is notified when a version or a build lock changes.
     * `stored`: the record of each name's sealed version.
     * `prepared`: objects that a standby has restored ahead; used if their version is still the sealed one.
@@ -231,15 +230,11 @@ def has_outgrown_record(held: Held) -> bool:
     return held.record is not None and rank_of(held.uses) > held.record.used
 
 
-LOOK_AGAIN = 0.5
-"""Seconds after which a waiting caller looks whether the builder's thread still lives."""
-
-
 @dataclass(slots=True, eq=False)
 class BuildLock:
     """The right of one thread to make the next version of a name.
 
-    * `thread`: the holder. First the thread that builds, then the one that seals takes the lock over.
+    * `thread`: the holder. The thread that runs a recipe takes the lock over.
     * `updating`: the build replaces an existing version, and may read it.
     * `makes_frame`: it has made a DataFrame, under a name that had none.
     * `error`: why the build failed, for those who wait.
@@ -264,27 +259,27 @@ class BuildLocks:
         self._taken: dict[str, BuildLock] = {}
 
     def of(self, name: str) -> BuildLock | None:
-        """The build lock of a name, even if its thread is dead; None if nobody holds it."""
+        """The build lock of a name; None if nobody holds it."""
         return self._taken.get(name)
 
     def names(self) -> list[str]:
         """The names that are being built."""
-        return [name for name, build_lock in self._taken.items() if build_lock.thread.is_alive()]
+        return list(self._taken)
 
     def making_frames(self, lower_name: str) -> list[str]:
         """The names that equal this in lower case and are about to get their first DataFrame."""
         return [
             name
             for name, build_lock in self._taken.items()
-            if build_lock.makes_frame and build_lock.thread.is_alive() and name.lower() == lower_name
+            if build_lock.makes_frame and name.lower() == lower_name
         ]
 
     def is_free(self, name: str) -> bool:
-        """Whether nobody builds the name. A dead thread does not count. Raises RuntimeError if the caller itself builds it."""
+        """Whether nobody builds the name. Raises RuntimeError if the caller itself builds it."""
         build_lock = self._taken.get(name)
         if build_lock is not None and build_lock.mine:
             raise RuntimeError(f"the build of {name!r} asks for {name!r} itself")
-        return build_lock is None or not build_lock.thread.is_alive()
+        return build_lock is None
 
     def begin(self, name: str, *, updating: bool = False) -> BuildLock:
         """Give the calling thread the build lock of a name that is free."""
@@ -303,7 +298,7 @@ class BuildLocks:
         left = end - time.monotonic()
         if left <= 0:
             raise TimeoutError(f"named object {name!r} was not ready in time; its build goes on")
-        self._changed.wait(min(left, LOOK_AGAIN))
+        self._changed.wait(min(left, threading.TIMEOUT_MAX))
 
     def end(self, name: str, build_lock: BuildLock | None = None) -> None:
         """Release the given build lock, or the calling thread's. A lock that another thread has taken over stays."""

@@ -56,7 +56,7 @@ class _Prepare:
 
 
 class SessionPool:
-    """Keeps `size` sessions ready. Takes no lock, as a killed job could leave that locked."""
+    """Keeps `size` sessions ready. Thread-safe."""
 
     def __init__(self, spark: Spark, size: int) -> None:
         self._spark = spark

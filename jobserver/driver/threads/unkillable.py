@@ -1,4 +1,4 @@
-"""Threads that no kill can reach, for steps that must not be interrupted, such as sealing and publishing."""
+"""Threads that work for no job, so that no kill cancels or interrupts their calls of Spark."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class UnkillableThreads:
-    """A fixed number of threads. All are started at once and outside of jobs, so that they never belong to one."""
+    """A fixed number of threads. Unlike those of a ThreadPoolExecutor, they do not hold up the end of the process."""
 
     def __init__(self, name: str, threads: int) -> None:
         self._tasks: SimpleQueue[tuple[Future[Any], Callable[[], Any]]] = SimpleQueue()
