@@ -59,6 +59,9 @@ class FileStore(Protocol):
     def read(self, path: str) -> bytes:
         """The whole content. Raises Missing, and Corrupt when the store knows that it has lost it."""
 
+    def read_into(self, path: str, file: IO[bytes]) -> None:
+        """Writes the content to a file of this machine, a piece at a time. Raises as `read`."""
+
     def digest(self, path: str) -> str:
         """SHA-256 (hex) of the content, of which only a piece is in memory at a time. Raises as `read`."""
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from typing import IO
 from urllib.parse import unquote, urlsplit
 from uuid import uuid4
 
@@ -32,6 +33,10 @@ class HdfsFiles:
     def read(self, path: str) -> bytes:
         """See FileStore."""
         return self._hdfs.read(self._at(path))
+
+    def read_into(self, path: str, file: IO[bytes]) -> None:
+        """See FileStore."""
+        self._hdfs.read_into(self._at(path), file)
 
     def digest(self, path: str) -> str:
         """See FileStore."""

@@ -14,6 +14,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import IO
 from uuid import uuid4
 
 from checkpoint.errors import AlreadyExists, Missing, StoreUnavailable, Trouble
@@ -40,6 +41,12 @@ class LocalFiles:
         target = self._at(path)
         with _trouble(path), self._missing(path):
             return target.read_bytes()
+
+    def read_into(self, path: str, file: IO[bytes]) -> None:
+        """See FileStore."""
+        target = self._at(path)
+        with _trouble(path), self._missing(path), target.open("rb") as stored:
+            shutil.copyfileobj(stored, file, PIECE)
 
     def digest(self, path: str) -> str:
         """See FileStore."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import TypeVar
+from typing import IO, TypeVar
 
 from checkpoint.errors import StoreUnavailable, Trouble
 from checkpoint.files import Content, FileStore
@@ -41,6 +41,10 @@ class WatchedFiles:
     def read(self, path: str) -> bytes:
         """See FileStore."""
         return self._counted(lambda: self._files.read(path))
+
+    def read_into(self, path: str, file: IO[bytes]) -> None:
+        """See FileStore."""
+        self._counted(lambda: self._files.read_into(path, file))
 
     def digest(self, path: str) -> str:
         """See FileStore."""

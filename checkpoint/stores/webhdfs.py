@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import IO, Any, TypeVar
 from urllib.parse import parse_qs, urlsplit
 
 import hdfs
@@ -75,6 +75,10 @@ class WebHdfs:
     def read(self, path: str) -> bytes:
         """The whole file. Raises Missing, and Corrupt when all replicas of a block are known to be corrupt."""
         return self._taken(path, lambda answer: answer.content)
+
+    def read_into(self, path: str, file: IO[bytes]) -> None:
+        """Writes the file to one of this machine. Raises as `read`."""
+        self._taken(path, lambda answer: file.writelines(answer.iter_content(PIECE)))
 
     def digest(self, path: str) -> str:
         """SHA-256 (hex) of the file. Raises as `read`."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import io
 import os
 import threading
 from collections.abc import Callable
@@ -36,8 +37,12 @@ class FileStorePromises:
                 files.write_new(f"c/{name}", file)
             assert files.read(f"c/{name}") == data
             assert files.digest(f"c/{name}") == hashlib.sha256(data).hexdigest()
+            files.read_into(f"c/{name}", copy := io.BytesIO())
+            assert copy.getvalue() == data
         with pytest.raises(Missing):
             files.digest("c/none")
+        with pytest.raises(Missing):
+            files.read_into("c/none", io.BytesIO())
 
     def test_a_folder_shared_with_another_user_is_still_our_own(self, files: FileStore) -> None:
         files.share("c/objects/a", "somebody")

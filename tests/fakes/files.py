@@ -10,6 +10,7 @@ import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from typing import IO
 
 from checkpoint.errors import AlreadyExists, Missing, StoreUnavailable
 from checkpoint.files import Content, digest_of, opened
@@ -62,6 +63,9 @@ class MemoryFiles:
         if path not in self.content:
             raise Missing(path)
         return self.content[path]
+
+    def read_into(self, path: str, file: IO[bytes]) -> None:
+        file.write(self.read(path))
 
     def digest(self, path: str) -> str:
         return digest_of(self.read(path))

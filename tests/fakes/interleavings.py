@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from typing import IO
 
 from checkpoint.errors import AlreadyExists, Missing, StoreUnavailable
 
@@ -49,6 +50,9 @@ class SteppedFiles:
         answer = self.ask("read", path)
         assert isinstance(answer, bytes)
         return answer
+
+    def read_into(self, path: str, file: IO[bytes]) -> None:
+        file.write(self.read(path))
 
     def digest(self, path: str) -> str:
         raise NotImplementedError

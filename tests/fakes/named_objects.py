@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import pickle
 import threading
 from collections import Counter
@@ -199,10 +200,11 @@ class PlainValues:
     """Progress is pickled; there are no DataFrames."""
 
     def packed(self, value):
-        return pickle.dumps(value)
+        return io.BytesIO(pickle.dumps(value))
 
-    def unpacked(self, payload):
-        return pickle.loads(payload)
+    def unpacked(self, fill):
+        fill(file := io.BytesIO())
+        return pickle.loads(file.getvalue())
 
     def is_frame(self, value):
         return False

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from random import Random
+from typing import IO
 
 from checkpoint.errors import AlreadyExists, StoreUnavailable
 from tests.fakes.files import MemoryFiles
@@ -37,6 +38,9 @@ class SimFiles:
     def read(self, path: str) -> bytes:
         self._reach(path)
         return self._shelf.content.read(path)
+
+    def read_into(self, path: str, file: IO[bytes]) -> None:
+        file.write(self.read(path))
 
     def digest(self, path: str) -> str:
         self._reach(path)

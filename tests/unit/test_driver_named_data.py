@@ -5,6 +5,7 @@ Values lie in files here, and what a job is handed reads them only when it is as
 
 from __future__ import annotations
 
+import tracemalloc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,8 +15,12 @@ import pytest
 
 from checkpoint.errors import StoreUnavailable
 from checkpoint.layout import object_path
+from checkpoint.manifest import Kind
+from jobserver.driver.objects.exchange import Exchange
+from jobserver.driver.objects.held import Making
 from jobserver.driver.objects.journal import SWEEP_EVERY, ContextFolder
 from jobserver.driver.objects.options import ObjectOptions
+from jobserver.driver.objects.progress import JobProgress
 from jobserver.driver.objects.shelf import SparkShelf
 from jobserver.driver.threads import jobthreads
 from jobserver.driver.threads.jobthreads import RunningAttempt
@@ -194,3 +199,21 @@ def test_old_versions_go_although_each_driver_makes_one_update_and_falls_asleep(
     assert len(woken.files.names("ctx/objects/sales")) <= SWEEP_EVERY
     last = Context(tmp_path, nights + 1, filed=True, fill_caches=False)
     assert last.registry.get("sales", LIMIT)() == f"night {nights}"
+
+
+def test_large_values_and_progress_pass_through_the_driver_in_pieces(tmp_path):
+    context = Context(tmp_path / "store")
+    data, exchange = bytes(range(256)) * 65_536, Exchange(None, None, tmp_path / "values")
+    shelf = SparkShelf(None, exchange, context.journal.folder, None)
+    progress = JobProgress(AttemptRef("job", 1), context.journal, None, shelf, None)
+    value, version = exchange.file(Kind.VALUE, data), context.journal.next_version()
+    tracemalloc.start()
+    try:
+        restored = shelf.restore(shelf.make(Making("a", value, SYNC, version, write=True)).record).value
+        progress.save(value)
+        loaded = progress.load()
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < len(data) / 2
+    assert restored.path.read_bytes() == loaded.path.read_bytes() == data

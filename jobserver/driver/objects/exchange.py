@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from pyspark.sql import DataFrame
 
@@ -86,7 +86,16 @@ class Exchange:
 
     def file(self, kind: Kind, data: bytes) -> ValueFile:
         """Make a file for a pickled value, to hand it to jobs."""
+        return self.filled(kind, lambda file: file.write(data))
+
+    def filled(self, kind: Kind, fill: Callable[[IO[bytes]], object]) -> ValueFile:
+        """The same for a value of any size, which `fill` writes. Raises what that raises."""
         self._folder.mkdir(parents=True, exist_ok=True)
         path = self._folder / uuid.uuid4().hex
-        path.write_bytes(data)
+        try:
+            with path.open("w+b") as file:
+                fill(file)
+        except Exception:
+            path.unlink(missing_ok=True)
+            raise
         return ValueFile(kind, path)

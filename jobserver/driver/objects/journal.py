@@ -8,13 +8,14 @@ import threading
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from typing import IO
 
 from checkpoint import layout
 from checkpoint.base import read_manifest
 from checkpoint.contents import Changes
 from checkpoint.epoch import list_manifests
-from checkpoint.errors import CheckpointError, Damaged, Superseded, UnknownFormat
-from checkpoint.files import FileStore
+from checkpoint.errors import CheckpointError, Corrupt, Damaged, Superseded, UnknownFormat
+from checkpoint.files import FileStore, digest_of
 from checkpoint.manifest import NamedObject, Progress
 from checkpoint.writer import CheckpointWriter
 
@@ -51,6 +52,12 @@ class ContextFolder:
             if not layout.is_progress(relative):
                 self._shared.add(around)
         return self.url(relative)
+
+    def read_checked(self, relative: str, sha256: str | None, file: IO[bytes]) -> None:
+        """Copy a stored file into an empty one of this machine. Raises Missing, Corrupt, StoreUnavailable."""
+        self.files.read_into(self.path(relative), file)
+        if digest_of(file) != sha256:
+            raise Corrupt("its bytes have changed")
 
     def check(self) -> None:
         """Write a few bytes as a test: a full or read-only store still lists its files. Raises CheckpointError."""

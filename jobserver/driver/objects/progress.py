@@ -6,14 +6,16 @@ attempt saves.
 
 from __future__ import annotations
 
-import hashlib
+import os
 import pickle
 import struct
 from collections.abc import Callable
-from typing import Any, Protocol
+from functools import partial
+from typing import IO, Any, Protocol
 
 from checkpoint.contents import Changes
 from checkpoint.errors import Corrupt, Missing
+from checkpoint.files import digest_of
 from checkpoint.manifest import INLINE_LIMIT
 from checkpoint.manifest import Progress as SavedProgress
 from checkpoint.sealing import persist
@@ -29,11 +31,11 @@ _LENGTH = struct.Struct(">I")
 class Values(Protocol):
     """Turns what jobs save into bytes and DataFrames into files, and back: the part that knows Spark."""
 
-    def packed(self, value: Any) -> bytes:
-        """The bytes of a value, which is not needed any more."""
+    def packed(self, value: Any) -> IO[bytes]:
+        """An open file with the bytes of a value, which is not needed any more."""
 
-    def unpacked(self, payload: bytes) -> Any:
-        """The value with these bytes, to hand it to a job."""
+    def unpacked(self, fill: Callable[[IO[bytes]], object]) -> Any:
+        """The value whose bytes `fill` writes, to hand it to a job."""
 
     def is_frame(self, value: Any) -> bool:
         """Whether the value is a DataFrame."""
@@ -88,49 +90,48 @@ class JobProgress(Progress):
         return self._value(known)
 
     def _value(self, known: SavedProgress) -> Any:
-        data = self._bytes(known)
-        if known.inline is None or known.path is None:
-            return self._values.unpacked(data)
+        data = known.inline
+        if data is None:
+            return self._stored_value(known)
+        if known.path is None:
+            return self._values.unpacked(lambda file: file.write(data))
         # only of a DataFrame the manifest has both: its files, and our own record of them
         (length,) = _LENGTH.unpack_from(data)
         self._in_use(known.path)
         return self._values.read_frame(pickle.loads(data[_LENGTH.size + length :]), known.path)
 
-    def _bytes(self, known: SavedProgress) -> bytes:
-        """The saved bytes, checked: the manifest protects those that it contains, and has a digest of those in a file."""
-        if known.inline is not None:
-            return known.inline
-        folder, damaged = (
-            self._needed_journal().folder,
-            f"the saved progress of job {self._ref.job_id} is damaged",
-        )
+    def _stored_value(self, known: SavedProgress) -> Any:
+        """A value that has a file, of which the manifest has the digest."""
+        fill = partial(self._needed_journal().folder.read_checked, known.path or "", known.sha256)
         try:
-            data = persist(lambda: folder.files.read(folder.path(known.path or "")))
+            return persist(lambda: self._values.unpacked(fill))
         except (Missing, Corrupt) as error:
-            raise ObjectDamaged(f"{damaged}: {error}") from error
-        if _digest(data) != known.sha256:
-            raise ObjectDamaged(f"{damaged}: its bytes have changed")
-        return data
+            raise ObjectDamaged(
+                f"the saved progress of job {self._ref.job_id} is damaged: {error}"
+            ) from error
 
     def saved(self, value: Any) -> SavedProgress:
         """The value in the form that the checkpoint keeps. Writes the files of a DataFrame or a big value now."""
         if self._values.is_frame(value):
             return self._written(lambda path: self._saved_frame(value, path))
-        data = self._values.packed(value)
-        if len(data) > INLINE_LIMIT:
-            return self._written(lambda path: self._saved_file(data, path))
-        return SavedProgress(self._ref.attempt, inline=data, size=len(data), sha256=_digest(data))
+        with self._values.packed(value) as file:
+            data = file.read(INLINE_LIMIT + 1)
+            if len(data) > INLINE_LIMIT:
+                return self._written(lambda path: self._saved_file(file, path))
+        return SavedProgress(self._ref.attempt, inline=data, size=len(data), sha256=digest_of(data))
 
     def _saved_frame(self, value: Any, path: str) -> SavedProgress:
         frame = self._values.write_frame(value, path)
         data = _LENGTH.pack(2) + b"{}" + pickle.dumps(frame)
         size = sum(entry.size for entry in frame.files)
-        return SavedProgress(self._ref.attempt, data, path, size, _digest(data))
+        return SavedProgress(self._ref.attempt, data, path, size, digest_of(data))
 
-    def _saved_file(self, data: bytes, path: str) -> SavedProgress:
+    def _saved_file(self, file: IO[bytes], path: str) -> SavedProgress:
         folder = self._needed_journal().folder
-        folder.files.write_new(folder.path(path), data)
-        return SavedProgress(self._ref.attempt, path=path, size=len(data), sha256=_digest(data))
+        folder.files.write_new(folder.path(path), file)
+        return SavedProgress(
+            self._ref.attempt, path=path, size=file.seek(0, os.SEEK_END), sha256=digest_of(file)
+        )
 
     def _written(self, write: Callable[[str], SavedProgress]) -> SavedProgress:
         """Call `write` with a new path. If that fails, sweeps may remove the files there."""
@@ -157,7 +158,3 @@ class JobProgress(Progress):
         if self._journal is None:
             raise RuntimeError("progress cannot be saved: this context has no checkpoint")
         return self._journal
-
-
-def _digest(data: bytes) -> str:
-    return hashlib.sha256(data).hexdigest()

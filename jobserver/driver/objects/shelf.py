@@ -7,11 +7,11 @@
 
 from __future__ import annotations
 
-import hashlib
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from functools import partial
+from typing import IO, Any
 
 import pyspark
 from pyspark.errors import AnalysisException
@@ -21,6 +21,7 @@ from pyspark.sql.functions import lit
 from checkpoint import layout
 from checkpoint.data import check_data, seal_data
 from checkpoint.errors import AlreadyExists, Corrupt, Damaged, Missing
+from checkpoint.files import digest_of
 from checkpoint.manifest import INLINE_LIMIT, FileEntry, Kind, NamedObject
 from jobserver.driver.objects import sources
 from jobserver.driver.objects.aside_cache import fill_aside
@@ -228,7 +229,7 @@ class SparkShelf:
             return self._written(record.schema, record.path)
         if record.kind is Kind.RDD:
             return JavaRdd(self.spark.context._jsc.objectFile(self._files_url(record.path)))
-        return self.exchange.file(record.kind, self._value_bytes(record))
+        return self._read_value(record)
 
     def _written(self, schema: str | None, path: str | None) -> DataFrame:
         root = self.spark.root
@@ -275,31 +276,28 @@ class SparkShelf:
         return _record_of(held, path=path, files=files, size=sum(entry.size for entry in files))
 
     def _write_value(self, held: Held) -> NamedObject:
-        data = held.value.path.read_bytes()
-        if len(data) <= INLINE_LIMIT:
-            return _record_of(held, inline=data, size=len(data))
+        size = held.value.path.stat().st_size
+        if size <= INLINE_LIMIT:
+            return _record_of(held, inline=held.value.path.read_bytes(), size=size)
         folder, path = self._needed_folder(), layout.object_path(held.name, held.version)
-        try:
-            folder.files.write_new(folder.path(f"{path}/{VALUE_FILE}"), data)
-        except AlreadyExists:  # written by an earlier try whose outcome was unknown
-            if folder.files.read(folder.path(f"{path}/{VALUE_FILE}")) != data:
-                raise
-        entry = FileEntry(VALUE_FILE, len(data), hashlib.sha256(data).hexdigest())
-        return _record_of(held, path=path, files=(entry,), size=len(data))
+        with held.value.path.open("rb") as file:
+            entry = FileEntry(VALUE_FILE, size, digest_of(file))
+            try:
+                folder.files.write_new(folder.path(f"{path}/{VALUE_FILE}"), file)
+            except AlreadyExists:  # written by an earlier try whose outcome was unknown
+                if folder.files.digest(folder.path(f"{path}/{VALUE_FILE}")) != entry.sha256:
+                    raise
+        return _record_of(held, path=path, files=(entry,), size=size)
 
-    def _value_bytes(self, record: NamedObject) -> bytes:
+    def _read_value(self, record: NamedObject) -> ValueFile:
         if record.inline is not None:
-            return record.inline
+            return self.exchange.file(record.kind, record.inline)
         folder, (entry,) = self._needed_folder(), record.files
+        fill = partial(folder.read_checked, f"{record.path}/{entry.name}", entry.sha256)
         try:
-            data = folder.files.read(folder.path(f"{record.path}/{entry.name}"))
+            return self.exchange.filled(record.kind, fill)
         except (Missing, Corrupt) as error:
             raise _damaged(record, str(error)) from error
-        if hashlib.sha256(data).hexdigest() != entry.sha256:
-            raise ObjectDamaged(
-                f"named object {record.name!r} (version {record.version}): its bytes have changed"
-            )
-        return data
 
     def _check(self, record: NamedObject) -> None:
         """Raises ObjectDamaged if a file is not as it was sealed. Trouble of the store is no damage; its own error is raised."""
@@ -325,15 +323,15 @@ class SparkShelf:
 
     # progress (see progress.Values)
 
-    def packed(self, value: Any) -> bytes:
+    def packed(self, value: ValueFile) -> IO[bytes]:
         """See `progress.Values`."""
-        data = value.path.read_bytes()
+        file = value.path.open("rb")
         value.path.unlink()
-        return bytes(data)
+        return file
 
-    def unpacked(self, payload: bytes) -> Any:
+    def unpacked(self, fill: Callable[[IO[bytes]], object]) -> ValueFile:
         """See `progress.Values`."""
-        return self.exchange.file(Kind.VALUE, payload)
+        return self.exchange.filled(Kind.VALUE, fill)
 
     def is_frame(self, value: Any) -> bool:
         """Whether the value is a DataFrame."""
