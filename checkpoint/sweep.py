@@ -18,7 +18,7 @@ from checkpoint.errors import Damaged
 from checkpoint.fence import Marker, markers_in
 from checkpoint.files import FileStore
 from checkpoint.manifest import Manifest
-from checkpoint.sweep_rules import keep_manifests, named_paths, removable_markers
+from checkpoint.sweep_rules import keep_manifests, named_paths, removable_markers, spent_pins
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,16 +54,22 @@ def carry_out(
             readable[name] = _good(files, plan.context_id, name, secret)
         return readable[name]
 
-    kept = keep_manifests(list_manifests(files, plan.context_id), plan.acknowledged, manifest)
-    if kept is None:
+    names = list_manifests(files, plan.context_id)
+    kept = keep_manifests(names, plan.acknowledged, manifest)
+    stay = [manifest(name) for name in (kept.manifests if kept else names)]
+    intact = [one for one in stay if one is not None]
+    # a damaged manifest may name any pin or data: until it has aged out, they all stay
+    sound = len(intact) == len(stay)
+    pins = spent_pins(intact, plan.acknowledged) if sound else []
+    if kept is None and not pins:
         return ()
-    stay = [manifest(name) for name in kept.manifests]
-    removed = [layout.manifest_path(plan.context_id, name) for name in kept.removable]
+    removed = [
+        layout.manifest_path(plan.context_id, name) for name in (*(kept.removable if kept else ()), *pins)
+    ]
     removed += _old_markers(files, plan)
     emptied: list[str] = []
-    # a damaged manifest may name any data: until it has aged out, all data stays
-    if None not in stay:
-        named = named_paths([one for one in stay if one is not None], plan.contents)
+    if kept and sound:
+        named = named_paths(intact, plan.contents)
         data, emptied = _data(files, plan, named, is_fresh)
         removed += data
     check()

@@ -2,7 +2,7 @@
 
 * the full manifest that the newest acknowledged one builds on, and the full one below it;
 * all manifests that are newer than the older of these two: so if the newest is lost, its predecessor still loads with all its
-  deltas;
+  deltas. Of pins that nothing builds on, only the newest stay;
 * all manifests that one of these builds on;
 * all data that one of these manifests names;
 * the highest marker.
@@ -13,10 +13,10 @@ epoch that begins right now.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from checkpoint.contents import Contents
+from checkpoint.contents import Contents, adds_nothing
 from checkpoint.fence import Marker
 from checkpoint.manifest import Manifest
 from checkpoint.records import Records, versions
@@ -36,7 +36,7 @@ class Kept:
 def keep_manifests(
     names: Iterable[str], acknowledged: str, read: Callable[[str], Manifest | None]
 ) -> Kept | None:
-    """Decides which manifests stay. None until there are two full ones, as nothing can be removed before.
+    """Decides which manifests stay. None until there are two full ones, as none can age out before.
 
     The first is the one that the acknowledged manifest builds on, the second the next intact full one below it. A full manifest
     between the acknowledged one and the first does not count: an older epoch may have sealed it too late, and it is nobody's
@@ -59,6 +59,18 @@ def keep_manifests(
         if fulls >= FULL_KEPT and name <= reach:
             return Kept(tuple(ordered[index:]), tuple(ordered[:index]))
     return None
+
+
+def spent_pins(manifests: Sequence[Manifest], acknowledged: str) -> list[str]:
+    """Pins on which none of these manifests builds: each waking without an update leaves one.
+
+    The newest below the acknowledged manifest stays: if that is lost, the pin still hides what older epochs sealed too late.
+    """
+    bases = {one.base.name for one in manifests if one.base}
+    pins = sorted(
+        one.name for one in manifests if one.seq == 0 and adds_nothing(one) and one.name < acknowledged
+    )
+    return [name for name in pins[:-1] if name not in bases]
 
 
 def named_paths(manifests: Iterable[Manifest], current: Contents) -> frozenset[str]:

@@ -209,7 +209,7 @@ class CheckpointWriter:
     def sweep(self, in_use: set[str]) -> tuple[str, ...]:
         """Removes what nothing needs any more and returns the removed paths. `in_use`: versions or data paths that stay.
 
-        Removes nothing while the outcome of a seal is unknown, or before two full manifests were sealed. Raises Superseded.
+        Removes nothing while the outcome of a seal is unknown, and no data before the second full manifest. Raises Superseded.
         """
         with self._sweeping:
             with self._lock:

@@ -195,10 +195,24 @@ def test_old_versions_go_although_each_driver_makes_one_update_and_falls_asleep(
         woken = Context(tmp_path, epoch, filed=True, fill_caches=False)
         woken.registry.update("sales", lambda epoch=epoch: lambda: f"night {epoch}", SYNC, LIMIT)
         assert woken.registry.rest(LIMIT)
-        assert not woken.journal.unswept
+        assert not woken.journal.needs_sweep()
     assert len(woken.files.names("ctx/objects/sales")) <= SWEEP_EVERY
     last = Context(tmp_path, nights + 1, filed=True, fill_caches=False)
     assert last.registry.get("sales", LIMIT)() == f"night {nights}"
+
+
+@pytest.mark.parametrize("updates", [1, 20])
+def test_files_do_not_pile_up_where_a_context_wakes_only_to_be_read(updates):
+    files = FaultyFiles()
+    first = Context(None, files=files)
+    for _ in range(updates):
+        first.registry.update("a", lambda: "kept", SYNC, LIMIT)
+    before = len(files.content)
+    for epoch in range(2, SWEEP_EVERY + 3):
+        woken = Context(None, epoch, files=files, fill_caches=False)
+        assert woken.registry.get("a", LIMIT) == "kept"
+        assert woken.registry.rest(LIMIT)
+    assert len(files.content) <= before + 4
 
 
 def test_large_values_and_progress_pass_through_the_driver_in_pieces(tmp_path):

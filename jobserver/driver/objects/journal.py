@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 
 PROBE = b"written to see whether the store takes data\n"
 SWEEP_EVERY = 32
-"""Commits between two sweeps."""
+"""Commits, or wakings, between two sweeps."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,10 +175,10 @@ class Journal:
         """The higher epoch in which another driver has sealed a manifest, if any: then this driver can never go on."""
         return self._writer.replaced_by()
 
-    @property
-    def unswept(self) -> bool:
-        """Whether this driver has committed something since its last whole sweep began."""
-        return self._commits > self._swept_commits
+    def needs_sweep(self) -> bool:
+        """Whether this driver has committed since its last sweep began, or many epochs have passed. Raises StoreUnavailable."""
+        markers = layout.marker_folder(self.folder.context_id)
+        return self._commits > self._swept_commits or len(self.folder.files.names(markers)) > SWEEP_EVERY
 
     def sweep(self, in_use: set[str]) -> None:
         """Remove files that nothing needs. `in_use`: versions and paths to keep. Raises CheckpointError."""

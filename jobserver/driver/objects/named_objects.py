@@ -361,7 +361,7 @@ class Registry:
     def rest(self, limit: float) -> bool:
         """The same, and then sweep: the drivers of a context that sleeps often never make enough commits for a sweep."""
         sealed = self.flush(limit)
-        if sealed and self._journal and self._journal.unswept:
+        if sealed:
             self._sweep()
         return sealed
 
@@ -379,7 +379,7 @@ class Registry:
         with self._versions.lock:
             in_use = self._versions.in_use()
         try:
-            if self._journal:
+            if self._journal and self._journal.needs_sweep():
                 self._journal.sweep(in_use)
         except CheckpointError as error:
             log.warning("the sweep of old checkpoints was put off: %s", error)
