@@ -7,6 +7,7 @@ import importlib
 import json
 import os
 import platform
+import re
 import signal
 import subprocess
 import sys
@@ -122,7 +123,8 @@ def hardware() -> str:
     releases = [
         ".".join(release.split(".")[:2]) for release in (platform.python_version(), version("pyspark"))
     ]
-    cores = f"{os.cpu_count()} cores ({platform.machine()})"
+    model = re.search(r"^model name\s*: (.+)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    cores = f"{os.cpu_count()} cores ({model[1] if model else platform.machine()})"
     return f"{cores}, Python {releases[0]}, pyspark {releases[1]}, Java {find_java().version}"
 
 

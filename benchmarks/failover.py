@@ -16,22 +16,24 @@ from collections import Counter
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from benchmarks.cluster import BenchCluster, Refused, cluster, job_request, job_result
-from benchmarks.measure import Effort, Goal, Section, Series
+from benchmarks.measure import Against, Effort, Goal, Section, Series
 from jobserver.local.processes import wait_until
 
 CONTEXT = "bench"
 SESSION = 4.0
 """Seconds of ZooKeeper's default session timeout. When a server is frozen, nobody may act before that."""
-GOALS: dict[str, dict[str, float]] = {
-    "cold": {"server": 0.5, "server, one row": 0.5},
-    "warm": {"driver": 3.0, "both": 3.2},
-    "hot": {"driver": 1.0, "both": 1.2, "frozen": SESSION + 1.2},
+_adds = partial(Goal, 0.95, against=Against.DIFFERENCE)
+GOALS: dict[str, dict[str, Goal]] = {
+    "cold": {"server": _adds(0.15), "server, one row": _adds(0.15)},
+    "warm": {"driver": Goal(0.95, 3.0), "both": Goal(0.95, 3.2)},
+    "hot": {"driver": _adds(0.25), "both": _adds(0.3), "frozen": _adds(SESSION + 1.0)},
 }
-"""What is killed with which kind of standbys, and the goal for the 95th percentile, in seconds. If only the server dies, its
-driver is adopted, so the standbys do not matter."""
+"""What is killed with which kind of standbys, and its goal in seconds. If only the server dies, its driver is adopted, so the
+standbys do not matter."""
 KILLED = {
     "server": "owner server killed",
     "server, one row": "owner server killed, one row asked",
@@ -81,8 +83,7 @@ def run(effort: Effort, standby: str = "warm") -> Section:
         ONE_ROW[0]: Series("one row asked, nothing killed"),
     }
     parts = {
-        what: parts_of(KILLED[what], Goal(0.95, goal), calm[QUESTIONS[what][0]])
-        for what, goal in GOALS[standby].items()
+        what: parts_of(KILLED[what], goal, calm[QUESTIONS[what][0]]) for what, goal in GOALS[standby].items()
     }
     with cluster(3, standby) as bench:
         bench.create_context(CONTEXT)

@@ -75,7 +75,7 @@ class _Sides:
 def run(effort: Effort) -> Section:
     """Measures each statement with one client, then the group-by with several."""
     with cluster(1, "cold") as bench, Plain(bench.folder) as plain, ExitStack() as opened:
-        bench.create_context(CONTEXT, {"max-jobs": str(MANY)})
+        bench.create_context(CONTEXT)
         bench.run(CONTEXT, "build_table", {"name": TABLE, "text": ROWS})
         connections = [opened.enter_context(closing(bench.connect("s1"))) for _ in range(SOME)]
         spark = [_OverRest(each, reuse=False) for each in connections]

@@ -31,7 +31,7 @@ WARMING = 3
 LEAD_IN = 0.5
 """Time before each measurement that does not count, as a fraction of its time: the last measured process still compiles and
 collects garbage then."""
-AS_IN_PROCESS = (Goal(0.5, 1 / 0.95, Against.RATIO),)
+MORE_THAN_IN_PROCESS = (Goal(0.5, 1 / 1.1, Against.RATIO),)
 Measure = Callable[[float], float]
 """Measures for so many seconds, and returns the seconds per job of all clients together."""
 
@@ -103,7 +103,7 @@ def _turns(bench: BenchCluster, plain: Plain, floor: str) -> Turns:
                 turns.add(
                     f"{name} through {side}, {clients} clients",
                     _jobs(bench, server, function, clients),
-                    AS_IN_PROCESS,
+                    MORE_THAN_IN_PROCESS,
                     here,
                 )
     return turns
