@@ -13,7 +13,7 @@ def new_id() -> str:
     """An id that nobody else has or can guess: a UUID with 90 random bits, which begins with the time.
 
     So jobs that are written together lie on the same pages of the database. With wholly random ids each changes pages of its
-    own, and in a large table writes take half as long again. Not a UUID of version 7: clients may check for version 4, and
+    own, and in a large table writes take 50 % longer. Not a UUID of version 7: clients may check for version 4, and
     people tell jobs apart by their first digits.
     """
     return f"{time.time_ns() // _TICK % 2**32:08x}{str(uuid.uuid4())[8:]}"

@@ -92,7 +92,7 @@ class FencedWrites:
             new.record, queue_limit=new.queue_limit, callback_url=new.callback_url, latest=new.latest
         )
 
-    async def insert_started(self, new: NewJob, at: datetime, reused: str | None = None) -> JobRecord:
+    async def insert_started(self, new: NewJob, at: datetime, kept_answer: str | None = None) -> JobRecord:
         """See `Metadata.insert_started_job`."""
         return await self._store.insert_started_job(
             self._fence,
@@ -101,7 +101,7 @@ class FencedWrites:
             at=at,
             callback_url=new.callback_url,
             latest=new.latest,
-            reused=reused,
+            kept_answer=kept_answer,
         )
 
     async def start(self, job_id: str, attempt: int, at: datetime) -> bool:

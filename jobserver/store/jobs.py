@@ -110,9 +110,12 @@ def accept_started(
     at: datetime,
     server: str,
     latest: BinaryRef | None = None,
-    reused: str | None = None,
+    kept_answer: str | None = None,
 ) -> Change[bool]:
-    """Like `accept`, by the owner of a running context. The first attempt begins in the same write, and ends with `reused`."""
+    """Like `accept`, by the owner of a running context. The first attempt begins in the same write.
+
+    With `kept_answer` it also ends there.
+    """
     begun = {
         **job_values(record),
         "state": JobState.RUNNING.value,
@@ -126,14 +129,14 @@ def accept_started(
         **_conditions(queue_limit, latest),
     }
     move = JobMove(1, JobState.RUNNING, at, server, fence.epoch)
-    if reused is None:
+    if kept_answer is None:
         return _insertion(BEGUN, begun, conditions, move)
     ended = {
         "state": JobState.FINISHED.value,
         "ended_at": micros(at),
         "outcome": OutcomeKind.FINISHED.value,
         "error": REUSED,
-        "result": storable_json(reused),
+        "result": storable_json(kept_answer),
     }
     end = JobMove(1, JobState.FINISHED, at, server, fence.epoch)
     return _insertion(ENDED, begun | ended, conditions, move, end)

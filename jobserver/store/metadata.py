@@ -278,24 +278,24 @@ class Metadata:
         at: datetime,
         callback_url: str | None = None,
         latest: BinaryRef | None = None,
-        reused: str | None = None,
+        kept_answer: str | None = None,
     ) -> JobRecord:
         """Accepts a job and begins its first attempt in one write, when the server that accepts it is its owner.
 
-        With `reused`, a kept answer as JSON, the job also finishes in that write.
+        With `kept_answer`, which is JSON, the job also finishes in that write.
 
         If the owner is superseded or the context does not run, the job is only accepted, as by `insert_job` and with its errors.
         The state of the returned job says which. A job that was made before may be in any state.
         """
         check_insertable(record)
-        acceptance = jobs.accept_started(fence, record, queue_limit, at, self._server, latest, reused)
+        acceptance = jobs.accept_started(fence, record, queue_limit, at, self._server, latest, kept_answer)
         if await self._database.write_repeated(self._with_needs(acceptance, record, callback_url)):
             self._needed.learn(record)
             begun = record.moved(JobState.RUNNING, attempt=1, started_at=at)
-            if reused is None:
+            if kept_answer is None:
                 return begun
             return begun.moved(
-                JobState.FINISHED, ended_at=at, outcome=OutcomeKind.FINISHED, result=reused, reused=True
+                JobState.FINISHED, ended_at=at, outcome=OutcomeKind.FINISHED, result=kept_answer, reused=True
             )
         return await self.insert_job(
             record, queue_limit=queue_limit, callback_url=callback_url, latest=latest

@@ -58,7 +58,7 @@ class FakeJobs(Access):
         at: datetime,
         callback_url: str | None = None,
         latest: BinaryRef | None = None,
-        reused: str | None = None,
+        kept_answer: str | None = None,
     ) -> JobRecord:
         check_insertable(record)
 
@@ -76,11 +76,11 @@ class FakeJobs(Access):
                 inserted = replace(record, state=JobState.RUNNING, attempt=1, started_at=at)
                 self._store.jobs[record.id] = inserted
                 self._store.history[record.id] = [JobMove(1, JobState.RUNNING, at, self._server, fence.epoch)]
-                if reused is not None:
+                if kept_answer is not None:
                     ended = {
                         "ended_at": at,
                         "outcome": OutcomeKind.FINISHED,
-                        "result": reused,
+                        "result": kept_answer,
                         "reused": True,
                     }
                     inserted = self._store.jobs[record.id] = inserted.moved(JobState.FINISHED, **ended)

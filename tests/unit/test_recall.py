@@ -112,12 +112,12 @@ async def test_it_waits_for_a_slot_behind_other_jobs(owner):
     assert states == [JobState.RUNNING, JobState.FINISHED, JobState.RUNNING, JobState.QUEUED]
 
 
-async def test_it_overtakes_repeated_queries_that_wait_and_no_other_job(owner):
+async def test_a_queue_of_repeated_queries_gets_no_longer_even_if_another_job_is_in_it(owner):
     owner.link.kept = lambda: None
     assert [(await owner.accept(QUERY)).state for _ in range(3)][-1] is JobState.QUEUED
     owner.link.kept = lambda: "8"
     states = [(await owner.accept(spec)).state for spec in (QUERY, UPDATE, QUERY)]
-    assert states == [JobState.FINISHED, JobState.QUEUED, JobState.QUEUED]
+    assert states == [JobState.FINISHED, JobState.QUEUED, JobState.FINISHED]
 
 
 async def test_it_waits_during_a_move(owner):
@@ -140,6 +140,16 @@ async def test_a_driver_that_does_not_say_gets_the_job_and_is_not_asked_for_the_
 
     owner.link.kept = fail
     assert [(await owner.accept(QUERY)).state for _ in range(2)] == [JobState.RUNNING] * 2
+    assert owner.link.recalls == 1
+
+
+async def test_a_driver_of_an_earlier_release_is_asked_once(owner):
+    def refuse():
+        raise RefusedByDriver(Refused.UNKNOWN, "no such request")
+
+    owner.link.kept = refuse
+    for _ in range(3):
+        await owner.run(QUERY, reused=True)
     assert owner.link.recalls == 1
 
 

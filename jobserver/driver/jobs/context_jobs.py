@@ -150,7 +150,7 @@ class ContextJobs:
         return self._reuse.answers.summary() if self._reuse else None
 
     def recall(self, query: SqlQuery) -> str | None:
-        """The kept answer of a query in JSON, if there is a short one. Waits for nothing."""
+        """The kept answer of a query in JSON, if there is a short one. Runs and restores nothing."""
         reuse, registry = self._reuse, self.served.registry
         if reuse is None or not (found := registry.frames_at_hand(words_in(query.text))):
             return None

@@ -7,7 +7,6 @@ attempts runs alone, so that a third death ends no other job.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Collection
 from dataclasses import dataclass, field
 
 ALONE_AFTER_DEATHS = 2
@@ -57,10 +56,6 @@ class Admission:
             return False
         self.attach(job_id)
         return True
-
-    def has_slot_beside(self, job_ids: Collection[str]) -> bool:
-        """Whether a new job would start at once if there were only these."""
-        return self._alone is None and len(job_ids) < self.max_jobs and self.running.issuperset(job_ids)
 
     def next(self) -> str | None:
         """The job that gets a slot now, or None. The slot is taken until `release`."""

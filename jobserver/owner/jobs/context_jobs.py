@@ -142,7 +142,9 @@ class ContextJobs:
             task.cancel()
 
     async def accept(self, new: NewJob) -> JobRecord:
-        """Accepts a new job; where a slot is free, its first attempt begins in the same write, or even ends.
+        """Accepts a new job; where a slot is free, its first attempt begins in the same write.
+
+        A repeated query whose answer is kept also finishes in that write.
 
         Returns the job as committed, or the one that the same request made before. Raises as `Metadata.insert_job`, and
         OwnerUnavailable when this epoch ends meanwhile: then it may have been accepted.

@@ -10,10 +10,10 @@ from collections import OrderedDict
 
 from jobserver.model import JobRecord, JobSpec, ResultFormat, SqlQuery
 from jobserver.model.errors import DriverFailed
-from jobserver.model.protocol import Request
+from jobserver.model.protocol import Refused, Request
 from jobserver.model.reuse import RECALLED
 from jobserver.owner.jobs.table import JobTable
-from jobserver.standby.link import DriverLink
+from jobserver.standby.link import DriverLink, RefusedByDriver
 
 PATIENCE = 0.2
 """Seconds for the driver's answer. Then the job is accepted as any other, which needs no driver."""
@@ -31,11 +31,12 @@ class Recall:
         self._table = table
         self._repeated: OrderedDict[SqlQuery, None] = OrderedDict()
         self._size = 0
+        self._unable = False
 
     def learn(self, ended: JobRecord) -> None:
         """Remembers the query of a job whose answer was reused."""
         query = ended.spec.sql
-        if query is None or not ended.reused or _size(query) > RECALLED:
+        if query is None or not ended.reused or max(_size(query), len(ended.result or "")) > RECALLED:
             return
         if query not in self._repeated:
             self._repeated[query] = None
@@ -46,16 +47,16 @@ class Recall:
 
     def worth_asking(self, spec: JobSpec) -> bool:
         """Whether this is a repeated query that need not wait."""
-        return self._is_repeated(spec) and self._slot_is_free()
+        return self._is_repeated(spec) and not self._unable and self._slot_is_free()
 
     async def answer(self, spec: JobSpec) -> str | None:
         """The kept result as JSON; None if the driver has none, or does not say."""
         assert spec.sql is not None
         try:
             told = await self._link.request(Request.RECALL, timeout=PATIENCE, sql=spec.sql.fields())
-        except (
-            DriverFailed
-        ):  # it is lost, frozen or of an earlier release: the next job need not find that out again
+        except DriverFailed as error:
+            # the next job need not find out again that the driver is lost, frozen, or of an earlier release
+            self._unable = isinstance(error, RefusedByDriver) and error.code == Refused.UNKNOWN
             self._repeated.clear()
             self._size = 0
             return None
@@ -66,13 +67,12 @@ class Recall:
         return spec.sql in self._repeated and spec.reuse and spec.result_format is ResultFormat.JSON
 
     def _slot_is_free(self) -> bool:
-        """A query must not overtake a job that it would have waited for, which may update its data.
+        """Whether the other jobs, running or waiting, leave a slot. So with one slot no query overtakes an update.
 
-        Repeated queries change nothing, so they do not count: else their queue after one update would never get shorter.
+        Repeated queries change nothing, and do not count: else their queue after one update would never get shorter.
         """
-        admission = self._table.admission
-        others = [job.id for job in self._table.rows.values() if not self._is_repeated(job.spec)]
-        return admission.has_slot_beside(others)
+        others = sum(not self._is_repeated(job.spec) for job in self._table.rows.values())
+        return others < self._table.admission.max_jobs
 
 
 def _size(query: SqlQuery) -> int:
