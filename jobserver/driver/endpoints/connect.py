@@ -60,7 +60,7 @@ class ConnectEndpoint:
         session = question["session"]
         match question["do"]:
             case "open":
-                self._open(session, question["user"], question["spark"], question["pool"])
+                self._open(session, question["user"], question["spark"], question.get("pool", "interactive"))
             case "close":
                 self._close(session)
             case "wait":
