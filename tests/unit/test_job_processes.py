@@ -430,3 +430,15 @@ def test_the_template_starts_although_what_it_imports_ahead_fails(tmp_path):
     ):
         theirs.close()
         assert ours.recv(100) == b'{"ready": true}'
+
+
+@pytest.mark.parametrize("lives", [True, False])
+def test_a_template_that_was_started_ahead_is_used_unless_it_has_ended(driver, tmp_path, lives):
+    ahead = processes.start_template() if lives else socket.socketpair()[0]
+    own = Driver(tmp_path)
+    own.processes.use_template(ahead)
+    try:
+        assert own.run("def run(spark, env, config): return 1").result == "1"
+        assert (own.processes._orders is ahead) == lives
+    finally:
+        own.end()

@@ -10,6 +10,7 @@ import json
 import logging
 import os
 import secrets
+import select
 import selectors
 import signal
 import socket
@@ -62,6 +63,12 @@ def start_template() -> socket.socket:
             start_new_session=True,  # who kills the driver's group leaves it to end what jobs have begun
         )  # fmt: skip
     return ours
+
+
+def _has_ended(template: socket.socket) -> bool:
+    ends = select.poll()
+    ends.register(template, select.POLLHUP)
+    return bool(ends.poll(0))
 
 
 class JobProcess:
@@ -242,7 +249,8 @@ class JobProcesses:
         )
 
     def _start_template(self) -> None:
-        self._orders = self._orders or start_template()
+        if self._orders is None or _has_ended(self._orders):
+            self._orders = start_template()
         self._selector.register(self._orders, selectors.EVENT_READ, self._hear_template)
 
     def _order(self, order: dict[str, int], descriptors: tuple[int, ...] = ()) -> None:
