@@ -201,6 +201,7 @@ def test_what_a_job_has_left_to_threads_and_to_its_end_is_done(driver, monkeypat
         "threading.Thread(target=print).start()\n[one.join() for one in threading.enumerate() if one.name != 'MainThread']",
         "os.waitpid(os.posix_spawn('/bin/true', ['true'], {}), 0)",
         "os.environ['X'] = '1'\ndel os.environ['X']",
+        "os.environ.setdefault('KMP_INIT_AT_FORK', 'FALSE')",
         "raise ValueError('wrong')",
         "raise SystemExit(3)",
     ],

@@ -27,6 +27,7 @@ def main() -> None:
     with os.fdopen(told, "rb") as file:
         first, order = json.load(file)
     sys.path.insert(0, order["folder"])
+    sys.path.extend(order.get("paths", ()))
     from jobserver.driver.job_process.process import run
 
     run(socket.socket(fileno=control), socket.socket(fileno=door), first, order)

@@ -36,9 +36,7 @@ def put_first(folder: Path, *, anew: bool = False) -> bool:
         for name, module in others.items()
         if str(getattr(module, "__file__", None)).endswith(_COMPILED)
     }
-    # pyarrow looks for numpy only when it is loaded, and crashes on the arrays of one that comes later
-    too_late = "numpy" in found and "pyarrow" in sys.modules
-    if (compiled or too_late) and not anew:
+    if (compiled or has_late_numpy([str(folder)])) and not anew:
         return False
     for name in others:
         if name.partition(".")[0] not in compiled:
@@ -49,6 +47,12 @@ def put_first(folder: Path, *, anew: bool = False) -> bool:
     if found.isdisjoint(sys.stdlib_module_names):  # a job's `types.py` would keep any Python from starting
         _pass_on(folder)
     return True
+
+
+def has_late_numpy(folders: list[str]) -> bool:
+    """Whether they bring a numpy after pyarrow was loaded without one. It looks only once, and would crash on its arrays."""
+    without = "pyarrow" in sys.modules and "numpy" not in sys.modules
+    return without and PathFinder.find_spec("numpy", folders) is not None
 
 
 def _pass_on(folder: Path) -> None:

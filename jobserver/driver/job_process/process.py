@@ -34,7 +34,7 @@ from jobserver.driver.job_process.given_context import given_context
 from jobserver.driver.job_process.loading import LoadRefused, constructed, error_info, load, main_class
 from jobserver.driver.job_process.named_frames import NamedFrames
 from jobserver.driver.job_process.output import job_log_handler
-from jobserver.driver.job_process.own_code import put_first
+from jobserver.driver.job_process.own_code import has_late_numpy, put_first
 from jobserver.driver.job_process.results import UnusableResult, to_json
 from jobserver.driver.job_process.script import Script, ScriptFailed, arguments, end_as_program
 from jobserver.driver.job_process.spark_objects import SparkObjects
@@ -48,6 +48,8 @@ _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD, signal.SIGALRM)
 _handler_of = sys.modules["_signal"].getsignal
 """`signal.getsignal` raises and catches an error for each handler that is a function."""
 _LIMITS = [getattr(resource, f"RLIMIT_{name}") for name in ("AS", "DATA", "CPU", "FSIZE", "NOFILE", "NPROC")]
+_SET_BY_IMPORTS = (b"KMP_DUPLICATE_LIB_OK", b"KMP_INIT_AT_FORK")
+"""Harmless variables that scikit-learn sets. If they ended the process, each job would import it anew, for seconds."""
 
 
 class Killed(BaseException):
@@ -120,7 +122,8 @@ class JobProcess:
     def _prepare(self, order: Message) -> None:
         """Use the job's code and the context's settings. The process gets both with its first job."""
         if self._code != order["code"]:
-            if not put_first(Path(order["folder"]), anew=self._anew):
+            too_late = not self._anew and has_late_numpy(order.get("paths", []))
+            if too_late or not put_first(Path(order["folder"]), anew=self._anew):
                 anew.begin(self._control.socket, self._door, self._first, order)
             self._code = order["code"]
             self._exchange.code = {order["code"]: order["source"]}
@@ -260,11 +263,12 @@ def _condition() -> dict[str, Any]:
     umask = os.umask(0o022)
     os.umask(umask)
     root = logging.getLogger()
+    variables = vars(os.environ)["_data"].copy()  # as bytes: to decode them takes longer than a small job
+    for name in _SET_BY_IMPORTS:
+        variables.pop(name, None)
     return {
         "folder": os.getcwd(),  # noqa: PTH109 - a client waits for this: text is quicker
-        "environment": vars(os.environ)[
-            "_data"
-        ].copy(),  # as bytes: to decode it takes longer than a small job
+        "environment": variables,
         "path": list(sys.path),
         "umask": umask,
         "limits": [resource.getrlimit(kind) for kind in _LIMITS],
