@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+import pyspark
 from pyspark.sql.types import ArrayType, DataType, MapType, StructType, TimestampType
 
-_WITH_MONTHS = ("YearMonthIntervalType", "CalendarIntervalType")
-"""By their names, as PySpark 3.5 lacks the second."""
+_WITH_MONTHS = (
+    () if pyspark.__version__.startswith("3.") else ("YearMonthIntervalType", "CalendarIntervalType")
+)
+"""PySpark 3.5 fetches the first as a number of months, which its clients know, and lacks the second."""
 
 
 def fetchable(frame: Any) -> Any:

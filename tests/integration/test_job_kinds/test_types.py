@@ -9,6 +9,7 @@ from driver_client import eventually
 from jobserver.driver.spark.root import MAJOR
 
 YEAR = "INTERVAL '1' YEAR"
+A_YEAR = YEAR if MAJOR >= 4 else 12
 VALUES = {
     "true": True,
     "array(1y, 2s, 3, 4l)": [1, 2, 3, 4],
@@ -20,10 +21,10 @@ VALUES = {
     "timestamp'2026-01-02 03:04:05'": "2026-01-02 03:04:05",
     "timestamp_ntz'2026-01-02 03:04:05'": "2026-01-02 03:04:05",
     "interval '1 2' day to hour": "1 day, 2:00:00",
-    "interval '-1-2' year to month": "INTERVAL '-1-2' YEAR TO MONTH",
-    f"array(array({YEAR}, null))": [[YEAR, None]],
-    f"map({YEAR}, named_struct('a.`b', {YEAR}, 'n', 1))": {YEAR: [YEAR, 1]},
-    f"struct({YEAR}, timestamp'2026-01-02')": [YEAR, "2026-01-02 00:00:00"],
+    "interval '-1-2' year to month": "INTERVAL '-1-2' YEAR TO MONTH" if MAJOR >= 4 else -14,
+    f"array(array({YEAR}, null))": [[A_YEAR, None]],
+    f"map({YEAR}, named_struct('a.`b', {YEAR}, 'n', 1))": {str(A_YEAR): [A_YEAR, 1]},
+    f"struct({YEAR}, timestamp'2026-01-02')": [A_YEAR, "2026-01-02 00:00:00"],
     "map(true, 1)": {"true": 1},
     "map(array('a, b'), 1, array('a', 'b'), 2)": {'["a, b"]': 1, '["a","b"]': 2},
     "map(named_struct('n', 1, 'at', timestamp(null)), 1)": {'{"n":1}': 1},
