@@ -69,3 +69,13 @@ def test_an_end_reaches_who_waits_for_a_message_also_where_a_child_holds_a_copy(
         for use in (there.receive, lambda: there.send({}), lambda: here.send({})):
             with pytest.raises(Ended):
                 use()
+
+
+def test_another_channel_goes_on_with_what_was_read_ahead():
+    one, other = socket.socketpair()
+    with one, other:
+        for number in (1, 2):
+            Channel(one).send({"n": number}, b"data")
+        first = Channel(other)
+        first.receive()
+        assert Channel(other, first.unread).receive() == ({"n": 2}, b"data")

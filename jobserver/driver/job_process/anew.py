@@ -7,15 +7,15 @@ import os
 import socket
 import sys
 
-from jobserver.driver.job_process.channel import Message
+from jobserver.driver.job_process.channel import Channel, Message
 
 
-def begin(control: socket.socket, door: socket.socket, first: Message, order: Message) -> None:
+def begin(control: Channel, door: socket.socket, first: Message, order: Message) -> None:
     """Replace this process by a new Python that gets the connections, and goes on with the order. Returns never."""
     told = os.memfd_create("order")
-    os.write(told, json.dumps([first, order]).encode())
+    os.write(told, json.dumps([{**first, "unread": control.unread.hex()}, order]).encode())
     os.lseek(told, 0, os.SEEK_SET)
-    descriptors = [control.fileno(), door.fileno(), told]
+    descriptors = [control.socket.fileno(), door.fileno(), told]
     for descriptor in descriptors:
         os.set_inheritable(descriptor, True)
     os.execv(sys.executable, [sys.executable, "-P", "-m", __name__, *map(str, descriptors)])
@@ -26,7 +26,8 @@ def main() -> None:
     control, door, told = (int(argument) for argument in sys.argv[1:])
     with os.fdopen(told, "rb") as file:
         first, order = json.load(file)
-    sys.path.insert(0, order["folder"])
+    if "folder" in order:  # a Livy session has no code
+        sys.path.insert(0, order["folder"])
     sys.path.extend(order.get("paths", ()))
     from jobserver.driver.job_process.process import run
 

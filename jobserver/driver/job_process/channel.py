@@ -21,9 +21,14 @@ class Ended(BaseException):
 class Channel:
     """One end of a pair of connected sockets. One thread at a time uses it. Its methods raise `Ended`."""
 
-    def __init__(self, sock: socket.socket) -> None:
+    def __init__(self, sock: socket.socket, unread: bytes = b"") -> None:
         self.socket = sock
-        self._read = bytearray()
+        self._read = bytearray(unread)
+
+    @property
+    def unread(self) -> bytes:
+        """What was taken from the socket of messages that are not received yet."""
+        return bytes(self._read)
 
     def send(self, message: Message, data: bytes = b"") -> None:
         """Send a message."""

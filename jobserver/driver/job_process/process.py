@@ -61,7 +61,7 @@ class JobProcess:
 
     def __init__(self, control: socket.socket, door: socket.socket, first: Message | None = None) -> None:
         self._pid = os.getpid()
-        self._control = Channel(control)
+        self._control = Channel(control, bytes.fromhex(first.get("unread", "")) if first else b"")
         self._door = door
         self._anew = first is not None
         self._first = first or self._control.receive()[0]
@@ -97,6 +97,8 @@ class JobProcess:
 
     def _run(self, order: Message) -> bool:
         """Run a job. Returns whether another may run in this process."""
+        if "paths" in order and not self._anew and has_late_numpy(order["paths"]):
+            anew.begin(self._control, self._door, self._first, order)
         if order.get("t") == "session":
             from jobserver.driver.job_process.cells import session  # only Livy sessions need it
 
@@ -122,9 +124,8 @@ class JobProcess:
     def _prepare(self, order: Message) -> None:
         """Use the job's code and the context's settings. The process gets both with its first job."""
         if self._code != order["code"]:
-            too_late = not self._anew and has_late_numpy(order.get("paths", []))
-            if too_late or not put_first(Path(order["folder"]), anew=self._anew):
-                anew.begin(self._control.socket, self._door, self._first, order)
+            if not put_first(Path(order["folder"]), anew=self._anew):
+                anew.begin(self._control, self._door, self._first, order)
             self._code = order["code"]
             self._exchange.code = {order["code"]: order["source"]}
             self._spark.use_code(order["code"], order["includes"], own_workers=order["compiled"])
