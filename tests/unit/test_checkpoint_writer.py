@@ -159,7 +159,7 @@ def commit_and_fail(writer: CheckpointWriter, files: FaultyFiles) -> None:
         files.names = original  # type: ignore[method-assign]
         raise Unforeseen
 
-    files.names = fail  # type: ignore[method-assign]
+    files.names = fail  # type: ignore[method-assign]  # fails inside the commit
     writer.commit(put("failed"))
 
 

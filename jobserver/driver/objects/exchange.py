@@ -95,7 +95,7 @@ class Exchange:
         try:
             with path.open("w+b") as file:
                 fill(file)
-        except Exception:
+        except Exception:  # whatever failed, no half file stays
             path.unlink(missing_ok=True)
             raise
         return ValueFile(kind, path)

@@ -148,7 +148,7 @@ class JobProgress(Progress):
         try:
             refuse_if_killed("its progress")
             journal.commit(changes)
-        except Exception:
+        except Exception:  # whatever failed, sweeps may have its files
             for saved in changes.progress.values():
                 if saved.path is not None:
                     journal.release(saved.path)
