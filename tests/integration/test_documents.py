@@ -35,7 +35,7 @@ from jobserver.settings.loading import settings_of
 ROOT = Path(__file__).parent.parent.parent
 PAGES = ["README.md", *sorted(str(page.relative_to(ROOT)) for page in ROOT.glob("docs/*.md"))]
 RUN = ("sh", "console", "python", "yaml", "hocon", "json")
-FENCE = re.compile(r"(?:^<!-- not run: (.+) -->\n)?^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+FENCE = re.compile(r"(?:^<!-- not run: ([^\n]+) -->\n)?^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 FILE = re.compile(r"# ([\w.-]+\.\w+)\n")
 SERVER = re.compile(r"\b(localhost|127\.0\.0\.1):809([0-2])\b")
 PATIENCE = 60
@@ -163,6 +163,11 @@ def reader(cluster, tmp_path) -> Iterator[Reader]:
 def test_the_examples_of_a_page_work_as_they_stand_there(page: str, reader: Reader) -> None:
     for example in examples(page):
         reader.follow(example)
+
+
+def test_a_not_run_marker_skips_only_the_next_block() -> None:
+    text = "<!-- not run: a -->\n```sh\none\n```\n```sh\ntwo\n```\n<!-- not run: b -->\n```sh\nthree\n```\n"
+    assert FENCE.findall(text) == [("a", "sh", "one\n"), ("", "sh", "two\n"), ("b", "sh", "three\n")]
 
 
 def test_an_output_is_compared_but_for_white_space_and_what_is_left_open() -> None:
