@@ -80,10 +80,12 @@ check: setup
 	$(BIN)/mypy
 	$(BIN)/mypy deploy/bin/jobserver-submit
 	$(BIN)/lint-imports
+	$(BIN)/python -m scripts.jvm_format --check
 
 format: setup
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
+	$(BIN)/python -m scripts.jvm_format
 
 bench: setup
 	$(BIN)/python -m benchmarks --page docs/performance.md $(BENCH)
