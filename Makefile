@@ -36,7 +36,7 @@ test: setup
 
 # What touches Spark, with Spark 3.5 in an environment of its own. Java 17 is needed.
 SPARK35 := 3.5.9
-ON_SPARK := cells_on_spark.py driver driver_rehearsals.py executors_elsewhere.py job_kinds main_job.py failover object_strategies.py hdfs_cluster.py
+ON_SPARK := cells_on_spark.py driver driver_rehearsals.py executors_elsewhere.py job_kinds scala main_job.py failover object_strategies.py hdfs_cluster.py
 spark35:
 	@$(MAKE) --no-print-directory test VENV=.venv-spark35 SPARK=$(SPARK35) \
 	  TESTS="$(ON_SPARK:%=tests/integration/test_%)"
@@ -80,6 +80,7 @@ check: setup
 	$(BIN)/mypy
 	$(BIN)/mypy deploy/bin/jobserver-submit
 	$(BIN)/lint-imports
+	$(BIN)/python -m scripts.jvm_compile
 	$(BIN)/python -m scripts.jvm_format --check
 
 format: setup

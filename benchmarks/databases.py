@@ -11,8 +11,8 @@ from pathlib import Path
 
 from sqlalchemy import Connection
 
+from jobserver.jars.locations import archive_cache
 from jobserver.local.java import find_java
-from jobserver.local.layout import archive_cache
 from jobserver.local.mariadb import MariaDbServer, unpacked
 from jobserver.local.ports import free_ports
 from jobserver.model import ContextRecord, ContextState, Fence

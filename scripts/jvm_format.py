@@ -16,8 +16,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from jobserver.local.java import find_java, spark_jars
-from jobserver.local.layout import archive_cache
+from jobserver.jars.locations import archive_cache, spark_jars
+from jobserver.local.java import find_java
 from jobserver.model.errors import LocalPartFailed
 
 ROOT = Path(__file__).parent.parent

@@ -64,6 +64,7 @@ def main() -> None:
         print(f"These packages have no licence here: {', '.join(bare)}; {again}.", file=sys.stderr)
     files = {name: file for part in parts.values() for name, file in part.items()}
     files |= {**ours(ROOT, packages), "VERSION": described(release, commit.name, bundled)}
+    files |= scala_api()
     archive = given.to / f"{release}-py{PYTHON}-{platform.machine()}.tar.gz"
     write(archive, release, {**files, **compiled(files)}, commit.seconds)
     print(archive)
@@ -135,6 +136,23 @@ def ours(root: Path, packages: Iterable[str]) -> Files:
         name: path for name, path in found.items() if not name.startswith(("deploy/bin/", "deploy/client/"))
     }
     return {**kept, "LICENSE": root / "LICENSE"}
+
+
+def scala_api() -> Files:
+    """The compiled `spark.jobserver` API with its libraries, so that no host has to download or compile them."""
+    if not (
+        ROOT / "jobserver" / "jars"
+    ).is_dir():  # the Makefile also packs earlier releases with this script
+        return {}
+    from jobserver.jars.scala_api import BUNDLED, api_jars, libraries
+    from jobserver.local.java import find_java
+
+    jars = api_jars(find_java().command)
+    folder = f"lib/{BUNDLED.relative_to(ROOT)}/{jars[0].parent.name}"
+    notice = "".join(
+        f"{':'.join(library)} is under the Apache License 2.0; see LICENSE.\n" for library in libraries()
+    )
+    return {**{f"{folder}/{jar.name}": jar for jar in jars}, f"{folder}/NOTICE": notice.encode()}
 
 
 def described(release: str, commit: str, bundled: Iterable[Distribution]) -> bytes:

@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
+from jobserver.jars.locations import archive_cache
 from jobserver.local.java import find_java
-from jobserver.local.layout import archive_cache
 from jobserver.local.mariadb import MariaDbServer, unpacked
 from jobserver.local.ports import free_ports
 from tests import mysql
@@ -32,6 +32,7 @@ starve each other."""
 COMPUTING = (
     "bad_jobs",
     "job_kinds",
+    "scala",
     "hdfs_cluster",
     "page",
     "driver",

@@ -20,7 +20,7 @@ from urllib.parse import quote
 
 import pymysql
 
-from jobserver.local.ivy import fetch
+from jobserver.jars.ivy import fetch
 from jobserver.local.mariadb import START_TIMEOUT
 from jobserver.local.ports import LOOPBACK
 from jobserver.local.processes import Child, end_children, start, wait_until

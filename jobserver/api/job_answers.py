@@ -74,7 +74,7 @@ def submitted(outcome: Submitted, *, sync: bool, zone: tzinfo | None = None) -> 
         case OutcomeKind.INVALID:
             return validation_failed(error.message)
         case OutcomeKind.NOT_FOUND:
-            return failed(404, f"classPath {job.spec.main_class} not found")
+            return _class_not_found(job.spec.main_class, error)
         case OutcomeKind.WRONG_TYPE:
             return failed(400, "Invalid job type for this context")
         case OutcomeKind.LOADING_FAILED:
@@ -83,6 +83,12 @@ def submitted(outcome: Submitted, *, sync: bool, zone: tzinfo | None = None) -> 
             return ended(job)
         case _:
             return ended(job) if sync else _started(job, zone)
+
+
+def _class_not_found(name: str, error: ErrorInfo) -> Answer:
+    """Existing clients match the text of `result`, so what a JVM job's jars contain is told beside it."""
+    detail = {"detail": error.message} if error.error_class == "java.lang.ClassNotFoundException" else {}
+    return json_answer({"status": "ERROR", "result": f"classPath {name} not found", **detail}, 404)
 
 
 def _started(job: JobRecord, zone: tzinfo | None) -> Answer:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from jobserver.model.code_names import is_address
+from jobserver.model.jar_contents import EntryKind, entry_of, manifest_main
 
 SCRIPT = ":__main__"
 """The end of a main class that runs a module as a script."""
@@ -23,14 +24,27 @@ def is_script(main: str | None) -> bool:
 
 
 def main_class(code: str, given: str | None, arguments: Sequence[str]) -> str:
-    """The main class to run: the given one, or that of a .py file as a script. Raises Unclear."""
+    """The main class to run: the given one, or that of a .py file or a jar as a program. Raises Unclear."""
+    file = Path(code)
+    if file.suffix.lower() == ".jar" and file.is_file():
+        return _of_jar(file, given, arguments)
     if given is None:
         return _of_file(code)
+    if arguments and ":" not in given and not file.is_file():  # an upload or an address, perhaps of a jar
+        return f"{given}{SCRIPT}"
     if arguments and not is_script(given):
         raise Unclear(
             f"{' '.join(arguments)}: only scripts take arguments; give {given} what it needs by --conf key=value"
         )
     return given
+
+
+def _of_jar(jar: Path, given: str | None, arguments: Sequence[str]) -> str:
+    name = given or manifest_main(jar)
+    if name is None:
+        raise Unclear(f"the manifest of {jar} names no Main-Class. Say --main package.Class")
+    is_program = bool(arguments) or entry_of([jar], name).kind is EntryKind.MAIN
+    return f"{name}{SCRIPT}" if is_program and not is_script(name) else name
 
 
 def _of_file(code: str) -> str:

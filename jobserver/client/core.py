@@ -458,7 +458,8 @@ def checked(response: Response) -> Response:
 def _sentence(response: Response) -> str:
     """The sentence in a refusal. It is in one of two places."""
     try:
-        result = json.loads(response.body)["result"]
+        body = json.loads(response.body)
+        result = f"{body['result']}: {body['detail']}" if "detail" in body else body["result"]
     except (ValueError, KeyError, TypeError):
         return response.body.decode(errors="replace")[:500] or f"the server answers {response.status}"
     return str(result.get("message") if isinstance(result, dict) else result)

@@ -118,6 +118,7 @@ def spark_settings(config: DriverConfig, pools_file: Path) -> dict[str, str]:
       (`root.ISOLATED`).
     * `files.overwrite`: a file replaces another one of the same name. Otherwise it would fail every later task. `added_files.py`
       refuses such files where it can.
+    * `stopSparkContextByDefault`: a job that stops its streams must not stop the context.
     * `killTimeout`: Spark looks for cancelled Python tasks every 2 seconds, and would leave them their cores for 2 more.
     * `maxThreadThreshold`: otherwise each shuffle query would add threads to the JVM that stay for ever.
     * `useDriverPodIP`: on by default since Spark 4.1. It sends executors to the address on which the driver listens, as 0.0.0.0.
@@ -143,6 +144,7 @@ def spark_settings(config: DriverConfig, pools_file: Path) -> dict[str, str]:
         "spark.sql.resultQueryStage.maxThreadThreshold": "16",
         "spark.sql.artifact.isolation.enabled": "true",
         "spark.files.overwrite": "true",
+        "spark.streaming.stopSparkContextByDefault": "false",
         "spark.python.task.killTimeout": "200ms",
         "spark.local.dir": str(config.dir / LOCAL),
         "spark.sql.warehouse.dir": (config.dir / "warehouse").as_uri(),

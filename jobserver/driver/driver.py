@@ -182,7 +182,7 @@ class Driver:
                     folder,
                     self._secret,
                     lambda: standby.prepared,
-                    shelf.sample,
+                    shelf.others.sample,
                     self._jobs.code_folder,
                 )
                 self.rehearsal.go_on_with(asked.fresh)

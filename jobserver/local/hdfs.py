@@ -17,9 +17,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from jobserver.local import ivy
-from jobserver.local.java import spark_jars
-from jobserver.local.layout import archive_cache
+from jobserver.jars import ivy
+from jobserver.jars.locations import archive_cache, spark_jars
 from jobserver.local.ports import LOOPBACK, free_ports
 from jobserver.local.processes import Child, end_children, start, wait_until
 from jobserver.model.errors import LocalPartFailed

@@ -27,6 +27,7 @@ from typing import Any
 
 import yaml
 
+from jobserver.jars.locations import archive_cache
 from jobserver.local.ports import LOOPBACK
 from jobserver.local.processes import ProcessId
 from jobserver.model.errors import SettingsRefused
@@ -192,12 +193,6 @@ def _unless_named(values: dict[str, Any], section: str, key: str, ours: str) -> 
     default = Settings().model_dump(mode="json")[section][key]
     if values.setdefault(section, {}).get(key, default) == default:
         values[section][key] = ours
-
-
-def archive_cache(environ: Mapping[str, str]) -> Path:
-    """The folder in which local clusters share class archives: making one takes as long as a slow start of a JVM."""
-    cache = environ.get("XDG_CACHE_HOME") or Path(environ.get("HOME", "/tmp")) / ".cache"
-    return Path(cache) / "ha-spark-job-server"
 
 
 def write_settings(layout: Layout, server_id: str, values: Mapping[str, Any]) -> Settings:

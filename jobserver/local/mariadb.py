@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from jobserver.local.ivy import fetch
+from jobserver.jars.ivy import fetch
 from jobserver.local.ports import LOOPBACK, busy_ports
 from jobserver.local.processes import Child, end_children, start, wait_until
 from jobserver.model.errors import LocalPartFailed

@@ -18,6 +18,7 @@ from typing import IO, Any
 
 import jobserver
 from jobserver.client.sync import connection_to, trusting
+from jobserver.jars.locations import archive_cache
 from jobserver.local import certificates, class_archive
 from jobserver.local import layout as files
 from jobserver.local.hdfs import LocalHdfs, fetch_jar
@@ -227,7 +228,7 @@ class LocalCluster:
 
     def _with_database(self, java: Path) -> dict[str, Any]:
         """Starts MariaDB; returns the sections with its URL."""
-        base = unpacked(java, files.archive_cache(os.environ) / "mariadb")
+        base = unpacked(java, archive_cache(os.environ) / "mariadb")
         self.mariadb = MariaDbServer(self.layout.mariadb, free_ports(1)[0], base)
         self.mariadb.install()
         if self._tls is not None:

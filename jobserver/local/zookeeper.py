@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from jobserver.jars.locations import spark_jars
 from jobserver.local.certificates import Certificates
-from jobserver.local.java import spark_jars
 from jobserver.local.layout import write_atomically
 from jobserver.local.ports import LOOPBACK, busy_ports, free_ports
 from jobserver.local.processes import Child, end_children, start, wait_until

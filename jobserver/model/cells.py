@@ -34,6 +34,7 @@ class Language(StrEnum):
     """What a cell is written in; the values are Livy's kinds."""
 
     PYTHON = "pyspark"
+    SCALA = "spark"
     SQL = "sql"
 
 

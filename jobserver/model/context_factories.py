@@ -44,6 +44,11 @@ FACTORIES: Final[Mapping[str, Factory]] = {
     "spark.jobserver.context.JavaSparkContextFactory": Factory(),
     "spark.jobserver.context.SessionContextFactory": Factory(hive=True),
     "spark.jobserver.context.JavaSessionContextFactory": Factory(hive=True),
+    # removed in release 0.8
+    "spark.jobserver.context.SQLContextFactory": Factory(),
+    "spark.jobserver.context.JavaSqlContextFactory": Factory(),
+    "spark.jobserver.context.HiveContextFactory": Factory(hive=True),
+    "spark.jobserver.context.JavaHiveContextFactory": Factory(hive=True),
     "spark.jobserver.context.StreamingContextFactory": Factory(stops_on_error=True),
     "spark.jobserver.context.JavaStreamingContextFactory": Factory(),
     "spark.jobserver.python.PythonSessionContextFactory": Factory(hive=True),

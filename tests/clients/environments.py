@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from jobserver.local.layout import archive_cache
+from jobserver.jars.locations import archive_cache
 
 REQUIREMENTS = Path(__file__).with_name("requirements")
 

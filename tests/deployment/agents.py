@@ -19,9 +19,9 @@ from pathlib import Path
 import yaml
 from live_cluster import Live, NoAnswer
 
+from jobserver.jars.locations import archive_cache
 from jobserver.local import zookeeper as zk
 from jobserver.local.java import find_java
-from jobserver.local.layout import archive_cache
 from jobserver.local.mariadb import MariaDbServer, unpacked
 from jobserver.local.ports import free_ports
 from jobserver.local.processes import end_all, naming, wait_until

@@ -5,9 +5,9 @@ from urllib.parse import urlencode
 
 import pytest
 
+from jobserver.jars.locations import archive_cache
 from jobserver.local.hdfs import DATANODE, NAMENODE, fetch_jar
 from jobserver.local.java import find_java
-from jobserver.local.layout import archive_cache
 from tests.hosts.clients import Clients
 from tests.hosts.cluster import SERVERS, booted, until
 from tests.hosts.namespaces import ADDRESSES

@@ -21,9 +21,9 @@ from typing import Any
 
 from checkpoint.epoch import begin_epoch
 from checkpoint.stores.local import LocalFiles
+from jobserver.jars.locations import archive_cache
 from jobserver.local import class_archive
 from jobserver.local.java import find_java
-from jobserver.local.layout import archive_cache
 from jobserver.model.protocol import Message, frame, proof_of, recv_frame
 from tests.integration.conftest import SHORT_LIVED
 

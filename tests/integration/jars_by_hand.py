@@ -6,6 +6,7 @@ import io
 import subprocess
 import tempfile
 import zipfile
+from collections.abc import Sequence
 from pathlib import Path
 
 import pyspark
@@ -13,13 +14,13 @@ import pyspark
 JARS = Path(pyspark.__file__).parent / "jars"
 
 
-def jar(java: Path, *sources: str) -> bytes:
+def jar(java: Path, *sources: str, libraries: Sequence[Path] = ()) -> bytes:
     """The classes of these sources (each names its package and public class) as a jar."""
     with tempfile.TemporaryDirectory() as folder:
         files = [_written(Path(folder), source) for source in sources]
         classes = Path(folder) / "classes"
         classes.mkdir()
-        known = ":".join(map(str, sorted(JARS.glob("*.jar"))))
+        known = ":".join(map(str, [*libraries, *sorted(JARS.glob("*.jar"))]))
         demo = "org.codehaus.commons.compiler.samples.CompilerDemo"
         command = [str(java), "-XX:TieredStopAtLevel=1", "-cp", f"{JARS}/*", demo, "-d", str(classes)]
         done = subprocess.run(

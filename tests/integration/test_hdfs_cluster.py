@@ -23,8 +23,8 @@ from checkpoint.errors import Corrupt
 from checkpoint.files import FileStore
 from checkpoint.stores.access import HdfsAccess
 from checkpoint.stores.opening import open_store
+from jobserver.jars.locations import spark_jars
 from jobserver.local.hdfs import LocalHdfs
-from jobserver.local.java import spark_jars
 from jobserver.local.processes import end_all, session_of
 
 USER = "jobs"

@@ -118,3 +118,16 @@ def test_a_server_runs_a_job_that_a_scheduler_submits(archive: Path, tmp_path: P
         code, value, news = told(command(archive, "jobserver-submit", *words, JOBSERVER_URL=url))
         assert code == 0, news
         assert json.loads(value) == {"a": 2, "b": 1}
+
+
+def test_the_scala_api_is_in_the_archive(archive: Path, tmp_path: Path) -> None:
+    code, printed, errors = told(
+        command(archive, "jobserver", "classpath", DATA_DIR=tmp_path, XDG_CACHE_HOME=tmp_path / "cache")
+    )
+    jars = [Path(jar) for jar in printed.strip().split(":")]
+    assert (code, [jar.name.partition("-")[0].partition("_")[0] for jar in jars[:3]]) == (
+        0,
+        ["jobserver", "config", "scalactic"],
+    ), errors
+    assert all(jar.is_file() and jar.is_relative_to(archive) for jar in jars)
+    assert not (tmp_path / "cache").exists(), "something was downloaded or compiled"

@@ -55,6 +55,7 @@ class Job:
             lambda attempt, words: {word: f"key of {word}" for word in words if word == "sales"},
             lambda name: None,
             lambda attempt, name: f"file:/streams/{name}",
+            lambda attempt: "scala api",
         )
         attempt = RunningAttempt(AttemptRef(f"job-{number}", 1), "g", "batch")
         self.process = SimpleNamespace(

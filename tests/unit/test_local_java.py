@@ -5,7 +5,8 @@ import sys
 
 import pytest
 
-from jobserver.local.java import feature_version, find_java, spark_jars
+from jobserver.jars.locations import spark_jars
+from jobserver.local.java import feature_version, find_java
 from jobserver.model.errors import LocalPartFailed
 
 
@@ -79,6 +80,6 @@ def test_sparks_jars_hold_zookeeper_and_ivy():
 
 
 def test_looking_for_sparks_jars_imports_no_spark():
-    code = "import sys; from jobserver.local.java import spark_jars; spark_jars(); print('pyspark' in sys.modules)"
+    code = "import sys; from jobserver.jars.locations import spark_jars; spark_jars(); print('pyspark' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "False"

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from jobserver.jars.locations import archive_cache
 from jobserver.local import layout as files
 from jobserver.local.layout import ClusterPicture, Layout, ServerPicture
 from jobserver.local.ports import free_row
@@ -126,8 +127,8 @@ def test_the_notes_of_all_servers_drivers_are_found(layout):
 
 
 def test_class_archives_are_kept_in_the_users_cache():
-    assert files.archive_cache({"XDG_CACHE_HOME": "/c"}) == Path("/c/ha-spark-job-server")
-    assert files.archive_cache({"HOME": "/h"}) == Path("/h/.cache/ha-spark-job-server")
+    assert archive_cache({"XDG_CACHE_HOME": "/c"}) == Path("/c/ha-spark-job-server")
+    assert archive_cache({"HOME": "/h"}) == Path("/h/.cache/ha-spark-job-server")
 
 
 def test_a_lone_zookeeper_is_configured_without_peers():

@@ -39,8 +39,12 @@ _COMMON = ("conf", "name", "proxyUser", *FILES, *COUNTS, *TEXTS)
 SESSION_KEYS = (*_COMMON, "kind", "heartbeatTimeoutInSecond", "ttl", "idleTimeout")
 BATCH_KEYS = (*_COMMON, "file", "className", "args")
 _ATTEMPTS = "spark.yarn.maxAppAttempts"
-_LANGUAGES = {"sql": Language.SQL, **dict.fromkeys(("pyspark", "pyspark3", "python"), Language.PYTHON)}
-_NOT_OFFERED = {"spark": "Scala", "scala": "Scala", "sparkr": "R", "r": "R"}
+_LANGUAGES = {
+    "sql": Language.SQL,
+    **dict.fromkeys(("spark", "scala"), Language.SCALA),
+    **dict.fromkeys(("pyspark", "pyspark3", "python"), Language.PYTHON),
+}
+_NOT_OFFERED = {"sparkr": "R", "r": "R"}
 _SECONDS = {"us": 1e-6, "ms": 1e-3, "": 1e-3, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
 
 
@@ -77,7 +81,7 @@ def statement(data: bytes, kind_of_session: str) -> tuple[Language, str]:
         raise BadRequest('A statement needs its code, as in {"code": "1 + 1"}.')
     kind = _optional(body, "kind") or kind_of_session
     if kind == SHARED:
-        raise BadRequest("The session has no kind, so each statement needs one: pyspark or sql.")
+        raise BadRequest("The session has no kind, so each statement needs one: spark, pyspark or sql.")
     return _language(kind), _text("code", body["code"])
 
 
@@ -187,8 +191,8 @@ def _duration(body: Body, key: str) -> float | None:
 def _language(kind: str) -> Language:
     if kind in _NOT_OFFERED:
         raise BadRequest(
-            f"This server runs no {_NOT_OFFERED[kind]} statements (kind {kind}): use the kind pyspark or sql."
+            f"This server runs no {_NOT_OFFERED[kind]} statements (kind {kind}): use the kind spark, pyspark or sql."
         )
     if kind not in _LANGUAGES:
-        raise BadRequest(f"kind must be pyspark or sql, not '{kind[:100]}'.")
+        raise BadRequest(f"kind must be spark, pyspark or sql, not '{kind[:100]}'.")
     return _LANGUAGES[kind]

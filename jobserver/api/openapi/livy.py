@@ -16,7 +16,7 @@ from jobserver.service.livy.openings import FILES, JOIN
 _MEANINGS = {"name": "The id or the name.", "item": "The statement's id."}
 _SESSION_STATE: Schema = {"enum": ["starting", "idle", "busy", "dead"]}
 _BATCH_STATE: Schema = {"enum": ["starting", "running", "success", "dead", "killed"]}
-_KIND: Schema = {"enum": ["pyspark", "sql", SHARED]}
+_KIND: Schema = {"enum": ["spark", "pyspark", "sql", SHARED]}
 _COUNT: Schema = {**WHOLE, "minimum": 0}
 _DURATION: Schema = {**TEXT, "examples": ["30m"]}
 _SHOWN: dict[str, Schema] = {
@@ -103,7 +103,7 @@ OPERATIONS: dict[Route, Operation] = {
     Route.POST_STATEMENT: _posts(
         "Runs code after the session's earlier statements.",
         _STATEMENT,
-        record({"code": TEXT}, kind={"enum": ["pyspark", "sql"]}),
+        record({"code": TEXT}, kind={"enum": ["spark", "pyspark", "sql"]}),
     ),
     Route.LIST_STATEMENTS: _asks(
         "A session's statements.",

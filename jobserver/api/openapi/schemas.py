@@ -65,6 +65,10 @@ SCHEMAS: dict[str, Schema] = {
         **record(
             {"status": TEXT, "result": {"anyOf": [TEXT, ref("Exception")]}},
             jobId={"type": "string", "description": "The job that goes on although the wait is over."},
+            detail={
+                "type": "string",
+                "description": "For a class that was not found: what the jars contain.",
+            },
         ),
     },
     "Exception": record({"message": nullable(TEXT), "errorClass": TEXT, "stack": TEXT}),

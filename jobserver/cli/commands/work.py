@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 from typing import Annotated, Any
@@ -35,13 +36,16 @@ def submit(
     ],
     arguments: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[-- ARGUMENTS...]", help="What a script gets, like -- --day 2026-01-01."),
+        typer.Argument(
+            metavar="[-- ARGUMENTS...]",
+            help="Arguments of a script or a main method, such as -- --day 2026-01-01.",
+        ),
     ] = None,
     main: Annotated[
         str | None,
         typer.Option(
             help="package.module.Class or package.module:function, or package.module:__main__ for a script; default: "
-            "a .py file is a script."
+            "a .py file is a script, and a jar runs the Main-Class of its manifest."
         ),
     ] = None,
     context: ContextOption = None,
@@ -76,6 +80,22 @@ def submit(
         main, context=context, config=jobs.configuration(config, conf or [], context, arguments or [])
     )
     sys.exit(jobs.submit(client(url), code, work, key=key, sync=sync, seconds=timeout, as_json=as_json))
+
+
+@app.command()
+def classpath(
+    api: Annotated[bool, typer.Option("--api", help="Leave out the jars of Spark.")] = False,
+) -> None:
+    """Print the class path for compiling Scala and Java jobs: the spark.jobserver API, its libraries and Spark's jars.
+
+    Outside the release archive, the first call downloads two libraries and compiles the API.
+    """
+    from jobserver.jars.locations import spark_jars
+    from jobserver.jars.scala_api import api_jars
+    from jobserver.local.java import find_java
+
+    jars = [*api_jars(find_java().command), *([] if api else sorted(spark_jars().glob("*.jar")))]
+    typer.echo(os.pathsep.join(map(str, jars)))
 
 
 class _TakesSql(TyperCommand):

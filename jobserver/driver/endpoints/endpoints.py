@@ -64,7 +64,7 @@ class Endpoints:
         if name not in LISTENING:
             raise EndpointRefused(f"this driver has no endpoint {name}")
         try:
-            return self._once(name, lambda: LISTENING[name](self._spark, self.secret, self._names()))
+            return self._once(name, lambda: LISTENING[name](self._spark, self.secret, self.names()))
         except Exception as error:  # Spark's failures have no common class
             log.exception("endpoint %s could not start", name)
             raise EndpointRefused(str(error)) from error
@@ -74,7 +74,7 @@ class Endpoints:
         return OperationJob(self._pieces(attempt, order))
 
     def _pieces(self, attempt: RunningAttempt, order: RunOrder) -> Iterator[str]:
-        operation, names = operation_of(order.config), self._names()
+        operation, names = operation_of(order.config), self.names()
         with names.used_by(attempt, operation.session):
             if order.main_class == JDBC:
                 yield from self._once(JDBC, lambda: JdbcEndpoint(self._spark, names)).run(attempt, operation)
@@ -84,7 +84,8 @@ class Endpoints:
         if operation.details.get("effect") == Effect.WRITE:
             names.save_tables()
 
-    def _names(self) -> Names:
+    def names(self) -> Names:
+        """The named DataFrames as Spark's catalog sees them."""
         return self._once("names", self._new_names)
 
     def _once(self, name: str, start: Callable[[], T]) -> T:

@@ -1,4 +1,4 @@
-"""Named DataFrames in the sessions of clients: `NAME`, `default.NAME` and `global_temp.NAME`.
+"""Named DataFrames in the sessions of clients and of JVM jobs: `NAME`, `default.NAME` and `global_temp.NAME`.
 
 Spark asks for each name when it needs it (`NamedTables.java`), so updates, removals and restores need no notice, and a listing
 reads no data. A global view that a client makes or drops is a named DataFrame that is updated or removed. Its tables are
@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import json
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -33,6 +33,8 @@ from jobserver.model import ErrorInfo
 
 FINDERS = 8
 """Threads that find DataFrames. One that is being restored, or made by its recipe, holds up its thread."""
+JOB_KEY = "job "
+"""Precedes the job group in the questions of JVM jobs."""
 
 
 @dataclass(slots=True)
@@ -45,20 +47,29 @@ class _Busy:
 
 
 class Names:
-    """Answers Spark's questions. `enter` lets the calling thread use Spark for an attempt."""
+    """Answers Spark's questions. `enter` lets the calling thread use Spark for an attempt.
+
+    `jvm_attempts`: the attempts that run JVM code, by job group. A hot standby creates this before it has a registry.
+    """
 
     def __init__(
-        self, spark: Spark, registry: Registry, catalog: Catalog, enter: Callable[[RunningAttempt], None]
+        self,
+        spark: Spark,
+        registry: Callable[[], Registry],
+        catalog: Callable[[], Catalog],
+        enter: Callable[[RunningAttempt], None],
+        jvm_attempts: Mapping[str, RunningAttempt],
     ) -> None:
         self._spark = spark
         self._registry = registry
         self._catalog = catalog
         self._enter = enter
+        self._jvm_attempts = jvm_attempts
         self._global = spark.root.conf.get("spark.sql.globalTempDatabase")
-        self._java = java_classes.new(
+        self.java = java_classes.new(
             spark.context, java_classes.compiled(spark.context, "NamedTables"), self._global
         )
-        self.class_loader = self._java.getClass().getClassLoader()
+        self.class_loader = self.java.getClass().getClassLoader()
         self._lock = threading.Lock()
         self._busy: dict[str, _Busy] = {}
         self._finders = UnkillableThreads("finder", FINDERS)
@@ -66,16 +77,16 @@ class Names:
 
     def attach(self, java_session: Any, session: str) -> None:
         """Show the names to a Java session. `session`: as its operations name it. May be repeated. Raises CheckpointError."""
-        self._catalog.use()
+        self._catalog().use()
         state = java_session.sessionState()
-        if self._catalog.warehouse is not None:
-            state.conf().setConfString("spark.sql.warehouse.dir", self._catalog.warehouse)
-        self._java.attach(java_session, state.catalog(), session)
+        if self._catalog().warehouse is not None:
+            state.conf().setConfString("spark.sql.warehouse.dir", self._catalog().warehouse)
+        self.java.attach(java_session, state.catalog(), session)
 
     def save_tables(self) -> None:
         """Seal the tables and schemas that a write has made or dropped. Raises JobFailed."""
         try:
-            self._catalog.save()
+            self._catalog().save()
         except CheckpointError as error:
             text = f"The statement ran to its end, but the catalog could not be saved: {error}. The next write saves it."
             raise JobFailed(ErrorInfo(text, "NotSaved")) from error
@@ -93,7 +104,7 @@ class Names:
                 self._share(attempt, session)
         except Exception:
             # else the next operation would share the global views of this failed one
-            if busy.attempts == [attempt] and (views := self._java.changed(session)):
+            if busy.attempts == [attempt] and (views := self.java.changed(session)):
                 views.changes().clear()
             raise
         finally:
@@ -104,12 +115,12 @@ class Names:
                     del self._busy[session]
 
     def _share(self, attempt: RunningAttempt, session: str) -> None:
-        if (views := self._java.changed(session)) is None:
+        if (views := self.java.changed(session)) is None:
             return
         self._enter(attempt)
-        changes, objects = views.changes(), JobNamedObjects(self._registry)
+        changes, objects = views.changes(), JobNamedObjects(self._registry())
         for word, view in list(changes.items()):
-            known = self._registry.frame_columns(word.lower())
+            known = self._registry().frame_columns(word.lower())
             try:
                 if view.isDefined():
                     rows = views.session().table(f"{self._global}.`{word.replace('`', '``')}`")
@@ -123,7 +134,7 @@ class Names:
     def _listen(self) -> None:
         with contextlib.suppress(Py4JError):  # the JVM has ended, and so will the driver
             while True:
-                question, session, what, word = json.loads(self._java.question())
+                question, session, what, word = json.loads(self.java.question())
                 if what == "plan":
                     self._finders.submit(
                         partial(self._answer, question, partial(self._plan, session, word.lower()))
@@ -139,17 +150,21 @@ class Names:
         except Exception as error:  # noqa: BLE001
             # whatever it is, Spark waits for an answer; the client's query fails with this text
             value, trouble = None, str(error) or repr(error)
-        self._java.answer(question, value, trouble)
+        self.java.answer(question, value, trouble)
 
     def _names(self) -> str:
-        words = {name.lower() for name in self._registry.names()}
+        words = {name.lower() for name in self._registry().names()}
         return json.dumps([word for word in words if self._columns(word)])
 
     def _columns(self, word: str) -> str | None:
-        known = self._registry.frame_columns(word)
+        known = self._registry().frame_columns(word)
         return known[1] if known else None
 
     def _plan(self, session: str, word: str) -> Any:
+        if session.startswith(JOB_KEY):
+            attempt = self._jvm_attempts.get(session.removeprefix(JOB_KEY))
+            newest = self._find(word, [attempt] if attempt else [])
+            return None if newest is None else plan_of(newest.value)
         with self._lock:
             busy = self._busy.get(session) or _Busy()
             found, attempts = busy.found, list(busy.attempts)
@@ -159,11 +174,11 @@ class Names:
     def _find(self, word: str, attempts: list[RunningAttempt]) -> Held | None:
         """Spark does not tell for which of a session's jobs it asks: all of them count as users of the version."""
         if not attempts:
-            return self._registry.find_frame(word)
+            return self._registry().find_frame(word)
         try:
             for attempt in attempts:
                 work_for(attempt)
-                held = self._registry.find_frame(word)
+                held = self._registry().find_frame(word)
             return held
         finally:
             work_for(None)

@@ -1,4 +1,7 @@
 /*
+ * Only drivers of releases 190e955 and b4d756d use this file: one that outlives an upgrade of the package compiles it at its
+ * first JVM job. Newer drivers use JarScope.java.
+ *
  * Makes some jars known to sessions of Spark 3.5. These have no artifacts of their own; but executors have a class loader for
  * the jars of each "artifact state", and this class keeps one on the driver. Compiled like JobCalls.java.
  */

@@ -1,4 +1,7 @@
 /*
+ * Only drivers of releases 190e955 and b4d756d use this file: one that outlives an upgrade of the package compiles it at its
+ * first JVM job. Newer drivers use JarScope.java.
+ *
  * Makes some jars known to sessions of Spark 4: they are artifacts of one session, which the others join. Compiled like
  * JobCalls.java.
  */

@@ -6,7 +6,6 @@
  */
 package jobserver;
 
-import com.fasterxml.jackson.core.JsonFactory;
 import com.fasterxml.jackson.core.JsonGenerator;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.PrintWriter;
@@ -21,7 +20,9 @@ import java.util.List;
 import java.util.Map;
 
 public final class JobCalls {
+    public static final String FOUND = "{\"found\":true}";
     private static final int MAX_DEPTH = 200;
+    private static final ObjectMapper JSON = new ObjectMapper();
 
     private final Object session;
     private final JarScope jars;
@@ -29,13 +30,14 @@ public final class JobCalls {
     private final Map config;
     private final int limit;
     private Object job;
+    private boolean adapted;
 
     /** `session`: the job's own. `jars`: the JarScope of its jars. `limit`: most characters of its result in JSON. */
     public JobCalls(Object session, Object jars, String config, int limit) throws Exception {
         this.session = session;
         this.jars = (JarScope) jars;
         this.loader = this.jars.classloader();
-        this.config = (Map) new ObjectMapper().readValue(config, LinkedHashMap.class);
+        this.config = (Map) JSON.readValue(config, LinkedHashMap.class);
         this.limit = limit;
     }
 
@@ -57,9 +59,27 @@ public final class JobCalls {
             } else {
                 this.job = type;
             }
-            return "{\"found\":true}";
+            return FOUND;
         } catch (Throwable error) {
             return this.failure(error);
+        }
+    }
+
+    /** Instead of `load`, for a job of the `spark.jobserver` API: `api` wraps it in an object with `validate` and `runJob`. */
+    public String adapt(java.util.function.Function api, Object request) {
+        try {
+            this.job = api.apply(request);
+            this.adapted = true;
+            return FOUND;
+        } catch (Throwable error) {
+            return this.failure(error);
+        }
+    }
+
+    /** The job has ended. */
+    public void close() throws Exception {
+        if (this.adapted) {
+            ((AutoCloseable) this.job).close();
         }
     }
 
@@ -133,7 +153,7 @@ public final class JobCalls {
 
     private String json(Object value) throws Exception {
         StringWriter text = new StringWriter();
-        JsonGenerator out = new JsonFactory().createGenerator(text);
+        JsonGenerator out = JSON.getFactory().createGenerator(text);
         out.writeStartObject();
         out.writeFieldName("value");
         this.write(value, out, text, 0);
@@ -171,6 +191,8 @@ public final class JobCalls {
         } else if (value instanceof scala.collection.Seq) {
             scala.collection.Iterator all = ((scala.collection.Seq) value).iterator();
             this.writeAll(scala.collection.JavaConverters.asJavaIterator(all), out, text, depth);
+        } else if (this.adapted && (value instanceof org.apache.spark.sql.Row || value instanceof org.apache.spark.sql.Dataset)) {
+            out.writeString(value.toString()); // as clients of the Spark Job Server expect
         } else if (value instanceof org.apache.spark.sql.Row) {
             scala.collection.Iterator all = ((org.apache.spark.sql.Row) value).toSeq().iterator();
             this.writeAll(scala.collection.JavaConverters.asJavaIterator(all), out, text, depth);
@@ -223,7 +245,8 @@ public final class JobCalls {
 
     private String failure(Throwable error) {
         Throwable cause = error;
-        while ((cause instanceof InvocationTargetException || cause instanceof Thrown) && cause.getCause() != null) {
+        while ((cause instanceof InvocationTargetException || cause instanceof Thrown
+                || cause instanceof ExceptionInInitializerError) && cause.getCause() != null) {
             cause = cause.getCause();
         }
         StringWriter stack = new StringWriter();
@@ -235,7 +258,7 @@ public final class JobCalls {
         Map answer = new LinkedHashMap();
         answer.put("error", told);
         try {
-            return new ObjectMapper().writeValueAsString(answer);
+            return JSON.writeValueAsString(answer);
         } catch (Exception impossible) {
             return "{\"error\":{\"class\":\"?\",\"message\":\"an error that has no text\",\"stack\":\"\"}}";
         }

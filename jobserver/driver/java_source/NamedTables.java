@@ -26,6 +26,7 @@ import scala.collection.immutable.Seq;
 
 public final class NamedTables {
     static final String SCHEMA = "default";
+    static final String JOB_KEY = "job ";
     static final ObjectMapper JSON = new ObjectMapper();
     /** Places among the parameters of CatalogTable's constructor, whose number differs between releases. */
     static final int PROPERTIES = 11, VIEW_TEXT = 13;
@@ -34,6 +35,7 @@ public final class NamedTables {
     private final BlockingQueue questions = new LinkedBlockingQueue();
     private final Map waiting = new ConcurrentHashMap();
     private final Map attached = new ConcurrentHashMap();
+    private final ThreadLocal analyzed = new ThreadLocal();
 
     /** `global`: the name of the schema of global views. */
     public NamedTables(String global) {
@@ -42,7 +44,7 @@ public final class NamedTables {
 
     /** Shows the names to a session with this catalog. `key` stands for the session in questions. */
     public synchronized void attach(Object session, SessionCatalog catalog, String key) throws Exception {
-        if (catalog.globalTempViewManager() instanceof Globals) {
+        if (catalog.externalCatalog() instanceof Tables) {
             return;
         }
         for (Iterator all = this.attached.values().iterator(); all.hasNext();) {
@@ -54,6 +56,22 @@ public final class NamedTables {
         replace(catalog, "externalCatalog", new Tables(this, key, catalog.externalCatalog()));
         replace(catalog, "globalTempViewManager", globals);
         this.attached.put(key, new WeakReference(globals));
+    }
+
+    /**
+     * Shows the names to the threads of JVM jobs that use this session. Their job group stands for the session in questions.
+     * Global views that they create stay ordinary ones.
+     */
+    public synchronized void attachForJobs(SessionCatalog catalog) throws Exception {
+        if (!(catalog.externalCatalog() instanceof Tables)) {
+            replace(catalog, "externalCatalog", new Tables(this, null, catalog.externalCatalog()));
+            replace(catalog, "globalTempViewManager", this.globalsForJobs(catalog.globalTempViewManager()));
+        }
+    }
+
+    /** The same for global views alone, which sessions that such a job creates or clones have, too. */
+    public GlobalTempViewManager globalsForJobs(GlobalTempViewManager below) {
+        return below instanceof Globals ? below : new Globals(this, null, null, below);
     }
 
     /** The global views of a session if it has made or dropped some; else null. */
@@ -74,6 +92,32 @@ public final class NamedTables {
     }
 
     Object ask(String key, String what, String name) {
+        if (key != null) {
+            return this.askDriver(key, what, name);
+        }
+        org.apache.spark.SparkContext context = org.apache.spark.SparkContext.getOrCreate();
+        if (context.getLocalProperty("jobserver.scope") == null) {
+            return what.equals("names") ? "[]" : null;
+        }
+        String job = JOB_KEY + context.getLocalProperty("jobserver.job");
+        if (!what.equals("plan")) {
+            return this.askDriver(job, what, name);
+        }
+        // one analysis reads one version of a name, and the next analysis the newest
+        Object analysis = org.apache.spark.sql.catalyst.analysis.AnalysisContext.get().relationCache();
+        Object[] last = (Object[]) this.analyzed.get();
+        if (last == null || ((WeakReference) last[0]).get() != analysis || !last[2].equals(job)) {
+            last = new Object[] {new WeakReference(analysis), new HashMap(), job};
+            this.analyzed.set(last);
+        }
+        Map plans = (Map) last[1];
+        if (plans.get(name) == null) {
+            plans.put(name, this.askDriver(job, what, name));
+        }
+        return plans.get(name);
+    }
+
+    private Object askDriver(String key, String what, String name) {
         String id = UUID.randomUUID().toString();
         CompletableFuture answer = new CompletableFuture();
         this.waiting.put(id, answer);
@@ -262,6 +306,11 @@ public final class NamedTables {
         }
 
         public void create(String name, TemporaryViewRelation view, boolean replace) {
+            if (this.key == null && this.names.ask(null, "columns", name) == null) {
+                this.below.create(name, view, replace);
+                return;
+            }
+            this.refuseInJobs(name);
             if (!replace && this.exists(name)) {
                 super.create(name, view, true);
                 super.create(name, view, false); // throws Spark's own error, which Java code cannot: it is a checked one
@@ -270,6 +319,10 @@ public final class NamedTables {
         }
 
         public boolean update(String name, TemporaryViewRelation view) {
+            if (this.key == null) {
+                this.refuseInJobs(name);
+                return this.below.update(name, view);
+            }
             boolean exists = this.exists(name);
             if (exists) {
                 this.changes.put(name, Option.apply(view));
@@ -278,6 +331,10 @@ public final class NamedTables {
         }
 
         public boolean remove(String name) {
+            if (this.key == null) {
+                this.refuseInJobs(name);
+                return this.below.remove(name);
+            }
             boolean exists = this.exists(name);
             if (exists) {
                 this.below.remove(name);
@@ -287,11 +344,23 @@ public final class NamedTables {
         }
 
         public boolean rename(String name, String newName) {
+            if (this.key == null) {
+                this.refuseInJobs(name);
+                this.refuseInJobs(newName);
+                return this.below.rename(name, newName);
+            }
             throw new UnsupportedOperationException("global views cannot be renamed: create " + newName + ", then drop " + name);
         }
 
         public Seq listViewNames(String pattern) {
             return this.names.withNamed(this.below.listViewNames(pattern), this.key, pattern);
+        }
+
+        private void refuseInJobs(String name) {
+            if (this.key == null && this.names.ask(null, "columns", name) != null) {
+                throw new UnsupportedOperationException(name + " is a named DataFrame that the whole context shares: "
+                    + "change it with namedObjects.update or namedObjects.destroy, or give the view another name");
+            }
         }
 
         private boolean exists(String name) {

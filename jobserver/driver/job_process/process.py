@@ -102,7 +102,7 @@ class JobProcess:
         if order.get("t") == "session":
             from jobserver.driver.job_process.cells import session  # only Livy sessions need it
 
-            session.serve(self._control, self._spark, self._frames, order)
+            session.serve(self._control, self._spark, self._frames, self._driver, order)
             return False
         streams = sys.stdout, sys.stderr
         self._prepare(order)

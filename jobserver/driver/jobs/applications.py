@@ -1,4 +1,4 @@
-"""Turns the order for an application (`model/applications.py`) into one for a script.
+"""Turns the order for an application (`model/applications.py`), or for the `main` method of a jar, into one for a script.
 
 A Python script is fetched by Spark, as the user for whom that works, and runs like an uploaded one. The main class of a jar
 makes a SparkContext, stops it, and may call System.exit, none of which the driver's JVM could survive. So it gets a JVM of its
@@ -12,6 +12,7 @@ import json
 import os
 import re
 import sys
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -38,12 +39,37 @@ _OF_THE_MACHINE = ("spark.driver.", "spark.port.", "spark.kubernetes.", "spark.l
 def as_script(order: RunOrder, config: DriverConfig, spark: Spark) -> RunOrder:
     """The order for the script that runs the application. Raises LoadRefused."""
     application = Application(**json.loads(order.config))
+    folder = _new_folder(order, config)
+    if application.is_jar:
+        return _script_order(
+            order, Path(spark_submit.__file__), [str(_launch_file(application, config, folder))]
+        )
+    return _script_order(order, _fetched(application, spark, folder), list(application.arguments))
+
+
+def main_as_script(order: RunOrder, class_name: str, jars: Sequence[Path], config: DriverConfig) -> RunOrder:
+    """The order for the script that runs the `main` method of a class in uploaded jars. Raises LoadRefused."""
+    arguments = json.loads(order.config).get("arguments", [])
+    if not isinstance(arguments, list) or not all(isinstance(one, (str, int, float)) for one in arguments):
+        raise LoadRefused(
+            OutcomeKind.LOADING_FAILED, "`arguments` of a main method must be a list of strings"
+        )
+    as_written = json.loads(order.config, parse_int=str, parse_float=str).get("arguments", [])
+    texts = [one if isinstance(one, str) else json.dumps(one) for one in as_written]
+    first, *others = (jar.absolute().as_uri() for jar in jars)
+    further = ",".join(filter(None, [*others, config.spark_conf.get("spark.jars")]))
+    own = replace(config, spark_conf={**config.spark_conf, **({"spark.jars": further} if further else {})})
+    launch = _launch_file(Application(first, texts, class_name), own, _new_folder(order, config))
+    return _script_order(order, Path(spark_submit.__file__), [str(launch)])
+
+
+def _new_folder(order: RunOrder, config: DriverConfig) -> Path:
     folder = config.dir / "applications" / f"{order.ref.job_id}-{order.ref.attempt}"
     folder.mkdir(parents=True)
-    if application.is_jar:
-        script, arguments = Path(spark_submit.__file__), [str(_launch_file(application, config, folder))]
-    else:
-        script, arguments = _fetched(application, spark, folder), list(application.arguments)
+    return folder
+
+
+def _script_order(order: RunOrder, script: Path, arguments: list[str]) -> RunOrder:
     digest = hashlib.sha256(script.read_bytes()).hexdigest()
     module = re.sub(r"^(?=\d)|\W", "_", script.stem)
     return replace(

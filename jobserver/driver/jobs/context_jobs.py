@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -20,7 +21,8 @@ from jobserver.driver.job_process.channel import Channel
 from jobserver.driver.job_process.statements import words_in
 from jobserver.driver.jobs.applications import as_script
 from jobserver.driver.jobs.environment import JobNamedObjects, recipe_of, sealer
-from jobserver.driver.jobs.jvm_jobs import Jars, JvmCall, JvmJob
+from jobserver.driver.jobs.jar_jobs import JarJobs
+from jobserver.driver.jobs.jvm_requests import JvmServices
 from jobserver.driver.jobs.orders import RunnableJob, RunOrder
 from jobserver.driver.jobs.processes import JobProcess, JobProcesses
 from jobserver.driver.jobs.python_jobs import PythonJobs, facts_of
@@ -30,6 +32,7 @@ from jobserver.driver.jobs.sql_jobs import Reuse, ReusingJob, SqlJob, memory_for
 from jobserver.driver.jobs.streaming import StreamingJobs
 from jobserver.driver.objects.exchange import SESSION, Exchange, JavaRdd
 from jobserver.driver.objects.journal import ContextFolder, Journal
+from jobserver.driver.objects.jvm_shelf import JvmShelf
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.progress import JobProgress
 from jobserver.driver.objects.shelf import SparkShelf, key_of
@@ -48,6 +51,9 @@ from jobserver.model.applications import APPLICATION
 from jobserver.model.cells import CELL, CLOSING
 from jobserver.model.operations import ENDPOINTS
 from sparkjobserver.api import JobEnvironment
+
+_SCALA_API = "scala api"
+"""The key under which the processes of Livy sessions find the JVM's ApiRuntime object."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,12 +95,22 @@ class ContextJobs:
         self._stored = stored
         self._data_file = data_file
         self._served: Served | None = None
+        self.sessions: Sessions
         self._names = NamesInSql()
         self._judge = Judge(spark)
         self._reuse: Reuse | None = None
         self.repeats = Repeats()
+        self._jvm_attempts: dict[str, RunningAttempt] = {}
         self.endpoints = Endpoints(
-            spark, lambda: Names(spark, self.served.registry, self.sessions.catalog, self._enter)
+            spark,
+            partial(
+                Names,
+                spark,
+                lambda: self.served.registry,
+                lambda: self.sessions.catalog,
+                self._enter,
+                self._jvm_attempts,
+            ),
         )
         self.kinds: dict[str, Callable[[RunningAttempt, RunOrder], RunnableJob]] = {}
         """Jobs that have neither an upload nor a query, by their main class."""
@@ -105,13 +121,14 @@ class ContextJobs:
         self.exchange = Exchange(spark, lambda: self.processes.places, values)
         self.uploads = Uploads(config.dir / "code", Shipping(spark, config.dir / "shipped").ship, stored)
         self._python = PythonJobs(self.uploads, self.processes, config.result_limit, config.orphan_timeout)
-        self._jars = Jars(
-            spark, config.dir / "jars", lambda: self.served.registry.views(), lambda word: self._names.find(word), stored,
-            versions=config.code_versions,
+        services = JvmServices(
+            spark, lambda: self.served.registry, lambda: self.processes.places, self.exchange.share, data_file,
+            self._jvm_attempts, self._refresh_shared_views,
         )  # fmt: skip
+        self._jars = JarJobs(spark, config, stored, lambda: self.endpoints.names().java, services)
         self._desk = Desk(
             self.exchange, self.processes, spark.added, self._enter, self.code_folder, self._frames, self._made_view,
-            lambda attempt, name: self.streaming.checkpoint(attempt, self.served.folder, name),
+            lambda attempt, name: self.streaming.checkpoint(attempt, self.served.folder, name), self._scala,
         )  # fmt: skip
 
     @property
@@ -131,6 +148,7 @@ class ContextJobs:
         self._served = Served(served.registry, served.journal, served.epoch, served.report, shared)
         self._names.find = _frame_finder(served.registry)
         self._python.context = facts_of(settings, SESSION if shared else "")
+        self._jars.scopes.configure(json.dumps(settings))
         self.sessions = Sessions(
             self._config,
             self._spark,
@@ -162,9 +180,9 @@ class ContextJobs:
             reuse.repeats.reused(query)
         return rows
 
-    def shelf(self, folder: ContextFolder | None) -> SparkShelf:
+    def shelf(self, folder: ContextFolder | None) -> JvmShelf:
         """Where the values of named objects are made and kept."""
-        return SparkShelf(self._spark, self.exchange, folder, self._sealers)
+        return JvmShelf(SparkShelf(self._spark, self.exchange, folder, self._sealers), self._jars)
 
     def rebuilds(self, left: Callable[[RunningAttempt], None]) -> Rebuilds:
         """What makes named objects again. `left` is called when a rebuild uses nothing any more."""
@@ -181,17 +199,16 @@ class ContextJobs:
         return self.sessions.saving_catalog(self._ordinary_job(attempt, order), order)
 
     def _ordinary_job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
-        served, limit = self.served, self._config.result_limit
+        served = self.served
         if order.sql is not None:
             return self._sql_job(attempt, order, order.sql)
         if not order.binaries and order.main_class.startswith(APPLICATION):
             order = as_script(order, self._config, self._spark)
         if any(binary.type is BinaryType.JAR for binary in order.binaries):
-            known = self._jars.session(order.binaries)
-            attempt.session = self._session(attempt, known.java)
-            return JvmJob(
-                self._jars, attempt.session, known.scope, JvmCall(order.main_class, order.config, limit)
-            )
+            program = self._jars.as_program(order)
+            if program is None:
+                return self._jars.job(attempt, order, served.shared.java if served.shared else None)
+            order = program
         if served.shared is not None:
             self.exchange.share_session(served.shared.java)
         return self._python.begin(order, attempt, self._environment(attempt, order))
@@ -206,11 +223,9 @@ class ContextJobs:
         return [
             *unsaved.phrases({"named objects with strategy none": unkept}),
             *(unsaved.in_session(self._spark, shared) if shared else ()),
-            *unsaved.in_catalog(
-                self._spark, self._config.dir, self._jars.views, self.sessions.saved_catalog()
-            ),
+            *unsaved.in_catalog(self._spark, self._config.dir, self.sessions.saved_catalog()),
             *unsaved.phrases({"names of Livy sessions that are not saved": self.sessions.unsaved()}),
-            *unsaved.in_caches(self._spark, frames, rdds),
+            *unsaved.in_caches(self._spark, frames, rdds, self._jars.cached_datasets()),
         ]
 
     def code_folder(self, source: Source) -> Path:
@@ -244,16 +259,11 @@ class ContextJobs:
         )
         return session
 
-    def _session(
-        self, attempt: RunningAttempt, java: Any = None, shared: SharedSession | None = None
-    ) -> JobSession:
-        return JobSession(self._spark, attempt, self._pool, self._names, java, shared)
-
     def _environment(self, attempt: RunningAttempt, order: RunOrder) -> JobEnvironment:
         """What the requests of a Python job are answered with."""
         ref, served, recipe = attempt.ref, self.served, recipe_of(order)
         progress = JobProgress(
-            ref, served.journal, partial(served.report, attempt), self.shelf(served.folder),
+            ref, served.journal, partial(served.report, attempt), self.shelf(served.folder).others,
             lambda path: served.registry.hold(path, ref),
         )  # fmt: skip
         return JobEnvironment(
@@ -276,10 +286,23 @@ class ContextJobs:
     def _frames(self, attempt: RunningAttempt, words: list[str]) -> dict[str, str]:
         """The keys of the named DataFrames that words of an SQL text mean. In a shared session they are made views here."""
         if self.served.shared is not None and attempt.process is not None:  # cells have their own session
-            self._session(attempt, shared=self.served.shared).mirror(words)
+            self._shared_session(attempt).mirror(words)
             return {}
         found = {word: self.served.registry.find_frame(word) for word in words}
         return {word: self.exchange.share(held.value, key_of(held)) for word, held in found.items() if held}
+
+    def _shared_session(self, attempt: RunningAttempt) -> JobSession:
+        return JobSession(self._spark, attempt, self._pool, self._names, shared=self.served.shared)
+
+    def _refresh_shared_views(self, attempt: RunningAttempt | None) -> None:
+        """Views that other jobs have left in the shared session hide the named DataFrames from JVM jobs."""
+        if attempt is not None and (shared := self.served.shared) is not None and shared.mirrored:
+            self._shared_session(attempt).mirror(list(shared.mirrored))
+
+    def _scala(self, attempt: RunningAttempt) -> str:
+        self._jars.register(attempt)
+        self.processes.places.share(_SCALA_API, self._jars.scopes.api)
+        return _SCALA_API
 
     def _made_view(self, name: str) -> None:
         if self.served.shared is not None:

@@ -44,11 +44,11 @@ class JobNamedObjects(NamedObjects):
     ) -> Any:
         """See the base class."""
         options = ObjectOptions(storage_level, force_computation, durability, strategy)
-        return self._registry.get_or_create(_checked(name), build, options, timeout, self._recipe)
+        return self._registry.get_or_create(checked_name(name), build, options, timeout, self._recipe)
 
     def get(self, name: str, timeout: float = 60.0) -> Any:
         """See the base class."""
-        return self._registry.get(_checked(name), timeout)
+        return self._registry.get(checked_name(name), timeout)
 
     def update(
         self,
@@ -63,15 +63,15 @@ class JobNamedObjects(NamedObjects):
     ) -> Any:
         """See the base class."""
         options = ObjectOptions(storage_level, force_computation, durability, strategy)
-        return self._registry.update(_checked(name), build, options, timeout, self._recipe)
+        return self._registry.update(checked_name(name), build, options, timeout, self._recipe)
 
     def forget(self, name: str) -> None:
         """See the base class."""
-        self._registry.remove(_checked(name), free=False)
+        self._registry.remove(checked_name(name), free=False)
 
     def destroy(self, name: str) -> None:
         """See the base class."""
-        self._registry.remove(_checked(name), free=True)
+        self._registry.remove(checked_name(name), free=True)
 
     def names(self) -> list[str]:
         """See the base class."""
@@ -89,7 +89,8 @@ def sealer(
     return commit
 
 
-def _checked(name: str) -> str:
+def checked_name(name: str) -> str:
+    """The name of a named object. Raises TypeError if it is not valid."""
     if not isinstance(name, str) or not name:
         raise TypeError(f"a named object's name is a text that is not empty, not {name!r}")
     return name

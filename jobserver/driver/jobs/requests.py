@@ -16,18 +16,12 @@ from typing import Any
 from checkpoint.manifest import Kind
 from jobserver.driver.code.uploads import Source
 from jobserver.driver.job_process.channel import Channel, Ended, Message
+from jobserver.driver.jobs.conversation import Conversation
 from jobserver.driver.jobs.processes import JobProcess, JobProcesses
 from jobserver.driver.objects.exchange import Exchange
 from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
 from jobserver.model import BinaryType
-
-
-class BuildFailed(Exception):
-    """The job's code raised an error while it built an object. `repr` is that of its error."""
-
-    def __repr__(self) -> str:
-        return str(self)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +31,7 @@ class Desk:
     * `enter` lets the calling thread use Spark for an attempt. `code` returns the folder of an upload.
     * `frames` returns the keys of named DataFrames by the words of an SQL text that mean them. `made_view` notes a job's view.
     * `checkpoint` returns where a streaming query keeps its state.
+    * `scala` prepares an attempt to run Scala statements, and returns the key of the JVM's ApiRuntime.
     """
 
     exchange: Exchange
@@ -47,15 +42,16 @@ class Desk:
     frames: Callable[[RunningAttempt, list[str]], dict[str, str]]
     made_view: Callable[[str], None]
     checkpoint: Callable[[RunningAttempt, str], str]
+    scala: Callable[[RunningAttempt], str]
 
 
-class Requests:
+class Requests(Conversation):
     """Answers one connection of a job's thread."""
 
     def __init__(self, desk: Desk, process: JobProcess, channel: Channel) -> None:
+        super().__init__(channel)
         self._desk = desk
         self._process = process
-        self._channel = channel
 
     def serve(self) -> None:
         """Answer until the connection ends."""
@@ -71,32 +67,14 @@ class Requests:
             getattr(self, f"_{request}")(**message)
             return
         try:
-            answer = getattr(self, f"_{request}")(**message)
+            self._respond(request, message)
         except Ended:
             raise
-        except Exception as error:  # noqa: BLE001
-            # Spark's failures and the checks of arguments have no common class: the job gets all of them
-            own = isinstance(error, BuildFailed)
-            told = {"class": type(error).__name__, "message": str(error), "own": own}
-            self._channel.send({"t": "error", **told})
         except BaseException as stop:
             # the job's purpose is reached, as with a recipe that has built its object
             self._process.stopped_by = stop
             self._desk.processes.signal(self._process, signal.SIGKILL)
             raise Ended from stop
-        else:
-            self._channel.send({"t": "answer", **answer})
-
-    def _asked_back(self, request: str, **fields: Any) -> Message:
-        """Ask the job, and answer what it asks meanwhile. Raises BuildFailed."""
-        self._channel.send({"t": request, **fields})
-        while True:
-            message, _ = self._channel.receive()
-            if message["t"] == "done":
-                return message
-            if message["t"] == "raised":
-                raise BuildFailed(message["text"])
-            self._answer(message)
 
     def _built(self, name: str) -> Any:
         return self._given(self._asked_back("build", name=name)["value"])
@@ -166,6 +144,11 @@ class Requests:
         attempt = self._process.attempt
         assert attempt is not None, "only jobs ask"
         return {"url": self._desk.checkpoint(attempt, name)}
+
+    def _scala(self) -> Message:
+        attempt = self._process.attempt
+        assert attempt is not None, "only statements ask"
+        return {"key": self._desk.scala(attempt)}
 
     def _data_file(self, path: str) -> Message:
         return {"path": self._process.env.data_file(path)}

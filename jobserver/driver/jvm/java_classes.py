@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import uuid
+import zipfile
 from importlib import resources
 from pathlib import Path
 from typing import Any
@@ -27,7 +28,7 @@ def keep_in(folder: Path | None) -> None:
 def compiled(context: Any, name: str, parent: Any = None) -> Any:
     """Compile the file of that name and return its class. It may use the classes of the class loader `parent`."""
     parent = parent or context._jvm.java.lang.Thread.currentThread().getContextClassLoader()
-    full_name = f"jobserver.{name.partition('Spark')[0]}"
+    full_name = f"jobserver.{name}"
     for folder in _kept:
         classes = folder / f"classes-{_digest()}" / name
         if not classes.is_dir():
@@ -38,6 +39,16 @@ def compiled(context: Any, name: str, parent: Any = None) -> Any:
         if classes.is_dir():
             return _loader(context, classes, parent).loadClass(full_name)
     return _compiler(context, name, parent).getClassLoader().loadClass(full_name)
+
+
+def compiled_jar(context: Any, name: str, jar: Path) -> Path:
+    """Compile the file of that name into a jar, and return the jar's absolute path."""
+    parent = context._jvm.java.lang.Thread.currentThread().getContextClassLoader()
+    classes = _compiler(context, name, parent).getBytecodes()
+    with zipfile.ZipFile(jar, "w") as archive:
+        for class_name in classes:
+            archive.writestr(f"{class_name.replace('.', '/')}.class", bytes(classes[class_name]))
+    return jar.absolute()
 
 
 def new(context: Any, java_class: Any, *given: Any) -> Any:

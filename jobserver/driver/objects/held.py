@@ -23,6 +23,7 @@ class Held:
     * `reads`: other versions whose files the value may read, because it is still what the job built and not what was written.
     * `warm`, `full`: a standby has begun to fill the cache; it has filled it.
     * `made_at`, `used_at`: Unix time in seconds.
+    * `not_durable`: why an object that was meant to be written is in memory only.
     * `serial`: no other has it in this driver, not even the same version when it is made again or set back.
     """
 
@@ -43,6 +44,7 @@ class Held:
     full: bool = False
     users: set[AttemptRef] = field(default_factory=set)
     reads: frozenset[str] = frozenset()
+    not_durable: str | None = None
     serial: int = field(default_factory=itertools.count().__next__, init=False)
 
 

@@ -93,19 +93,14 @@ class Registry:
         with self._versions.lock:
             return self._versions.names()
 
-    def views(self) -> dict[str, bool]:
-        """All names, sorted, each with whether the object is there without running a recipe."""
-        versions = self._versions
-        with versions.lock:
-            return {
-                name: versions.held(name) is not None or versions.stored[name].strategy != "recipe"
-                for name in versions.names()
-            }
-
     def get(self, name: str, timeout: float) -> Any:
         """The object, or None. Waits while it is built for the first time. Raises TimeoutError, ObjectDamaged."""
-        held = self._lookup.find(name, timeout)
+        held = self.find(name, timeout)
         return None if held is None else self._shelf.hand_out(held)
+
+    def find(self, name: str, timeout: float) -> Held | None:
+        """Like `get`, but returns the version."""
+        return self._lookup.find(name, timeout)
 
     def find_frame(self, lower_name: str) -> Held | None:
         """The named DataFrame that SQL means by a name in lower case; None while it is being built for the first time."""
@@ -165,10 +160,21 @@ class Registry:
         recipe: Recipe | None = None,
     ) -> Any:
         """The object; if there is none, one caller builds it for all. Raises TimeoutError, or the build's error."""
+        return self._shelf.hand_out(self.find_or_create(name, build, options, timeout, recipe))
+
+    def find_or_create(
+        self,
+        name: str,
+        build: Callable[[], Any],
+        options: ObjectOptions,
+        timeout: float,
+        recipe: Recipe | None = None,
+    ) -> Held:
+        """Like `get_or_create`, but returns the version."""
         held = self._lookup.find_or_lock_build(name, timeout)
         if isinstance(held, BuildLock):
             held = self._builds.build({name: build}, {name: options}, {name: held}, recipe=recipe)[0]
-        return self._shelf.hand_out(held)
+        return held
 
     def update(
         self,
@@ -179,10 +185,20 @@ class Registry:
         recipe: Recipe | None = None,
     ) -> Any:
         """Replace the object as one step. Raises TimeoutError if another update takes too long."""
+        return self._shelf.hand_out(self.replace(name, build, options, timeout, recipe))
+
+    def replace(
+        self,
+        name: str,
+        build: Callable[[], Any],
+        options: ObjectOptions,
+        timeout: float,
+        recipe: Recipe | None = None,
+    ) -> Held:
+        """Like `update`, but returns the version."""
         with self._versions.lock:
             build_lock = self._versions.build_locks.take(name, timeout)
-        made = self._builds.build({name: build}, {name: options}, {name: build_lock}, recipe=recipe)
-        return self._shelf.hand_out(made[0])
+        return self._builds.build({name: build}, {name: options}, {name: build_lock}, recipe=recipe)[0]
 
     def update_together(
         self,

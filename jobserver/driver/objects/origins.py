@@ -17,6 +17,8 @@ RECIPE_LIMIT = 64 * 1024
 """Most characters of a recipe's text. It is part of the manifest, which is read at each takeover."""
 REMEMBERED_BESIDE = 4 * 1024
 """Most characters of a recipe that is remembered for an object with written data, in case that data gets damaged."""
+JVM_FORMAT = 1
+"""The format of the files of JVM objects that is written and read (`jars/scala/runtime/StoredObject.scala`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,12 +55,22 @@ class Source:
 
 
 @dataclass(frozen=True, slots=True)
+class JvmOrigin:
+    """An object of a Scala or Java job: the format of its files, the class of its wrapper, and the jars of that job."""
+
+    format: int
+    wrapper: str
+    jars: tuple[Upload, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Origin:
     """What is known of how an object was made. `rebuilt`: its data was made again, and may differ from the lost data."""
 
     recipe: Recipe | None = None
     source: Source | None = None
     rebuilt: bool = False
+    jvm: JvmOrigin | None = None
 
     def text(self) -> str | None:
         """The text for the manifest; None if nothing is known."""
@@ -77,6 +89,9 @@ class Origin:
                 "options": dict(self.source.options),
                 "listing": self.source.listing,
             }
+        if self.jvm is not None:
+            jars = [[one.name, one.digest] for one in self.jvm.jars]
+            plain["jvm"] = {"format": self.jvm.format, "class": self.jvm.wrapper, "jars": jars}
         if self.rebuilt:
             plain["rebuilt"] = True
         return json.dumps(plain, separators=(",", ":"), sort_keys=True) if plain else None
@@ -93,6 +108,7 @@ def origin_of(text: str | None) -> Origin:
             None if recipe is None else _recipe(recipe),
             None if source is None else _source(source),
             bool(plain.get("rebuilt")),
+            _jvm(plain["jvm"]) if "jvm" in plain else None,
         )
     except (AttributeError, KeyError, TypeError, ValueError):
         return Origin()
@@ -101,6 +117,11 @@ def origin_of(text: str | None) -> Origin:
 def _recipe(plain: Mapping[str, Any]) -> Recipe:
     uploads = tuple(Upload(name, BinaryType(kind), digest) for name, kind, digest in plain["uploads"])
     return Recipe(plain["main"], uploads, plain["config"])
+
+
+def _jvm(plain: Mapping[str, Any]) -> JvmOrigin:
+    jars = tuple(Upload(name, BinaryType.JAR, digest) for name, digest in plain["jars"])
+    return JvmOrigin(plain["format"], plain["class"], jars)
 
 
 def _source(plain: Mapping[str, Any]) -> Source:

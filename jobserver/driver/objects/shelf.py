@@ -11,7 +11,7 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import IO, Any
+from typing import IO, Any, TypeVar
 
 import pyspark
 from pyspark.errors import AnalysisException
@@ -46,6 +46,7 @@ from jobserver.driver.threads.unkillable import UnkillableThreads
 from sparkjobserver.api import ObjectDamaged
 
 log = logging.getLogger(__name__)
+T = TypeVar("T")
 
 VALUE_FILE = "value.pickle"
 
@@ -107,21 +108,21 @@ class SparkShelf:
     def write(self, held: Held) -> NamedObject:
         """Write an object's files, replacing those of an earlier try. Raises what Spark or the store raises."""
         if held.strategy in ("recipe", "source"):
-            return _record_of(held)
+            return record_of(held)
         if held.kind == Kind.DATAFRAME:
             self._write_rows(held)
             return self._record(held)
         if held.kind == Kind.RDD:
-            self._in_background()
-            folder = self._needed_folder()
+            self.in_background()
+            folder = self.needed_folder()
             folder.files.remove(folder.path(layout.object_path(held.name, held.version)))
-            self._by_spark(lambda: held.value.java.saveAsObjectFile(self._new_url(held)))
+            self.by_spark(lambda: held.value.java.saveAsObjectFile(self._new_url(held)))
             return self._record(held)
         return self._write_value(held)
 
     def _write_rows(self, held: Held) -> None:
-        self._in_background()
-        self._by_spark(lambda: sources.write_rows(held.value, self._new_url(held)))
+        self.in_background()
+        self.by_spark(lambda: sources.write_rows(held.value, self._new_url(held)))
 
     def restore(self, record: NamedObject) -> Held:
         """See `held.Shelf`. Checks the files now; rows are read when they are used."""
@@ -141,14 +142,14 @@ class SparkShelf:
         held = self.restore(replace(record, version=version))
         fresh = replace(source, listing=sources.listing_of(held.value))
         held.origin, held.rebuilt = Origin(source=fresh).text(), False
-        held.record = _record_of(held)
+        held.record = record_of(held)
         self._cache(held, force=False)
         return held
 
     def _sought(self, record: NamedObject, origin: Origin) -> tuple[Any, bool]:
         """The value, and whether it may differ from what was acknowledged."""
         if record.strategy != "source":
-            self._check(record)
+            self.check(record)
             return self._read(record), origin.rebuilt
         if origin.source is None:
             raise _damaged(record, "its manifest does not say which files it was read from")
@@ -164,14 +165,14 @@ class SparkShelf:
 
     def try_out(self, held: Held) -> None:
         """See `held.Shelf`. Spark reads the row from the first file that is not empty."""
-        self._in_background()
+        self.in_background()
         if self.spark.executors.there:
             held.value.head(1)
 
     def sample(self, held: Held) -> DataFrame | None:
         """The rows of one file of a restored DataFrame; None if no file is small enough."""
         record = held.record
-        file = None if record is None else sample_of(record.files)
+        file = None if record is None or record.kind is not Kind.DATAFRAME else sample_of(record.files)
         if record is None or file is None:
             return None
         return sources.read_rows(
@@ -180,7 +181,7 @@ class SparkShelf:
 
     def warm(self, held: Held, busy: Callable[[], bool] | None = None) -> None:
         """Cache a restored object, in the scheduler pool that yields to all jobs. No query on a DataFrame waits for it."""
-        self._in_background()
+        self.in_background()
         if held.kind != Kind.DATAFRAME or held.options.storage_level == "NONE":
             self._cache(held, force=False)
             return
@@ -251,35 +252,35 @@ class SparkShelf:
         return self._files_url(layout.object_path(held.name, held.version))
 
     def _new_url(self, held: Held) -> str:
-        return self._needed_folder().url_to_write(layout.object_path(held.name, held.version))
+        return self.needed_folder().url_to_write(layout.object_path(held.name, held.version))
 
     def _files_url(self, path: str | None) -> str:
-        return self._needed_folder().url(path or "")
+        return self.needed_folder().url(path or "")
 
-    def _by_spark(self, write: Callable[[], None]) -> None:
+    def by_spark(self, write: Callable[[], T]) -> T:
         """Run a write by Spark. If it fails because the store is in trouble, raise the store's own error.
 
         Spark's failures have no common class, so the store is tried after each.
         """
         try:
-            write()
+            return write()
         except Exception:
-            self._needed_folder().check()
+            self.needed_folder().check()
             raise
 
     def _record(self, held: Held) -> NamedObject:
         """Make the files that Spark wrote durable, and return the object's record."""
-        folder, path = self._needed_folder(), layout.object_path(held.name, held.version)
+        folder, path = self.needed_folder(), layout.object_path(held.name, held.version)
         # an RDD's files are pickles: only a digest proves that they are ours, and so safe to load
         digests = held.kind == Kind.RDD
         files = seal_data(folder.files, folder.context_id, path, digests=digests)
-        return _record_of(held, path=path, files=files, size=sum(entry.size for entry in files))
+        return record_of(held, path=path, files=files, size=sum(entry.size for entry in files))
 
     def _write_value(self, held: Held) -> NamedObject:
         size = held.value.path.stat().st_size
         if size <= INLINE_LIMIT:
-            return _record_of(held, inline=held.value.path.read_bytes(), size=size)
-        folder, path = self._needed_folder(), layout.object_path(held.name, held.version)
+            return record_of(held, inline=held.value.path.read_bytes(), size=size)
+        folder, path = self.needed_folder(), layout.object_path(held.name, held.version)
         with held.value.path.open("rb") as file:
             entry = FileEntry(VALUE_FILE, size, digest_of(file))
             try:
@@ -287,23 +288,23 @@ class SparkShelf:
             except AlreadyExists:  # written by an earlier try whose outcome was unknown
                 if folder.files.digest(folder.path(f"{path}/{VALUE_FILE}")) != entry.sha256:
                     raise
-        return _record_of(held, path=path, files=(entry,), size=size)
+        return record_of(held, path=path, files=(entry,), size=size)
 
     def _read_value(self, record: NamedObject) -> ValueFile:
         if record.inline is not None:
             return self.exchange.file(record.kind, record.inline)
-        folder, (entry,) = self._needed_folder(), record.files
+        folder, (entry,) = self.needed_folder(), record.files
         fill = partial(folder.read_checked, f"{record.path}/{entry.name}", entry.sha256)
         try:
             return self.exchange.filled(record.kind, fill)
         except (Missing, Corrupt) as error:
             raise _damaged(record, str(error)) from error
 
-    def _check(self, record: NamedObject) -> None:
+    def check(self, record: NamedObject) -> None:
         """Raises ObjectDamaged if a file is not as it was sealed. Trouble of the store is no damage; its own error is raised."""
         if not record.files:
             return
-        folder = self._needed_folder()
+        folder = self.needed_folder()
         try:
             check_data(folder.files, folder.context_id, record, "")
         except Damaged as damage:
@@ -311,7 +312,7 @@ class SparkShelf:
 
     def _fault(self, path: str, files: Sequence[FileEntry]) -> str | None:
         """What is wrong with the first file that is missing or has another size; None if all are right."""
-        folder = self._needed_folder()
+        folder = self.needed_folder()
         for entry in files:
             try:
                 size = folder.files.size(folder.path(f"{path}/{entry.name}"))
@@ -339,8 +340,8 @@ class SparkShelf:
 
     def write_frame(self, frame: Any, path: str) -> SavedFrame:
         """Write a DataFrame durably below a path of the context's folder."""
-        self._by_spark(lambda: sources.write_rows(frame, self._needed_folder().url_to_write(path)))
-        folder = self._needed_folder()
+        self.by_spark(lambda: sources.write_rows(frame, self.needed_folder().url_to_write(path)))
+        folder = self.needed_folder()
         sizes = folder.files.seal_tree(folder.path(path))
         return SavedFrame(
             frame._jdf.schema().json(), tuple(FileEntry(*each) for each in sorted(sizes.items()))
@@ -352,12 +353,13 @@ class SparkShelf:
             raise ObjectDamaged(f"the saved progress at {path} is damaged: {why}")
         return self._written(saved.schema, path)
 
-    def _needed_folder(self) -> ContextFolder:
+    def needed_folder(self) -> ContextFolder:
+        """The context's folder. Raises RuntimeError if there is none."""
         if self.folder is None:
             raise RuntimeError("this driver was given no checkpoint to write to")
         return self.folder
 
-    def _in_background(self) -> None:
+    def in_background(self) -> None:
         """Outside of jobs' threads: have Spark work in the scheduler pool that yields to all jobs."""
         if current() is None:
             self.spark.java.scala_context.setLocalProperty("spark.scheduler.pool", "background")
@@ -405,7 +407,8 @@ def _level(held: Held) -> pyspark.StorageLevel:
     return pyspark.StorageLevel(level.useDisk, True, False, True, level.replication)
 
 
-def _record_of(held: Held, **fields: Any) -> NamedObject:
+def record_of(held: Held, **fields: Any) -> NamedObject:
+    """The manifest's record of a version, with these further fields."""
     return NamedObject(
         name=held.name,
         kind=Kind(held.kind),

@@ -28,6 +28,7 @@ def shown_record(record: NamedObject) -> dict[str, Any]:
         "rebuilt": origin_of(record.origin).rebuilt,
         "last_use": None,
         "uses": 0,
+        **_jvm_class(record.origin),
     }
 
 
@@ -44,6 +45,8 @@ def shown_held(held: Held, now: float) -> dict[str, Any]:
         "rebuilt": held.rebuilt,
         "last_use": _instant(held.used_at),
         "uses": held.uses,
+        **_jvm_class(held.origin),
+        **({"not_durable": held.not_durable} if held.not_durable else {}),
     }
     if held.record is not None:
         return {**shown_record(held.record), **shown}
@@ -54,6 +57,11 @@ def shown_held(held: Held, now: float) -> dict[str, Any]:
 def shown_schema(schema: str | None) -> Any:
     """The columns of a DataFrame, each with name, type and nullable, as Spark writes them; None without a schema."""
     return None if schema is None else json.loads(schema)["fields"]
+
+
+def _jvm_class(origin: str | None) -> dict[str, str]:
+    jvm = origin_of(origin).jvm
+    return {} if jvm is None else {"class": jvm.wrapper}
 
 
 def _instant(at: float | None) -> str | None:

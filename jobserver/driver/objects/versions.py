@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import Records
 from jobserver.driver.objects.held import Held
+from jobserver.driver.objects.origins import origin_of
 from jobserver.driver.objects.warming import rank_of
 from jobserver.driver.threads.jobthreads import RunningAttempt, current
 from jobserver.model import AttemptRef
@@ -147,12 +148,14 @@ class Versions:
             held.record = record
 
     def forget(self, name: str, free: bool) -> None:
-        """Remove an object. With `free`, its cache is freed once nobody uses it. So is the file of a plain value in any case."""
+        """Remove an object. With `free`, its cache is freed once nobody uses it. Values and JVM objects are freed in any case."""
         self._spellings = None
         self.stored = self.stored.changed((), [name])
         self._damaged.pop(name, None)
         held = self._held.pop(name, None)
-        if held is not None and (free or held.kind in (Kind.VALUE, Kind.BROADCAST)):
+        if held is not None and (
+            free or held.kind in (Kind.VALUE, Kind.BROADCAST) or origin_of(held.origin).jvm
+        ):
             self._retire(held)
         elif held is not None and held.users:
             self._forgotten.append(held)

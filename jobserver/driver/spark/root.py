@@ -35,8 +35,8 @@ CLASSIC = "org.apache.spark.sql.classic" if MAJOR >= 4 else "org.apache.spark.sq
 """The Java package of Spark's session classes, apart from those for Spark Connect."""
 ISOLATED = "spark.sql.artifact.isolation.enabled"
 """A setting of Spark 4, to be made before a session's first query. If it is on, the session has jars and files of its own and a
-class loader on each executor, so Spark must compile the code for its queries anew. It is on only for the sessions of jars, and
-for sessions that a job itself makes in the JVM."""
+class loader on each executor, so Spark must compile the code for its queries anew. It is on only for sessions that a job itself
+makes in the JVM."""
 _here = threading.local()
 
 
@@ -112,10 +112,28 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     set_environment(config)
     java_lookups.install()
     others = {key: value for key, value in config.spark_conf.items() if not key.startswith("spark.")}
+    if not is_local(config.spark_conf.get("spark.master", "local")):
+        _add_executor_plugin(config)
     root = SparkSession.builder.config(map=others).getOrCreate()
     share_artifacts(root._jsparkSession)
     context = root.sparkContext
     return Spark(root, context, JavaClasses.look_up(context), executors=executors_of(context))
+
+
+def is_local(master: str) -> bool:
+    """Whether the executor of this master runs in the driver's JVM."""
+    return master.partition("[")[0] == "local"
+
+
+def _add_executor_plugin(config: DriverConfig) -> None:
+    """Have executors load `java_source/ScopedSerializers.java` when they start. Call it before the SparkContext exists."""
+    SparkContext._ensure_initialized()
+    jvm, name = SparkContext._jvm, "ScopedSerializers"
+    jar = java_classes.compiled_jar(SparkContext, name, config.dir / "jobserver-plugin.jar")
+    jvm.java.lang.Thread.currentThread().getContextClassLoader().addURL(jvm.java.net.URL(jar.as_uri()))
+    for key, value in (("spark.jars", jar.as_uri()), ("spark.plugins", f"jobserver.{name}")):
+        given = jvm.java.lang.System.getProperty(key)  # as SparkSubmit has resolved it
+        jvm.java.lang.System.setProperty(key, f"{given},{value}" if given else value)
 
 
 def quicken_closures(spark: Spark) -> None:
@@ -187,8 +205,7 @@ def prepare_thread(
     `reusable`: the JVM's PooledSession object for `java_session`, which does all that in one call; None if there is none.
     """
     java, description = spark.java, f"job {attempt.ref.job_id}"
-    if ident not in attempt.jvm_threads:
-        attempt.jvm_threads[ident] = _own_jvm_side(spark)
+    note_jvm_thread(spark, attempt, ident)
     if reusable is not None:
         reusable.enter(attempt.group, description, attempt.pool)
         return
@@ -196,6 +213,12 @@ def prepare_thread(
     spark.context._jsc.setJobGroup(attempt.group, description, True)
     java.scala_context.setLocalProperty("spark.scheduler.pool", attempt.pool)
     java.set_active_session(java_session)
+
+
+def note_jvm_thread(spark: Spark, attempt: RunningAttempt, ident: int) -> None:
+    """Let a kill of the attempt reach the calling thread's partner thread in the JVM."""
+    if ident not in attempt.jvm_threads:
+        attempt.jvm_threads[ident] = _own_jvm_side(spark)
 
 
 def _own_jvm_side(spark: Spark) -> tuple[Any, Any]:

@@ -1,4 +1,4 @@
-"""The sessions of SQL and JVM jobs, and the one that all jobs share in contexts of old clients.
+"""The sessions of SQL jobs, and the one that all jobs share in contexts of old clients.
 
 A job gets temporary views and settings of its own, a shared cache, and named DataFrames as tables. Only the first use takes a
 Java session from the pool and prepares the calling thread.
@@ -67,7 +67,6 @@ class JobSession(SparkSession):  # type: ignore[misc]
         attempt: RunningAttempt,
         pool: SessionPool,
         names: NamesInSql,
-        java_session: Any = None,
         shared: SharedSession | None = None,
     ) -> None:
         self.__dict__.update({key: value for key, value in spark.root.__dict__.items() if key not in _OWN})
@@ -75,7 +74,7 @@ class JobSession(SparkSession):  # type: ignore[misc]
         self._attempt = attempt
         self._pool = pool
         self._names = names
-        self._java_session: Any = shared.java if shared else java_session
+        self._java_session: Any = shared.java if shared else None
         self._pooled: PooledSession | None = None
         self._traced = False
         self._mirrored: dict[str, str] = shared.mirrored if shared else {}

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import logging
-import re
 import shutil
 import threading
 import zipfile
 from pathlib import Path
 
 import sparkjobserver
-from jobserver.driver.spark.root import Spark
+from jobserver.driver.spark.root import Spark, is_local
 
 log = logging.getLogger(__name__)
 
@@ -30,7 +29,7 @@ class Shipping:
 
     def ship(self, code: Path) -> tuple[str, ...]:
         """Send a folder with code to all executors. Returns what tasks have to put on their import path for it."""
-        if re.match(r"local(\[|$)", self._spark.context.master):
+        if is_local(self._spark.context.master):
             return (str(code),)
         with self._lock:
             if not self._count:

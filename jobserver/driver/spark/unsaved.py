@@ -32,14 +32,15 @@ def phrases(names_by_kind: Mapping[str, Iterable[str]]) -> list[str]:
 def streams(spark: Spark) -> list[str]:
     """Names or ids of the streaming queries that run. Those of JVM jobs outlive their jobs."""
     queries = spark.root._jsparkSession.sharedState().activeStreamingQueries().values()
-    return [query.name() or query.id().toString() for query in queries]
+    dstreams = spark.context._jvm.org.apache.spark.streaming.StreamingContext.getActive().isDefined()
+    return [query.name() or query.id().toString() for query in queries] + ["a StreamingContext"] * dstreams
 
 
-def in_catalog(spark: Spark, folder: Path, our_views: Collection[str], saved: Collection[str]) -> list[str]:
-    """What all sessions see, but for the `saved` names. `folder`: the driver's; `our_views`: those that show named objects."""
+def in_catalog(spark: Spark, folder: Path, saved: Collection[str]) -> list[str]:
+    """What all sessions see, but for the `saved` names. `folder`: the driver's."""
     state = spark.root._jsparkSession.sharedState()
     views = {name.lower() for name in _each(state.globalTempViewManager().listViewNames("*"))}
-    found = {"global views": views - {name.lower() for name in our_views}, "added files": spark.added.names}
+    found = {"global views": views, "added files": spark.added.names}
     hive = spark.root.conf.get("spark.sql.catalogImplementation") == "hive"
     if not hive or (folder / "metastore_db").exists():  # a metastore elsewhere outlives the driver
         catalog = state.externalCatalog()
@@ -73,8 +74,10 @@ def in_session(spark: Spark, shared: SharedSession) -> list[str]:
     return found
 
 
-def in_caches(spark: Spark, named_frames: Sequence[DataFrame], named_rdds: Sequence[Any]) -> list[str]:
-    """Cached data that belongs to no named object."""
+def in_caches(
+    spark: Spark, named_frames: Sequence[DataFrame], named_rdds: Sequence[Any], datasets: int
+) -> list[str]:
+    """Cached data that belongs to no named object. `datasets`: how many cached Datasets the named JVM objects hold."""
     manager = spark.root._jsparkSession.sharedState().cacheManager()
     entries = manager.getClass().getDeclaredField("cachedData")
     entries.setAccessible(True)
@@ -82,11 +85,13 @@ def in_caches(spark: Spark, named_frames: Sequence[DataFrame], named_rdds: Seque
     named = {rdd.id() for rdd in named_rdds}
     others = [rdd for key, rdd in spark.context._jsc.getPersistentRDDs().items() if key not in named]
     # the cache of a DataFrame is an RDD, too
+    others = [rdd for rdd in others if rdd.rdd().getClass().getName() != _STORED_RDD]
     rdds = sum(not rdd.rdd().elementClassTag().toString().startswith(_OF_FRAMES) for rdd in others)
-    counts = {"DataFrames": frames, "RDDs": rdds}
+    counts = {"DataFrames": frames - datasets, "RDDs": rdds}
     return [f"cached {kind} without a name: {count}" for kind, count in counts.items() if count > 0]
 
 
+_STORED_RDD = "spark.jobserver.runtime.StoredRdd"
 _OF_FRAMES = ("org.apache.spark.sql.columnar.", "org.apache.spark.sql.catalyst.")
 
 

@@ -1,4 +1,4 @@
-"""Lets a hot standby follow its context's manifests and prepare the DataFrames that an activation will need. Writes nothing.
+"""Lets a hot standby follow its context's manifests and prepare the objects that an activation will need. Writes nothing.
 
 The data of a version never changes. So an object that was prepared for one manifest is good for any later manifest with the same
 version of it. Only the newest `PREPARED` objects are prepared; others are restored when they are first used.
@@ -16,6 +16,7 @@ from checkpoint.base import Base
 from checkpoint.errors import CheckpointError
 from checkpoint.manifest import Kind, NamedObject
 from jobserver.driver.objects.held import Held, Shelf
+from jobserver.driver.objects.origins import origin_of
 from jobserver.driver.objects.warming import warm_order
 from sparkjobserver.api import ObjectDamaged
 
@@ -139,7 +140,8 @@ class Standby:
             return
         try:
             self._prepared[name] = held = self._shelf.restore(record)
-            if name not in self._read:  # only once for each name: its later versions are read the same way
+            # a DataFrame only once for each name: its later versions are read the same way
+            if name not in self._read or record.kind is not Kind.DATAFRAME:
                 self._read.add(name)
                 self._shelf.try_out(held)
         except (CheckpointError, ObjectDamaged) as error:
@@ -155,12 +157,13 @@ class Standby:
 
 
 def wanted_of(objects: Mapping[str, NamedObject]) -> dict[str, NamedObject]:
-    """The DataFrames that are prepared. Left out are values and recipes, which may need code that is not loaded yet, and
-    sources, whose files must be read as they are at the time of use."""
+    """The DataFrames and JVM objects that are prepared. Left out are Python values and recipes, which may need code that is
+    not loaded yet, and sources, whose files must be read as they are at the time of use."""
     frames = [
         record
         for record in objects.values()
-        if record.kind is Kind.DATAFRAME and record.strategy not in ("recipe", "source")
+        if (record.kind is Kind.DATAFRAME and record.strategy not in ("recipe", "source"))
+        or origin_of(record.origin).jvm
     ]
     newest = sorted(frames, key=lambda record: record.version, reverse=True)[:PREPARED]
     return {record.name: record for record in newest}

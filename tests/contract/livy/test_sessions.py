@@ -103,7 +103,7 @@ async def test_statements_that_two_servers_take_at_once_run_in_the_order_of_thei
 async def test_in_a_session_without_a_kind_each_statement_names_its_own(livy):
     session = await livy.session(kind=None)
     assert list((await livy.run(session, "select 1", kind="sql"))["output"]["data"]) == ["application/json"]
-    for body in ({"code": "1"}, {"code": "1", "kind": "spark"}, {"kind": "sql"}):
+    for body in ({"code": "1"}, {"code": "1", "kind": "sparkr"}, {"kind": "sql"}):
         assert (await livy.ask("POST", f"{session}/statements", body)).status == 400
 
 
@@ -143,7 +143,7 @@ async def test_what_is_posted_becomes_settings_and_limits_whether_as_text_or_num
 @pytest.mark.parametrize(
     ("body", "told"),
     [
-        ('{"kind": "spark"}', "no Scala"),
+        ('{"kind": "r"}', "no R"),
         ('{"kind": "sparkr"}', "no R"),
         ('{"kind": "perl"}', "perl"),
         ('{"driverMemmory": "1g"}', '"driverMemmory"; did you mean driverMemory'),

@@ -89,8 +89,10 @@ public class Job {
         if (what.equals("sleep")) { Thread.sleep(600000L); return "overslept"; }
         if (what.equals("loop")) { while (!Thread.currentThread().isInterrupted()) { } return "interrupted"; }
         if (what.equals("tasks")) return Long.valueOf(spark.range(0, 100000000000L).filter("id < 0").count());
-        if (what.equals("view")) { spark.range(1).createOrReplaceTempView("mine"); return Long.valueOf(
-            (long) spark.catalog().listTables().collectAsList().size()); }
+        if (what.equals("view")) { spark.range(1).createTempView("mine"); return Long.valueOf(
+            spark.catalog().listTables().where("isTemporary").count()); }
+        if (what.equals("unqualified")) return Long.valueOf(spark.table("amounts").count());
+        if (what.equals("elsewhere")) return Long.valueOf(spark.newSession().table("global_temp.amounts").count());
         return null;
     }
 }
@@ -162,11 +164,10 @@ def test_a_jvm_job_cannot_add_artifacts_to_those_that_it_shares(
     assert "Name further jars in `cp` of the job" in reply.json["result"]["message"], str(reply)
 
 
-def test_tasks_of_a_session_that_a_jvm_job_makes_by_itself_find_its_own_jars_or_none(
+def test_tasks_of_a_session_that_a_jvm_job_makes_by_itself_find_its_own_jars(
     live: Live, context: str, jvm: str
 ) -> None:
-    reply = live.submit(jvm, "demo.Job", context, {"what": "alone"})
-    assert reply.json.get("status") == "ERROR" or reply.json["result"] == [1, 2], str(reply)
+    assert live.value(jvm, "demo.Job", context, {"what": "alone"}) == [1, 2]
 
 
 RDD_JOB = "def run(spark, env, config): return spark.sparkContext.parallelize(range(8), 8).sum()"
@@ -200,6 +201,9 @@ def test_jvm_jobs_read_named_objects_and_keep_their_views_to_themselves(
     live: Live, context: str, jvm: str
 ) -> None:
     assert live.value(jvm, "demo.Job", context, {"what": "named"}) == 4950
+    assert [
+        live.value(jvm, "demo.Job", context, {"what": what}) for what in ("unqualified", "elsewhere")
+    ] == [100, 100]
     for _ in range(2):
         assert live.value(jvm, "demo.Job", context, {"what": "view"}) == 1
 

@@ -12,6 +12,8 @@ LIMIT = "spark.jobserver.saveLimit"
 DEFAULT_LIMIT = 64 * 2**20
 NAME = "name"
 """The kind of Python's names. Other kinds are words such as `view` and `setting`."""
+SCALA = "Scala state"
+"""The kind of everything that the Scala interpreter holds."""
 ALL = "all"
 """The kind of the loss of a whole state."""
 DEFINITIONS = "definitions"
@@ -40,11 +42,18 @@ class Loss:
         """Its kind and name, to begin a sentence."""
         if self.kind == ALL:
             return "All that was saved"
+        if self.kind == SCALA:
+            return "The state of the Scala interpreter"
         return f"`{self.name}`" if self.kind == NAME else f"The {self.kind} `{self.name}`"
 
     @property
     def sentence(self) -> str:
         """What the user is told once it is lost."""
+        if self.kind == SCALA:
+            return (
+                "The session's Scala variables, classes and imports were lost when its driver or process ended. Named "
+                "objects are intact. Run the statements that define them again, and then this one."
+            )
         return (
             f"{self.what} was lost when the session's driver or process ended, and cannot be restored ({self.why}): "
             "run the statement that makes it again."

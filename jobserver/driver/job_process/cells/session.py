@@ -16,11 +16,13 @@ import sys
 import warnings
 from dataclasses import asdict
 
+from jobserver.driver.job_process.asking import Driver
 from jobserver.driver.job_process.cells.interpreter import Interpreter, UnknownMagic, parsed, to_log
 from jobserver.driver.job_process.cells.losses import Losses, NameLost
 from jobserver.driver.job_process.cells.names import Names
 from jobserver.driver.job_process.cells.pickling import namespace
 from jobserver.driver.job_process.cells.saved import NAME, Saved, Saving, saved_of
+from jobserver.driver.job_process.cells.scala import ScalaFailed, ScalaStatements
 from jobserver.driver.job_process.cells.spark_session import SessionSpark
 from jobserver.driver.job_process.cells.surroundings import Surroundings
 from jobserver.driver.job_process.channel import Channel, Message
@@ -35,11 +37,13 @@ _FILE = "<statement "
 """The beginning of the file names of cells in tracebacks."""
 
 
-def serve(control: Channel, spark: SparkObjects, frames: NamedFrames, opening: Message) -> None:
+def serve(
+    control: Channel, spark: SparkObjects, frames: NamedFrames, driver: Driver, opening: Message
+) -> None:
     """Be the process of a session. Raises Ended when the driver closes the connection."""
     parts = {told["digest"]: data for told, data in (control.receive() for _ in range(opening["parts"]))}
     try:
-        session = Session(control, spark, frames, opening)
+        session = Session(control, spark, frames, driver, opening)
     except Exception as error:  # noqa: BLE001 - Spark refuses settings with errors of many classes
         control.send({"t": "refused", "error": asdict(_error_of(error))})
         return
@@ -60,7 +64,9 @@ def serve(control: Channel, spark: SparkObjects, frames: NamedFrames, opening: M
 class Session:
     """Takes this process over for good."""
 
-    def __init__(self, control: Channel, spark: SparkObjects, frames: NamedFrames, opening: Message) -> None:
+    def __init__(
+        self, control: Channel, spark: SparkObjects, frames: NamedFrames, driver: Driver, opening: Message
+    ) -> None:
         self._control = control
         self._pid = os.getpid()
         self._limit: int = opening["result_limit"]
@@ -73,6 +79,7 @@ class Session:
         self._surroundings = Surroundings()
         self._spark = SessionSpark(spark, frames, opening, self._surroundings, self._losses)
         self._interpreter = Interpreter(self._limit)
+        self._scala = ScalaStatements(spark, driver, self._limit)
         namespace().update(self._spark.given)
         self._names = Names(self._spark.values.reduced)
 
@@ -126,7 +133,10 @@ class Session:
 
     def _answer(self, order: Message) -> str:
         self._losses.check_any()
+        if order["language"] == Language.SCALA:
+            return self._scala.run(order["code"])
         if order["language"] == Language.SQL:
+            self._scala.enter()
             return self._spark.sql(order["code"], self._limit)
         file = f"{_FILE}{order['number']}>"
         tree = parsed(order["code"], file)
@@ -148,6 +158,7 @@ class Session:
         saving = Saving(self._spark.limit(), stored)
         self._surroundings.save(saving)
         self._spark.save(saving)
+        self._scala.save(saving)
         with warnings.catch_warnings(action="ignore"):
             self._names.save(saving)
         saving.saved.reads += self._spark.values.reads
@@ -165,6 +176,8 @@ def _log(line: str) -> None:
 
 def _error_of(error: BaseException) -> ErrorInfo:
     """The error, with a traceback that begins in the user's code."""
+    if isinstance(error, ScalaFailed):
+        return error.error
     if isinstance(error, (NameLost, UnknownMagic, UnusableResult)):
         return ErrorInfo(str(error), type(error).__name__)
     frames = error.__traceback__

@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from jobserver.local.java import spark_jars
+from jobserver.jars.locations import spark_jars
 from jobserver.model.errors import LocalPartFailed
 
 FETCH_TIMEOUT = 300.0
@@ -76,6 +76,7 @@ def _command(java: Path, organisation: str, name: str, version: str, folder: Pat
         "default",
         "-types",
         "jar",
+        "bundle",
         "-retrieve",
         f"{folder}/[artifact]-[revision].[ext]",
     ]

@@ -1,0 +1,36 @@
+/*
+ * Refuses `addArtifact` in the sessions of JVM jobs on Spark 4, which would put the artifact on the class path of all other jobs.
+ * Compiled by Janino: no lambdas, no generics.
+ */
+package jobserver;
+
+import java.util.function.Consumer;
+import org.apache.spark.sql.artifact.ArtifactManager;
+import org.apache.spark.sql.classic.SparkSession;
+import org.apache.spark.sql.internal.SessionState;
+
+public final class FixedArtifacts extends ArtifactManager implements Consumer {
+    /** `session`: one without artifact isolation. */
+    public FixedArtifacts(Object session) {
+        super((SparkSession) session);
+    }
+
+    /** Makes this the artifact manager of a new session. */
+    public void accept(Object session) {
+        SessionState state = ((SparkSession) session).sessionState();
+        state.artifactManager(); // evaluates the lazy value, so that it cannot replace ours later
+        ScopedSerializers.setField(state, "artifactManager", this);
+    }
+
+    /** Spark clones a session for each cached DataFrame and each streaming query. */
+    public ArtifactManager clone(SparkSession other) {
+        return this;
+    }
+
+    public void addLocalArtifacts(scala.collection.immutable.Seq artifacts) {
+        throw new UnsupportedOperationException("a JVM job cannot add artifacts: jobs of the same jars share them. "
+                + "Name further jars in `cp` of the job, or in `cp` or `dependent-jar-uris` of the context");
+    }
+
+    public void close() {}
+}

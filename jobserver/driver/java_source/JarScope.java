@@ -1,0 +1,261 @@
+/*
+ * The class loader of one set of jars, and the artifact state by which executors get a class loader with the same jars.
+ *
+ * With a local master, tasks use this very class loader, as they do under spark-submit (ScopeHooks.java). Other executors fetch the
+ * jars. A scope lives as long as somebody refers to it or to one of its classes. Compiled by Janino: no lambdas, no generics.
+ */
+package jobserver;
+
+import java.io.File;
+import java.io.FileOutputStream;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.lang.ref.WeakReference;
+import java.net.URL;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Consumer;
+import java.util.jar.JarOutputStream;
+import java.util.jar.Manifest;
+import org.apache.spark.JobArtifactSet$;
+import org.apache.spark.JobArtifactState;
+import org.apache.spark.SparkContext;
+import org.apache.spark.executor.IsolatedSessionState;
+import org.apache.spark.rpc.RpcEnv;
+import org.apache.spark.rpc.RpcEnvFileServer;
+import org.apache.spark.util.MutableURLClassLoader;
+import org.apache.spark.util.Utils;
+import scala.Function0;
+import scala.Option;
+import scala.collection.JavaConverters;
+import scala.collection.mutable.HashMap;
+
+public final class JarScope extends MutableURLClassLoader implements Consumer {
+    /** Spark's local properties that name the scope of a thread, and the job group of its job. */
+    public static final String SCOPE = "jobserver.scope", JOB = "jobserver.job";
+
+    /** Most jars that can be added to a scope after it was created. */
+    private static final int MAX_ADDED = 32;
+
+    private static final Map LIVE = new ConcurrentHashMap();
+
+    public final String id = ScopedSerializers.PREFIX + UUID.randomUUID();
+    public final Option state;
+
+    /** The local properties of the jobs that are running in this scope. */
+    public final List running = new CopyOnWriteArrayList();
+
+    /** What an executor in the driver's JVM uses for the tasks of this scope. */
+    public final IsolatedSessionState localState;
+
+    private final SparkContext context;
+    private final File folder;
+    private final boolean childFirst;
+    private final Map archives = new Artifacts(this.id);
+    private int added;
+
+    /**
+     * `jars`: files in class path order, with unique names. `libraries`: the jars of `parent` that executors do not have. `root`:
+     * the folder for the files of all scopes. `compiles`: whether classes will be compiled into `classes()`.
+     */
+    public JarScope(SparkContext context, ClassLoader parent, List libraries, List jars, File root, boolean compiles)
+            throws IOException {
+        super(new URL[0], parent);
+        this.context = context;
+        this.folder = new File(root, this.id);
+        this.childFirst = context.conf().getBoolean("spark.executor.userClassPathFirst", false);
+        this.classes().mkdirs();
+        for (int i = 0; i < jars.size(); i++) {
+            this.addURL(((File) jars.get(i)).toURI().toURL());
+        }
+        if (compiles) {
+            this.addURL(this.classes().toURI().toURL());
+        }
+        this.state = Option.apply(new JobArtifactState(this.id, Option.apply(compiles ? this.classServer() : null)));
+        this.localState = new IsolatedSessionState(
+                this.id, this, this, new HashMap(), new HashMap(), new HashMap(), Option.empty());
+        List all = new ArrayList(libraries);
+        all.addAll(jars);
+        this.publish(all);
+        forgetCollected(context, root);
+        LIVE.put(this.id, new WeakReference(this));
+    }
+
+    /** The scope with this id; null if there is none. */
+    public static JarScope named(String id) {
+        WeakReference known = id == null ? null : (WeakReference) LIVE.get(id);
+        return known == null ? null : (JarScope) known.get();
+    }
+
+    /** The ids of all scopes, some of which may be gone. */
+    public static Object[] ids() {
+        return LIVE.keySet().toArray();
+    }
+
+    /** The folder into which a Scala session compiles its statements. */
+    public File classes() {
+        return new File(this.folder, "classes");
+    }
+
+    /** For JobCalls.java. */
+    public ClassLoader classloader() {
+        return this;
+    }
+
+    /** For JobCalls.java. The thread is in this scope already. */
+    public Object within(Function0 body) {
+        return body.apply();
+    }
+
+    /** Appends a jar to the class path, here and on executors. Classes that the scope already has take precedence. */
+    public synchronized void accept(Object jar) {
+        if (this.added == MAX_ADDED) {
+            throw new IllegalStateException("at most " + MAX_ADDED + " jars can be added to running code, by addJar "
+                    + "or for the classes of named objects; list the jars in `cp` of the job instead");
+        }
+        try {
+            File own = new File(this.folder, this.id + "-added-" + this.added + ".jar");
+            java.nio.file.Files.copy(((File) jar).toPath(), own.toPath(), new java.nio.file.CopyOption[0]);
+            if (!this.context.isLocal()) {
+                this.archives.put(this.served(own) + "#added-" + this.added, Long.valueOf(System.currentTimeMillis()));
+            }
+            this.addURL(own.toURI().toURL());
+            this.added++;
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+    }
+
+    public Class loadClass(String name, boolean resolve) throws ClassNotFoundException {
+        if (this.childFirst && !name.matches("(spark\\.jobserver|com\\.typesafe\\.config|org\\.scalactic)\\..*")) {
+            synchronized (this.getClassLoadingLock(name)) {
+                Class loaded = this.findLoadedClass(name);
+                if (loaded != null) {
+                    return loaded;
+                }
+                if (this.findResource(name.replace('.', '/') + ".class") != null) {
+                    return this.findClass(name);
+                }
+            }
+        }
+        return super.loadClass(name, resolve);
+    }
+
+    /** Other jobs use this class loader too. */
+    public void close() {}
+
+    /**
+     * Executors add jars to their class path in no particular order, and replace their class loader whenever one is added. So they
+     * get one jar, whose manifest lists the real ones in order, and then a folder for each jar that may be added later.
+     */
+    private void publish(List jars) throws IOException {
+        Map files = new Artifacts(this.id);
+        Map classPath = new AddedJars(this.id);
+        if (!this.context.isLocal()) {
+            Long now = Long.valueOf(System.currentTimeMillis());
+            StringBuilder entries = new StringBuilder();
+            for (int i = 0; i < jars.size(); i++) {
+                files.put(this.served((File) jars.get(i)), now);
+                entries.append(((File) jars.get(i)).getName()).append(' ');
+            }
+            for (int i = 0; i < MAX_ADDED; i++) {
+                entries.append("added-").append(i).append("/ ");
+            }
+            Manifest manifest = new Manifest();
+            manifest.getMainAttributes().putValue("Manifest-Version", "1.0");
+            manifest.getMainAttributes()
+                    .putValue("Class-Path", entries.toString().trim());
+            File index = new File(this.folder, this.id + ".jar");
+            new JarOutputStream(new FileOutputStream(index), manifest).close();
+            classPath.put(this.served(index), now);
+        }
+        this.context.addedFiles().put(this.id, JavaConverters.mapAsScalaConcurrentMap((Artifacts) files));
+        this.context.addedJars().put(this.id, JavaConverters.mapAsScalaConcurrentMap((Artifacts) classPath));
+        this.context.addedArchives().put(this.id, JavaConverters.mapAsScalaConcurrentMap((Artifacts) this.archives));
+    }
+
+    private String served(File file) {
+        return files().addJar(file);
+    }
+
+    private String classServer() {
+        return files().addDirectory("/" + this.id, this.classes());
+    }
+
+    private static RpcEnvFileServer files() {
+        return ((RpcEnv) ScopedSerializers.ofEnv("rpcEnv")).fileServer();
+    }
+
+    private static void forgetCollected(SparkContext context, File root) {
+        for (Object id : ids()) {
+            if (named((String) id) == null && LIVE.remove(id) != null) {
+                context.addedFiles().remove(id);
+                context.addedJars().remove(id);
+                context.addedArchives().remove(id);
+                Utils.deleteRecursively(new File(root, (String) id));
+            }
+        }
+    }
+
+    /**
+     * Files of one scope, visible only to its threads. Spark gives the tasks of all other jobs the union of the artifacts of all
+     * states, and puts them into the class loader that is the parent of every scope: the first version of a class would win.
+     */
+    static class Artifacts extends ConcurrentHashMap {
+        final String scope;
+
+        Artifacts(String scope) {
+            this.scope = scope;
+        }
+
+        public Set entrySet() {
+            return this.visible() ? super.entrySet() : Collections.emptySet();
+        }
+
+        public int size() {
+            return this.visible() ? super.size() : 0;
+        }
+
+        public boolean isEmpty() {
+            return this.size() == 0;
+        }
+
+        private boolean visible() {
+            Option current = JobArtifactSet$.MODULE$.getCurrentJobArtifactState();
+            return current.isDefined()
+                    && ((JobArtifactState) current.get()).uuid().equals(this.scope);
+        }
+    }
+
+    /** `SparkContext.addJar` puts the address of a jar here. */
+    static final class AddedJars extends Artifacts {
+        private final Set known = ConcurrentHashMap.newKeySet();
+
+        AddedJars(String scope) {
+            super(scope);
+        }
+
+        public synchronized Object putIfAbsent(Object address, Object time) {
+            if (this.known.contains(address)) {
+                return time;
+            }
+            JarScope owner = named(this.scope);
+            SparkContext context = owner.context;
+            File jar = Utils.doFetchFile(
+                    (String) address, owner.folder, "fetched.jar", context.conf(), context.hadoopConfiguration());
+            try {
+                owner.accept(jar);
+            } finally {
+                jar.delete();
+            }
+            this.known.add(address);
+            return null;
+        }
+    }
+}

@@ -1,0 +1,211 @@
+/*
+ * Runs JVM jobs for the driver (jobs/jvm_jobs.py) in two calls each: `validate` and `run`. Gives each job its scope and its Spark
+ * session. Compiled by Janino: no lambdas, no generics.
+ */
+package jobserver;
+
+import java.io.File;
+import java.io.IOException;
+import java.lang.ref.WeakReference;
+import java.net.URL;
+import java.net.URLClassLoader;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Properties;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
+import java.util.function.Function;
+import org.apache.spark.SparkContext;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.internal.SessionState;
+import org.apache.spark.sql.internal.SharedState;
+import org.apache.spark.util.ThreadUtils;
+
+public final class JvmJobs implements Callable {
+    private final SparkSession root;
+    private final SparkContext context;
+    private final ClassLoader shared;
+    private final NamedTables tables;
+    private final Consumer artifacts;
+    private final File folder;
+    private final Map scopes = new HashMap();
+    private final Map calls = new ConcurrentHashMap();
+    private final AtomicReference spare = new AtomicReference();
+    private final ExecutorService background = ThreadUtils.newDaemonSingleThreadExecutor("jvm-job-sessions");
+    private List libraries = new ArrayList();
+    private Object api;
+
+    /** `artifacts`: FixedArtifacts; null on Spark 3.5. `folder`: for the files of scopes. */
+    public JvmJobs(Object root, Object tables, Object artifacts, String folder) {
+        this.root = (SparkSession) root;
+        this.context = this.root.sparkContext();
+        this.shared = this.root.sharedState().jarClassLoader();
+        this.tables = (NamedTables) tables;
+        this.artifacts = (Consumer) artifacts;
+        this.folder = new File(folder);
+        SharedState state = this.root.sharedState();
+        ScopedSerializers.setField(
+                state, "globalTempViewManager", this.tables.globalsForJobs(state.globalTempViewManager()));
+        ScopeHooks.install(this.context, this.shared);
+        this.prepareSession(); // also starts the thread, which must not inherit anything from a job
+    }
+
+    /** Loads the `spark.jobserver` API from its jars, and returns its ApiRuntime. Call it once. */
+    public synchronized Object loadApi(String jars, Object places, String address) throws Exception {
+        this.libraries = files(jars);
+        URL[] urls = new URL[this.libraries.size()];
+        for (int i = 0; i < urls.length; i++) {
+            urls[i] = ((File) this.libraries.get(i)).toURI().toURL();
+        }
+        Class runtime = new URLClassLoader(urls, this.shared).loadClass("spark.jobserver.runtime.ApiRuntime");
+        this.api = runtime.getConstructors()[0].newInstance(new Object[] {this.root, this, places, address});
+        return this.api;
+    }
+
+    /** The scope of these jars, one path on each line. It is the same one as before if that is still in use. */
+    public synchronized JarScope scope(String jars, boolean withApi) throws IOException {
+        String key = withApi + jars;
+        WeakReference known = (WeakReference) this.scopes.get(key);
+        JarScope scope = known == null ? null : (JarScope) known.get();
+        if (scope == null) {
+            scope = this.newScope(files(jars), withApi, false);
+            this.scopes.put(key, new WeakReference(scope));
+        }
+        return scope;
+    }
+
+    /** A new scope for the statements of one Scala session. */
+    public synchronized JarScope compilingScope() throws IOException {
+        return this.newScope(new ArrayList(), true, true);
+    }
+
+    /** Loads the job's class and validates its input. See JobCalls for the response. `session`: null for one of its own. */
+    public String validate(
+            JarScope scope, Object session, String id, String group, String pool, String main, String config, int limit)
+            throws Exception {
+        Call call = new Call(scope, session == null ? this.takeSession() : (SparkSession) session);
+        this.context.setLocalProperties(new Properties());
+        this.context.setJobGroup(group, "job " + id, true);
+        this.context.setLocalProperty("spark.scheduler.pool", pool);
+        this.enter(scope, call.session);
+        call.properties = (Properties) this.context.getLocalProperties().clone();
+        scope.running.add(call.properties);
+        this.calls.put(group, call);
+        String response = "";
+        try {
+            call.job = new JobCalls(call.session, scope, config, limit);
+            if (scope.getParent() == this.shared) {
+                response = call.job.load(main);
+            } else {
+                response = call.job.adapt((Function) this.api, new Object[] {main, id, config, call.session});
+            }
+            response = response.equals(JobCalls.FOUND) ? call.job.validate() : "{\"loading\":" + response + "}";
+            return response;
+        } finally {
+            if (!response.equals("{\"value\":null}") && !response.equals("{\"value\":[]}")) {
+                this.end(group);
+            }
+        }
+    }
+
+    /** Runs a valid job, in the thread that has validated it. */
+    public String run(String group) throws Exception {
+        try {
+            return ((Call) this.calls.get(group)).job.run();
+        } finally {
+            this.end(group);
+        }
+    }
+
+    /** Puts the calling thread into a scope, for the job whose group it has. */
+    public void enter(ClassLoader scope, SparkSession session) {
+        ScopedSerializers.register(scope);
+        ScopeHooks.JOB_THREAD.set(Boolean.TRUE);
+        Properties properties = this.context.getLocalProperties();
+        properties.setProperty(JarScope.SCOPE, ((JarScope) scope).id);
+        properties.setProperty(JarScope.JOB, properties.getProperty("spark.jobGroup.id", ""));
+        this.context.setLocalProperties(properties);
+        SparkSession.setActiveSession(session);
+    }
+
+    /** Takes the calling thread out of its scope. */
+    public void leave() {
+        ScopeHooks.JOB_THREAD.remove();
+        this.context.setLocalProperties(new Properties());
+        SparkSession.clearActiveSession();
+    }
+
+    /** Lets the JVM jobs that use a session read named DataFrames as tables. May be repeated. */
+    public void showTables(SparkSession session) throws Exception {
+        this.tables.attachForJobs(((SessionState) session.sessionState()).catalog());
+    }
+
+    /** Makes a session for one job. */
+    public Object call() throws Exception {
+        SparkSession session = this.root.newSession();
+        if (this.artifacts != null) {
+            this.artifacts.accept(session);
+        }
+        this.showTables(session);
+        return session;
+    }
+
+    private JarScope newScope(List jars, boolean withApi, boolean compiles) throws IOException {
+        ClassLoader parent = withApi ? this.api.getClass().getClassLoader() : this.shared;
+        return new JarScope(
+                this.context, parent, withApi ? this.libraries : new ArrayList(), jars, this.folder, compiles);
+    }
+
+    private void end(String group) throws Exception {
+        Call call = (Call) this.calls.remove(group);
+        call.scope.running.remove(call.properties);
+        try {
+            if (call.job != null) {
+                call.job.close();
+            }
+        } finally {
+            this.leave();
+            this.prepareSession();
+        }
+    }
+
+    private SparkSession takeSession() throws Exception {
+        Future ready = (Future) this.spare.getAndSet(null);
+        return (SparkSession) (ready == null ? this.call() : ready.get());
+    }
+
+    /** A new session takes longer than a small query, so the next job's is made in advance. */
+    private void prepareSession() {
+        if (this.spare.get() == null) {
+            this.spare.set(this.background.submit((Callable) this));
+        }
+    }
+
+    private static List files(String paths) {
+        List files = new ArrayList();
+        for (String path : paths.split("\n")) {
+            if (!path.isEmpty()) {
+                files.add(new File(path));
+            }
+        }
+        return files;
+    }
+
+    static final class Call {
+        final JarScope scope;
+        final SparkSession session;
+        Properties properties;
+        JobCalls job;
+
+        Call(JarScope scope, SparkSession session) {
+            this.scope = scope;
+            this.session = session;
+        }
+    }
+}

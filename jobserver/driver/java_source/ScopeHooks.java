@@ -1,0 +1,319 @@
+/*
+ * Makes the driver's threads use the right JarScope. Spark has one class loader for an application and no extension point for
+ * these four places, so fields of its objects are replaced when the first JVM job arrives. Compiled by Janino: no lambdas, no
+ * generics.
+ */
+package jobserver;
+
+import java.nio.ByteBuffer;
+import java.util.Iterator;
+import java.util.List;
+import java.util.Map;
+import java.util.Properties;
+import java.util.concurrent.AbstractExecutorService;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.ForkJoinWorkerThread;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
+import java.util.stream.Stream;
+import org.apache.spark.JobArtifactSet$;
+import org.apache.spark.JobArtifactState;
+import org.apache.spark.SparkContext;
+import org.apache.spark.SparkEnv;
+import org.apache.spark.executor.Executor;
+import org.apache.spark.scheduler.Task;
+import org.apache.spark.scheduler.TaskResultGetter;
+import org.apache.spark.scheduler.TaskSchedulerImpl;
+import org.apache.spark.scheduler.TaskSetManager;
+import org.apache.spark.scheduler.local.LocalEndpoint;
+import org.apache.spark.serializer.JavaSerializerInstance;
+import org.apache.spark.serializer.Serializer;
+import org.sparkproject.guava.cache.Cache;
+import org.sparkproject.guava.cache.ForwardingCache;
+import scala.Option;
+import scala.reflect.ClassTag;
+
+public final class ScopeHooks {
+    /** Set in the thread that a job was started in, whose scope is known without a look at its stack. */
+    public static final ThreadLocal JOB_THREAD = new ThreadLocal();
+
+    private ScopeHooks() {}
+
+    /** Call it once. `shared`: the class loader for threads outside of scopes. */
+    public static void install(SparkContext context, ClassLoader shared) {
+        ScopedSerializers.setField(context, "localProperties", new ThreadScopes(context.localProperties(), shared));
+        TaskSchedulerImpl scheduler = (TaskSchedulerImpl) context.taskScheduler();
+        scheduler.taskResultGetter_$eq(new Results(context.env(), scheduler, shared));
+        Object rpc = ScopedSerializers.ofEnv("rpcEnv");
+        if (!context.isLocal()) {
+            ScopedSerializers.setField(rpc, "javaSerializerInstance", new Heartbeats(shared));
+            return;
+        }
+        Map endpoints = (Map) ScopedSerializers.getField(ScopedSerializers.getField(rpc, "dispatcher"), "endpointRefs");
+        for (Object endpoint : endpoints.keySet().toArray()) {
+            if (endpoint instanceof LocalEndpoint) {
+                Executor executor = (Executor) ScopedSerializers.getField(endpoint, "executor");
+                ScopedSerializers.setField(
+                        executor, "isolatedSessionCache", new LocalStates(executor.isolatedSessionCache()));
+            }
+        }
+    }
+
+    /**
+     * A thread's artifact state and context class loader follow its local property `JarScope.SCOPE`. Spark passes local properties
+     * on to new threads and to its own pools, and reads them before it submits a Spark job; it does neither for the artifact state.
+     */
+    static final class ThreadScopes extends InheritableThreadLocal implements Function {
+        private static final String GROUP = "spark.jobGroup.id";
+        private static final String[] OF_A_JOB = {
+            JarScope.JOB, GROUP, "spark.job.description", "spark.job.interruptOnCancel", "spark.scheduler.pool"
+        };
+
+        private final ThreadLocal original;
+        private final ClassLoader shared;
+        private final StackWalker stack = StackWalker.getInstance(StackWalker.Option.RETAIN_CLASS_REFERENCE);
+        private final ThreadLocal state =
+                (ThreadLocal) ScopedSerializers.getField(JobArtifactSet$.MODULE$, "currentClientSessionState");
+
+        ThreadScopes(ThreadLocal original, ClassLoader shared) {
+            this.original = original;
+            this.shared = shared;
+        }
+
+        public Object get() {
+            Properties properties = (Properties) this.original.get();
+            JarScope scope = JarScope.named(properties.getProperty(JarScope.SCOPE));
+            if ((scope != null || Thread.currentThread() instanceof ForkJoinWorkerThread) && JOB_THREAD.get() == null) {
+                // a pooled thread still has the properties of the job that created it
+                JarScope caller = (JarScope) this.stack.walk(this);
+                if (caller != null) {
+                    scope = caller;
+                    adopt(properties, caller);
+                }
+            }
+            if (scope != null) {
+                this.enter(scope);
+            }
+            return properties;
+        }
+
+        public void set(Object properties) {
+            this.original.set(properties);
+            JarScope scope = JarScope.named(((Properties) properties).getProperty(JarScope.SCOPE));
+            if (scope != null) {
+                this.enter(scope);
+                return;
+            }
+            Option current = (Option) this.state.get();
+            if (current.isDefined() && ((JobArtifactState) current.get()).uuid().startsWith(ScopedSerializers.PREFIX)) {
+                this.state.set(Option.empty());
+            }
+            if (Thread.currentThread().getContextClassLoader() instanceof JarScope) {
+                Thread.currentThread().setContextClassLoader(this.shared);
+            }
+        }
+
+        public void remove() {
+            this.original.remove();
+        }
+
+        /** The scope of the innermost frame that runs a job's code; null if there is none. */
+        public Object apply(Object frames) {
+            for (Iterator all = ((Stream) frames).iterator(); all.hasNext(); ) {
+                ClassLoader loader = ((StackWalker.StackFrame) all.next())
+                        .getDeclaringClass()
+                        .getClassLoader();
+                if (loader instanceof JarScope) {
+                    return loader;
+                }
+            }
+            return null;
+        }
+
+        /** A class loader that a library has set on purpose, as Hive's client does, stays. */
+        private void enter(JarScope scope) {
+            this.state.set(scope.state);
+            ClassLoader current = Thread.currentThread().getContextClassLoader();
+            ClassLoader above = scope;
+            while (above != null && above != current) {
+                above = above.getParent();
+            }
+            if (above == current || current instanceof JarScope) {
+                Thread.currentThread().setContextClassLoader(scope);
+            }
+        }
+
+        /** Leaves the job group of a job that has ended: if that was killed, Spark would cancel all that this thread submits. */
+        private static void adopt(Properties properties, JarScope scope) {
+            properties.setProperty(JarScope.SCOPE, scope.id);
+            String job = properties.getProperty(JarScope.JOB, "");
+            Object[] running = scope.running.toArray();
+            for (Object one : running) {
+                if (job.equals(((Properties) one).getProperty(JarScope.JOB))) {
+                    return;
+                }
+            }
+            if (running.length == 0 || !job.equals(properties.getProperty(GROUP, ""))) {
+                return; // a streaming query, or the job itself, has chosen the group
+            }
+            for (String key : OF_A_JOB) {
+                properties.remove(key);
+                if (running.length == 1) {
+                    properties.setProperty(key, ((Properties) running[0]).getProperty(key));
+                }
+            }
+        }
+    }
+
+    /** Reads the results, accumulators and exceptions of a task with the classes of its scope. */
+    static final class Results extends TaskResultGetter {
+        private final ResultThreads threads;
+        private final ThreadLocal forClosures;
+        private final ThreadLocal forValues;
+
+        Results(SparkEnv env, TaskSchedulerImpl scheduler, ClassLoader shared) {
+            super(env, scheduler);
+            this.threads = new ResultThreads(super.getTaskResultExecutor(), shared);
+            this.forClosures = new Instances(super.serializer(), "closureSerializer");
+            this.forValues = new Instances(super.taskResultSerializer(), "serializer");
+        }
+
+        public ExecutorService getTaskResultExecutor() {
+            return this.threads;
+        }
+
+        public ThreadLocal serializer() {
+            return this.forClosures;
+        }
+
+        public ThreadLocal taskResultSerializer() {
+            return this.forValues;
+        }
+
+        public void enqueueSuccessfulTask(TaskSetManager tasks, long id, ByteBuffer data) {
+            this.threads.expect(tasks);
+            super.enqueueSuccessfulTask(tasks, id, data);
+        }
+
+        public void enqueueFailedTask(TaskSetManager tasks, long id, scala.Enumeration.Value state, ByteBuffer data) {
+            this.threads.expect(tasks);
+            super.enqueueFailedTask(tasks, id, state, data);
+        }
+    }
+
+    /** Spark keeps one serializer instance for each thread, with the class loader that the thread had first. */
+    static final class Instances extends ThreadLocal {
+        private final ThreadLocal original;
+        private final String field;
+
+        Instances(ThreadLocal original, String field) {
+            this.original = original;
+            this.field = field;
+        }
+
+        public Object get() {
+            if (!(Thread.currentThread().getContextClassLoader() instanceof JarScope)) {
+                return this.original.get();
+            }
+            return ((Serializer) ScopedSerializers.ofEnv(this.field)).newInstance();
+        }
+    }
+
+    /** Runs work with the scope of the task set that the submitting thread has just named. */
+    static final class ResultThreads extends AbstractExecutorService {
+        private final ThreadLocal expected = new ThreadLocal();
+        private final ExecutorService pool;
+        private final ClassLoader shared;
+
+        ResultThreads(ExecutorService pool, ClassLoader shared) {
+            this.pool = pool;
+            this.shared = shared;
+        }
+
+        void expect(TaskSetManager tasks) {
+            Option state = ((Task) tasks.taskSet().tasks()[0]).artifacts().state();
+            this.expected.set(state.isDefined() ? JarScope.named(((JobArtifactState) state.get()).uuid()) : null);
+        }
+
+        public void execute(final Runnable work) {
+            final ClassLoader outside = this.shared;
+            final ClassLoader scope = (ClassLoader) this.expected.get();
+            this.expected.remove();
+            this.pool.execute(new Runnable() {
+                public void run() {
+                    Thread.currentThread().setContextClassLoader(scope == null ? outside : scope);
+                    try {
+                        work.run();
+                    } finally {
+                        Thread.currentThread().setContextClassLoader(outside);
+                    }
+                }
+            });
+        }
+
+        public void shutdown() {
+            this.pool.shutdown();
+        }
+
+        public List shutdownNow() {
+            return this.pool.shutdownNow();
+        }
+
+        public boolean isShutdown() {
+            return this.pool.isShutdown();
+        }
+
+        public boolean isTerminated() {
+            return this.pool.isTerminated();
+        }
+
+        public boolean awaitTermination(long time, TimeUnit unit) throws InterruptedException {
+            return this.pool.awaitTermination(time, unit);
+        }
+    }
+
+    /**
+     * Reads the messages of executors. A heartbeat carries the accumulators of running tasks, whose classes may be in any scope;
+     * an executor whose heartbeats cannot be read is removed.
+     */
+    static final class Heartbeats extends JavaSerializerInstance {
+        Heartbeats(ClassLoader shared) {
+            super(100, true, shared);
+        }
+
+        public Object deserialize(ByteBuffer bytes, ClassTag tag) {
+            try {
+                return super.deserialize((ByteBuffer) bytes.duplicate(), tag);
+            } catch (Exception unknownClass) {
+                for (Object id : JarScope.ids()) {
+                    try {
+                        return super.deserialize((ByteBuffer) bytes.duplicate(), JarScope.named((String) id), tag);
+                    } catch (Exception otherScope) {
+                        continue;
+                    }
+                }
+            }
+            return super.deserialize(bytes, tag); // throws the first error again
+        }
+    }
+
+    /** Gives the tasks of a local master the driver's own class loader, since they share objects with the driver. */
+    static final class LocalStates extends ForwardingCache {
+        private final Cache original;
+
+        LocalStates(Cache original) {
+            this.original = original;
+        }
+
+        protected Cache delegate() {
+            return this.original;
+        }
+
+        public Object get(Object id, Callable create) throws ExecutionException {
+            JarScope scope = JarScope.named((String) id);
+            return scope == null ? this.original.get(id, create) : scope.localState;
+        }
+    }
+}

@@ -1,0 +1,90 @@
+"""Runs the Scala statements of a Livy session in the driver's JVM (`jars/scala/runtime/ScalaSession.scala`).
+
+They use the same Spark session as its Python and SQL statements. Their variables live in the JVM and are not saved.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+from typing import Any
+
+from jobserver.driver.job_process.asking import Driver
+from jobserver.driver.job_process.cells.interpreter import to_log
+from jobserver.driver.job_process.cells.saved import SCALA, Saving
+from jobserver.driver.job_process.results import UnusableResult
+from jobserver.driver.job_process.spark_objects import SparkObjects
+from jobserver.model import ErrorInfo
+
+POLL_MILLIS = 50
+"""How long one call waits for a statement. A cancellation is noticed between two calls."""
+
+
+class ScalaFailed(Exception):
+    """A statement did not compile, or has thrown an exception. Like Livy, `error` has the interpreter's output."""
+
+    def __init__(self, output: str) -> None:
+        super().__init__(output)
+        first, _, rest = output.strip().partition("\n")
+        self.error = ErrorInfo(first, "Error", f"{rest}\n" if rest else "")
+
+
+class ScalaStatements:
+    """The interpreter is started by the first statement. `limit`: most bytes of a statement's output."""
+
+    def __init__(self, spark: SparkObjects, driver: Driver, limit: int) -> None:
+        self._spark = spark
+        self._driver = driver
+        self._limit = limit
+        self._interpreter: Any = None
+
+    def enter(self) -> None:
+        """Lets the SQL statement that follows use functions and views that Scala has defined."""
+        if self._interpreter is not None:
+            self._driver.ask("scala")
+            self._interpreter.enter()
+
+    def run(self, code: str) -> str:
+        """Runs a statement and returns its output as JSON. Raises ScalaFailed, and KeyboardInterrupt if it was cancelled."""
+        key = self._driver.ask("scala")["key"]
+        if self._interpreter is None:
+            session = self._spark.session._jsparkSession
+            self._interpreter = self._spark.place.shared(key).interpreter(session, self._limit)
+        outcome = json.loads(self._outcome(code))
+        if outcome["error"] is not None:
+            to_log(outcome["output"].encode())
+            raise ScalaFailed(outcome["error"])
+        if outcome["truncated"]:
+            raise UnusableResult(
+                f"the statement printed more than {self._limit} bytes: print less, or write a file"
+            )
+        return json.dumps({"text/plain": outcome["output"]})
+
+    def save(self, saving: Saving) -> None:
+        """Notes that the variables would be lost with the driver."""
+        if self._interpreter is not None:
+            saving.leave_out(SCALA, ["Scala variables"], "only named objects, views and settings are saved")
+
+    def _outcome(self, code: str) -> str:
+        """Waits for the end of the statement, also after a cancellation. A signal must not cut a call to the JVM short."""
+        cancelled = False
+
+        def note(number: int, frame: Any) -> None:
+            nonlocal cancelled
+            try:
+                previous(number, frame)
+            except KeyboardInterrupt:
+                cancelled = True
+
+        previous: Any = signal.getsignal(signal.SIGINT)
+        signal.signal(signal.SIGINT, note)
+        try:
+            self._interpreter.start(code)
+            while (outcome := self._interpreter.waitFor(POLL_MILLIS)) is None:
+                if cancelled:
+                    self._interpreter.cancel()
+        finally:
+            signal.signal(signal.SIGINT, previous)
+        if cancelled:
+            raise KeyboardInterrupt
+        return str(outcome)

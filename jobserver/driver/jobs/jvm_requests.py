@@ -1,0 +1,187 @@
+"""Serves the requests of Scala and Java code in the driver's JVM (`jars/scala/runtime/DriverClient.scala`).
+
+Each connection has a thread here. Where an object has to be built, that thread calls back on the same connection, so the job's
+own thread builds it while this one holds the build lock.
+"""
+
+from __future__ import annotations
+
+import hmac
+import secrets
+import socket
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from pyspark.sql import DataFrame
+
+from checkpoint.manifest import Kind
+from jobserver.driver.code.uploads import DriverBinary
+from jobserver.driver.job_process.channel import Channel, Ended, Message
+from jobserver.driver.jobs.conversation import Conversation
+from jobserver.driver.jobs.environment import checked_name
+from jobserver.driver.objects.held import Held
+from jobserver.driver.objects.jvm_shelf import BuiltFrame, BuiltObject, JvmObject
+from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.objects.options import ObjectOptions
+from jobserver.driver.objects.origins import Upload
+from jobserver.driver.objects.shelf import key_of
+from jobserver.driver.spark.root import Spark, prepare_thread
+from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
+
+LOGIN_TIMEOUT = 10.0
+"""Seconds that a new connection has to send the secret."""
+
+
+@dataclass(frozen=True, slots=True)
+class JvmServices:
+    """What the requests are served with.
+
+    * `places` returns the JVM's JobPlaces object. `share` hands a DataFrame to the JVM under a key.
+    * `frames_changed` updates the views of named DataFrames in a shared session, for an attempt.
+    """
+
+    spark: Spark
+    registry: Callable[[], Registry]
+    places: Callable[[], Any]
+    share: Callable[[DataFrame, str], str]
+    data_file: Callable[[str], str]
+    attempts: dict[str, RunningAttempt]
+    """The attempts that run JVM code, by job group."""
+    frames_changed: Callable[[RunningAttempt | None], None]
+
+
+class JvmListener:
+    """Accepts connections on the loopback interface from those who know its secret."""
+
+    def __init__(self, services: JvmServices) -> None:
+        self._services = services
+        self._secret = secrets.token_hex(32)
+        self._jars: dict[str, tuple[Upload, ...]] = {}
+
+    def start(self) -> str:
+        """Starts to listen, and returns `port:secret`."""
+        server = socket.create_server(("127.0.0.1", 0))
+        threading.Thread(target=self._accept, args=(server,), name="jvm-requests", daemon=True).start()
+        return f"{server.getsockname()[1]}:{self._secret}"
+
+    def register(self, attempt: RunningAttempt, binaries: Sequence[DriverBinary]) -> None:
+        """Attributes the requests of the attempt's job group to it, until it ends."""
+        self._services.attempts[attempt.group] = attempt
+        self._jars[attempt.group] = tuple(Upload(one.name, one.type, one.digest) for one in binaries)
+        attempt.leaving.append(partial(self._unregister, attempt.group))
+
+    def _unregister(self, group: str) -> None:
+        self._services.attempts.pop(group, None)
+        self._jars.pop(group, None)
+
+    def _accept(self, server: socket.socket) -> None:
+        while True:
+            connection, _ = server.accept()
+            threading.Thread(target=self._serve, args=(connection,), name="jvm-request", daemon=True).start()
+
+    def _serve(self, connection: socket.socket) -> None:
+        with connection, suppress(OSError):
+            connection.settimeout(LOGIN_TIMEOUT)
+            if hmac.compare_digest(connection.recv(len(self._secret)), self._secret.encode()):
+                connection.settimeout(None)
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                _Requests(Channel(connection), self._services, self._jars).serve()
+
+
+class _Requests(Conversation):
+    """One connection. Each request names the job group and the scope of the thread that sends it."""
+
+    def __init__(self, channel: Channel, services: JvmServices, jars: dict[str, tuple[Upload, ...]]) -> None:
+        super().__init__(channel)
+        self._services = services
+        self._jars = jars
+        self._job = ""
+        self._scope: str | None = None
+        self._attempt: RunningAttempt | None = None
+
+    def serve(self) -> None:
+        """Serves until the connection ends."""
+        with suppress(Ended):
+            while True:
+                self._answer(self._channel.receive()[0])
+
+    def _answer(self, message: Message) -> None:
+        self._job, self._scope = message.pop("job"), message.pop("scope")
+        self._attempt = self._services.attempts.get(self._job)
+        work_for(self._attempt)
+        self._respond(message.pop("t"), message)
+
+    @property
+    def _registry(self) -> Registry:
+        return self._services.registry()
+
+    def _get(self, name: str, timeout: float) -> Message:
+        held = self._registry.find(checked_name(name), timeout)
+        return {"object": None if held is None else self._handed(held)}
+
+    def _get_or_create(self, name: str, timeout: float) -> Message:
+        held = self._registry.find_or_create(checked_name(name), self._built, ObjectOptions(), timeout)
+        return {"object": self._handed(held)}
+
+    def _update(self, name: str, timeout: float) -> Message:
+        held = self._registry.replace(checked_name(name), self._built, ObjectOptions(), timeout)
+        self._services.frames_changed(self._attempt)
+        return {"object": self._handed(held)}
+
+    def _forget(self, name: str) -> Message:
+        self._registry.remove(checked_name(name), free=False)
+        self._services.frames_changed(self._attempt)
+        return {}
+
+    def _destroy(self, name: str) -> Message:
+        held = self._registry.held(checked_name(name))
+        if held is not None and isinstance(held.value, JvmObject):
+            self._asked_back("removing", key=held.value.key)
+        self._registry.remove(name, free=True)
+        self._services.frames_changed(self._attempt)
+        return {}
+
+    def _names(self) -> Message:
+        return {"names": self._registry.names()}
+
+    def _data_file(self, path: str) -> Message:
+        return {"path": self._services.data_file(path)}
+
+    def _killed(self) -> Message:
+        return {"killed": self._attempt is not None and self._attempt.killing}
+
+    def _built(self) -> BuiltFrame | BuiltObject:
+        built = self._asked_back("build")
+        if built["kind"] != Kind.DATAFRAME:
+            return BuiltObject(partial(self._asked_back, "store"), self._jars.get(self._job, ()))
+        self._enter_scope()
+        frame = DataFrame(self._services.places().taken(built["key"]), self._services.spark.root)
+        return BuiltFrame(frame, ObjectOptions(built["storage_level"], built["force"]))
+
+    def _enter_scope(self) -> None:
+        """This thread writes the DataFrame, whose functions are in the job's jars."""
+        spark = self._services.spark
+        if self._attempt is None:
+            spark.java.scala_context.setLocalProperties(spark.java.properties())
+        else:
+            prepare_thread(spark, self._attempt, threading.get_ident(), spark.root._jsparkSession, None)
+        spark.java.scala_context.setLocalProperty("jobserver.scope", self._scope)
+
+    def _handed(self, held: Held) -> Message:
+        if isinstance(held.value, JvmObject):
+            return {"kind": "jvm", "key": held.value.key, "url": held.value.url}
+        if held.kind != Kind.DATAFRAME:
+            raise TypeError(
+                f"named object {held.name!r} is a Python {held.kind}, which Scala and Java cannot read. Only "
+                "DataFrames are shared between languages"
+            )
+        return {
+            "kind": held.kind,
+            "key": self._services.share(held.value, key_of(held)),
+            "storage_level": held.options.storage_level,
+            "force": held.options.force_computation,
+        }

@@ -1,0 +1,195 @@
+"""Stores and restores the named objects of Scala and Java jobs, and passes all others on to `shelf.SparkShelf`.
+
+The JVM writes and reads their files (`jars/scala/runtime/StoredObject.scala`). This side seals the files with their digests, and
+checks them before the JVM deserializes anything. A manifest records such an object as an RDD, a broadcast or a value whose origin
+has a `jvm` entry, so releases that do not know these objects keep them.
+"""
+
+from __future__ import annotations
+
+import logging
+import uuid
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Protocol
+
+from pyspark.sql import DataFrame
+
+from checkpoint import layout
+from checkpoint.data import seal_data
+from checkpoint.manifest import Kind, NamedObject
+from jobserver.driver.job_process.channel import Message
+from jobserver.driver.job_process.loading import LoadRefused
+from jobserver.driver.objects.held import Held, Making
+from jobserver.driver.objects.options import ObjectOptions
+from jobserver.driver.objects.origins import JVM_FORMAT, JvmOrigin, Origin, Upload, origin_of
+from jobserver.driver.objects.shelf import SparkShelf, record_of
+from jobserver.driver.threads.jobthreads import current
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class BuiltFrame:
+    """A DataFrame from a JVM job. Its options are known only after the build."""
+
+    frame: DataFrame
+    options: ObjectOptions
+
+
+@dataclass(frozen=True, slots=True)
+class BuiltObject:
+    """Any other object from a JVM job. `store(key=, url=)` has the job write and cache it, and returns its description."""
+
+    store: Callable[..., Message]
+    jars: tuple[Upload, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class JvmObject:
+    """A version that the JVM knows by `key`, or reads from `url`. `url` is None if it is in memory only."""
+
+    key: str
+    url: str | None
+    origin: JvmOrigin
+
+
+class Runtime(Protocol):
+    """The JVM's side of these objects."""
+
+    def warm(self, name: str, value: JvmObject, *, run: bool) -> None:
+        """Loads the jars of the object's creator. With `run`, also fills its caches for them. Raises LoadRefused."""
+
+    def rehearse(self) -> None:
+        """Runs a few small jobs of the API, once."""
+
+    def release(self, key: str) -> None:
+        """Frees a version."""
+
+
+@dataclass(frozen=True, slots=True)
+class JvmShelf:
+    """See `held.Shelf`."""
+
+    others: SparkShelf
+    runtime: Runtime
+
+    def make(self, making: Making) -> Held:
+        """See `held.Shelf`. An object that cannot be serialized gets the strategy `none`."""
+        built = making.value
+        if isinstance(built, BuiltFrame):
+            return self.others.make(replace(making, value=built.frame, options=built.options))
+        if not isinstance(built, BuiltObject):
+            return self.others.make(making)
+        key, url, folder = uuid.uuid4().hex, None, self.others.folder
+        if making.write and folder is not None:
+            url = folder.url_to_write(layout.object_path(making.name, making.version))
+        store = partial(built.store, key=key, url=url)
+        facts = self.others.by_spark(store) if url else store()
+        try:
+            return self._described(making, built, key, url, facts)
+        except BaseException:
+            self.runtime.release(key)
+            raise
+
+    def _described(
+        self, making: Making, built: BuiltObject, key: str, url: str | None, facts: Message
+    ) -> Held:
+        problem = facts.get("not_durable")
+        origin = JvmOrigin(JVM_FORMAT, facts["class"], built.jars)
+        strategy = "none" if problem else "materialize"
+        held = Held(
+            making.name, facts["kind"], making.version, JvmObject(key, None if problem else url, origin),
+            ObjectOptions(facts["storage_level"], False, "sync", strategy),
+            strategy=strategy, origin=Origin(jvm=origin).text(), not_durable=problem,
+        )  # fmt: skip
+        if problem:
+            _warn(f"named object {held.name!r} is not durable and will be lost with the driver: {problem}")
+            return held
+        folder, path = self.others.needed_folder(), layout.object_path(held.name, held.version)
+        # a task attempt that has failed or was speculative may have left a file, and may still be writing it
+        wanted = set(facts["files"])
+        sealed = seal_data(folder.files, folder.context_id, path, digests=True)
+        files = tuple(entry for entry in sealed if entry.name.partition("/")[0] in wanted)
+        held.record = record_of(
+            held, path=path, files=files, size=sum(entry.size for entry in files), rows=facts["rows"]
+        )
+        return held
+
+    def restore(self, record: NamedObject) -> Held:
+        """See `held.Shelf`."""
+        origin = origin_of(record.origin).jvm
+        if origin is None:
+            return self.others.restore(record)
+        if origin.format != JVM_FORMAT:
+            raise RuntimeError(
+                f"named object {record.name!r} has JVM format {origin.format}, and this release reads {JVM_FORMAT}: "
+                "upgrade the server, or rebuild the object with update"
+            )
+        self.others.check(record)
+        value = JvmObject(uuid.uuid4().hex, self.others.needed_folder().url(record.path or ""), origin)
+        options = ObjectOptions(record.storage_level or "NONE", False, record.durability, record.strategy)
+        return Held(
+            record.name, record.kind.value, record.version, value, options, record, origin=record.origin
+        )
+
+    def try_out(self, held: Held) -> None:
+        """See `held.Shelf`. Deserializing takes far longer than reading Parquet, so a standby fills the cache now."""
+        if not isinstance(held.value, JvmObject):
+            self.others.try_out(held)
+            return
+        executors = self.others.spark.executors.there
+        held.warm = executors
+        self._warm(held, run=executors)
+        if executors:
+            self.runtime.rehearse()
+
+    def warm(self, held: Held, busy: Callable[[], bool] | None = None) -> None:
+        """See `held.Shelf`."""
+        if isinstance(held.value, JvmObject):
+            self._warm(held, run=True)
+        else:
+            self.others.warm(held, busy)
+
+    def _warm(self, held: Held, *, run: bool) -> None:
+        """The first job that reads the object fills its cache if this cannot."""
+        if not held.value.origin.jars:  # a Livy session has created it
+            return
+        self.others.in_background()
+        try:
+            self.runtime.warm(held.name, held.value, run=run and held.kind == Kind.RDD)
+        except LoadRefused as refused:
+            log.info("named object %r is not cached in advance: %s", held.name, refused)
+
+    def hand_out(self, held: Held) -> Any:
+        """See `held.Shelf`. This is for Python jobs. Raises TypeError for an object of the JVM."""
+        if isinstance(held.value, JvmObject):
+            raise TypeError(
+                f"named object {held.name!r} is a {held.value.origin.wrapper} of a Scala or Java job, which Python "
+                "cannot read. Only DataFrames are shared between languages"
+            )
+        return self.others.hand_out(held)
+
+    def discard(self, held: Held) -> None:
+        """See `held.Shelf`."""
+        if isinstance(held.value, JvmObject):
+            self.runtime.release(held.value.key)
+        else:
+            self.others.discard(held)
+
+    def write(self, held: Held) -> NamedObject:
+        """See `held.Shelf`. Objects of the JVM are always written when they are made."""
+        return self.others.write(held)
+
+    def reread(self, record: NamedObject, version: str) -> Held:
+        """See `held.Shelf`."""
+        return self.others.reread(record, version)
+
+
+def _warn(text: str) -> None:
+    """Writes to the driver's log and to the output of the calling job."""
+    log.warning("%s", text)
+    attempt = current()
+    if attempt is not None and attempt.log is not None:
+        attempt.log.write(f"warning: {text}\n".encode(errors="backslashreplace"))

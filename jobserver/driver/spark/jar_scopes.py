@@ -1,0 +1,176 @@
+"""The class loaders of uploaded jars, and the objects in the JVM that run jobs in them.
+
+Each set of jars has one scope (`java_source/JarScope.java`): a class loader on the driver, and one on each executor. Jobs of the
+same jars share it, and never see the classes of other jars. Nothing is compiled or loaded until the first JVM job arrives.
+"""
+
+from __future__ import annotations
+
+import gc
+import logging
+import threading
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from py4j.protocol import Py4JError
+
+from jobserver.driver.code.uploads import DriverBinary, Stored, read_binary
+from jobserver.driver.config import DriverConfig
+from jobserver.driver.job_process.loading import LoadRefused
+from jobserver.driver.jvm import java_classes
+from jobserver.driver.jvm.java import find_java
+from jobserver.driver.spark.root import MAJOR, Spark, is_local
+from jobserver.driver.spark.shipping import tell_of_many_versions
+from jobserver.jars import scala_api
+from jobserver.model import BinaryType, OutcomeKind
+from jobserver.model.errors import LocalPartFailed
+from jobserver.model.jar_contents import Entry, entry_of
+
+log = logging.getLogger(__name__)
+
+JAVA_SOURCES = (
+    "ScopedSerializers",
+    "JarScope",
+    "ScopeHooks",
+    "JobCalls",
+    "JvmJobs",
+    *["FixedArtifacts"] * (MAJOR >= 4),
+)
+"""Each may use those before it, and NamedTables."""
+
+ApiLink = Callable[[], tuple[Any, str]]
+"""Returns what the API needs of the driver: the JVM's JobPlaces object, and the address that takes its requests."""
+
+
+class JarScopes:
+    """Thread-safe. `tables` returns the JVM's NamedTables object. `stored` reads an upload from the checkpoint store.
+
+    The most recently used `code_versions` scopes stay loaded. Others are unloaded when nothing uses them any more.
+    """
+
+    def __init__(
+        self, spark: Spark, config: DriverConfig, stored: Stored, tables: Callable[[], Any], link: ApiLink
+    ) -> None:
+        self._spark = spark
+        self._config = config
+        self._stored = stored
+        self._tables = tables
+        self._link = link
+        self._folder = config.dir / "jars"
+        self._lock = threading.RLock()
+        self._api_lock = threading.Lock()
+        self._settings_lock = threading.Lock()
+        self._recent: OrderedDict[tuple[tuple[Path, ...], bool], Any] = OrderedDict()
+        self._files: dict[str, Path] = {}
+        self._jobs: Any = None
+        self._api: Any = None
+        self._generated: Any = None
+        self._settings = "{}"
+        self._created = 0
+        self.entry: Callable[[tuple[Path, ...], str], Entry] = lru_cache(1024)(entry_of)
+        """`jar_contents.entry_of`, cached: the files never change."""
+
+    @property
+    def jobs(self) -> Any:
+        """The JVM's JvmJobs object."""
+        with self._lock:
+            if self._jobs is None:
+                self._jobs = self._new_jobs()
+            return self._jobs
+
+    @property
+    def api(self) -> Any:
+        """The JVM's ApiRuntime object. The first use on a machine may have to compile the API. Raises LoadRefused."""
+        with self._api_lock:
+            if self._api is None:
+                jars = self.api_jars()
+                api = self.jobs.loadApi(_lines(jars), *self._link())
+                with self._settings_lock:
+                    api.configure(self._settings)
+                    self._api = api
+            return self._api
+
+    @property
+    def loaded_api(self) -> Any:
+        """`api` if it has been used; None otherwise."""
+        return self._api
+
+    def api_jars(self) -> list[Path]:
+        """The jars of the API and of its libraries. Raises LoadRefused."""
+        try:
+            return scala_api.api_jars(find_java(self._config).executable, self._config.archive_dir)
+        except LocalPartFailed as error:
+            message = f"the spark.jobserver API is unavailable: {error.message}"
+            raise LoadRefused(OutcomeKind.LOADING_FAILED, message) from error
+
+    def configure(self, settings: str) -> None:
+        """Sets the settings of the driver's context, as JSON."""
+        with self._settings_lock:  # an activation must not wait until the API is compiled
+            self._settings = settings
+            if self._api is not None:
+                self._api.configure(settings)
+
+    def files(self, binaries: Sequence[DriverBinary]) -> tuple[Path, ...]:
+        """The jars as files of this driver. Raises LoadRefused."""
+        if any(binary.type is not BinaryType.JAR for binary in binaries):
+            raise LoadRefused(OutcomeKind.WRONG_TYPE, "one job cannot be made of jars and Python packages")
+        return tuple(self._files.get(binary.digest) or self._file(binary) for binary in binaries)
+
+    def scope(self, files: tuple[Path, ...], *, with_api: bool) -> Any:
+        """The JarScope of these jars. `with_api`: it has the `spark.jobserver` API, too. Raises LoadRefused."""
+        if with_api:
+            _ = self.api
+        key = (files, with_api)
+        with self._lock:
+            if key not in self._recent:
+                self._recent[key] = self.jobs.scope(_lines(files), with_api)
+                self._created += 1
+                tell_of_many_versions(self._created)
+            self._recent.move_to_end(key)
+            while len(self._recent) > self._config.code_versions:
+                self._unload(self._recent.popitem(last=False)[1])
+            return self._recent[key]
+
+    def _file(self, binary: DriverBinary) -> Path:
+        with self._lock:
+            if binary.digest not in self._files:
+                self._folder.mkdir(parents=True, exist_ok=True)
+                path = self._folder / f"{binary.digest}.jar"
+                path.write_bytes(read_binary(binary, self._stored))
+                self._files[binary.digest] = path
+            return self._files[binary.digest]
+
+    def _new_jobs(self) -> Any:
+        context, tables = self._spark.context, self._tables()
+        loader = tables.getClass().getClassLoader()
+        classes = {}
+        # with other masters the first is on the class path already, as a plugin
+        for name in JAVA_SOURCES[0 if is_local(context.master) else 1 :]:
+            classes[name] = java_classes.compiled(context, name, loader)
+            loader = classes[name].getClassLoader()
+        artifacts = None
+        if MAJOR >= 4:
+            artifacts = java_classes.new(context, classes["FixedArtifacts"], self._spark.new_session())
+        root = self._spark.root._jsparkSession
+        return java_classes.new(context, classes["JvmJobs"], root, tables, artifacts, str(self._folder))
+
+    def _unload(self, scope: Any) -> None:
+        """Makes Spark forget a class loader, so that it is unloaded after the last job that uses it."""
+        context = self._spark.context
+        try:
+            if self._generated is None:
+                self._generated = java_classes.new(context, java_classes.compiled(context, "GeneratedCode"))
+            self._generated.forget(scope)
+        except Py4JError as error:  # this uses private parts of Spark, which another release may not have
+            log.warning(
+                "unused classes of jars stay loaded until Spark drops the code of their queries: %s", error
+            )
+        # Py4J's objects of ended jobs are in reference cycles, and keep their Java objects alive
+        gc.collect()
+
+
+def _lines(paths: Sequence[Path]) -> str:
+    return "\n".join(map(str, paths))

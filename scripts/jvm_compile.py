@@ -1,0 +1,61 @@
+"""`make check`: compiles the Scala and Java sources with the compilers that compile them in production."""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from pathlib import Path
+from types import SimpleNamespace
+
+from py4j.java_gateway import JavaGateway
+from py4j.protocol import Py4JJavaError
+
+from jobserver.driver.jvm import java_classes
+from jobserver.driver.spark.jar_scopes import JAVA_SOURCES
+from jobserver.jars.locations import spark_jars
+from jobserver.jars.scala_api import api_jars, compile_scala
+from jobserver.local.java import find_java
+from jobserver.model.errors import LocalPartFailed
+
+ROOT = Path(__file__).parent.parent
+
+
+def main() -> None:
+    """Exits with the compiler's message if a source does not compile."""
+    try:
+        java = find_java().command
+        compile_java(java)
+        sources = [
+            file
+            for folder in ("examples", "benchmarks", "tests")
+            for file in (ROOT / folder).rglob("*.scala")
+        ]
+        with tempfile.TemporaryDirectory() as folder:
+            compile_scala(java, sorted(sources), api_jars(java), Path(folder) / "jobs.jar")
+    except LocalPartFailed as error:
+        sys.exit(error.message)
+    print("The Scala and Java sources compile.")
+
+
+def compile_java(java: Path) -> None:
+    """Compiles the driver's classes for JVM jobs with Janino, in the driver's order. Raises LocalPartFailed."""
+    (py4j,) = spark_jars().glob("py4j-*.jar")
+    gateway = JavaGateway.launch_gateway(
+        jarpath=str(py4j),
+        classpath=f"{spark_jars()}/*",
+        java_path=str(java),
+        die_on_exit=True,
+        enable_auth=True,
+    )
+    context, loader = SimpleNamespace(_jvm=gateway.jvm, _gateway=gateway), None
+    try:
+        for name in ("NamedTables", *JAVA_SOURCES):
+            loader = java_classes.compiled(context, name, loader).getClassLoader()
+    except Py4JJavaError as error:
+        raise LocalPartFailed(f"{name}.java does not compile: {error.java_exception.toString()}") from error
+    finally:
+        gateway.shutdown()
+
+
+if __name__ == "__main__":
+    main()

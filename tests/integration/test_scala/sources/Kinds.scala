@@ -1,0 +1,108 @@
+// One job of each kind that the API has.
+package kinds
+
+import com.typesafe.config.Config
+import org.apache.spark.SparkContext
+import org.apache.spark.sql.{SQLContext, SparkSession}
+import org.apache.spark.sql.hive.HiveContext
+import org.apache.spark.streaming.StreamingContext
+import org.scalactic._
+import scala.collection.mutable
+import scala.concurrent.{Await, Promise}
+import scala.concurrent.duration._
+import spark.jobserver.{api, SparkHiveJob, SparkJob, SparkJobValid, SparkSessionJob, SparkSqlJob, SparkStreamingJob}
+import spark.jobserver.api.{DataFileCache, JobEnvironment, SingleProblem, ValidationProblem}
+
+class Typed extends api.SparkJob {
+  type JobData = Int
+  type JobOutput = Map[String, Any]
+
+  def validate(sc: SparkContext, runtime: JobEnvironment, config: Config): Int Or Every[ValidationProblem] =
+    if (config.hasPath("n")) Good(config.getInt("n")) else Bad(Many(SingleProblem("no n"), SingleProblem("really")))
+
+  def runJob(sc: SparkContext, runtime: JobEnvironment, n: Int): JobOutput =
+    Map("sum" -> sc.parallelize(1 to n).sum(), "id" -> runtime.jobId, "team" -> runtime.contextConfig.getString("team"))
+}
+
+object Settings extends SparkJob {
+  def validate(sc: SparkContext, config: Config) = SparkJobValid
+
+  def runJob(sc: SparkContext, config: Config): Any =
+    Seq("team", "spark.master", "version", "a.b").map(config.getString) :+ config.getDuration("wait").toMillis
+}
+
+object Sql extends SparkSessionJob {
+  type JobData = String
+  type JobOutput = Any
+
+  def validate(session: SparkSession, runtime: JobEnvironment, config: Config) = Good(config.getString("query"))
+
+  def runJob(session: SparkSession, runtime: JobEnvironment, query: String): Any = session.sql(query).collect()
+}
+
+object OldSql extends SparkSqlJob {
+  def validate(sql: SQLContext, config: Config) = SparkJobValid
+
+  def runJob(sql: SQLContext, config: Config): Any = sql.sql(config.getString("query")).collect()
+}
+
+object Hive extends SparkHiveJob {
+  def validate(hive: HiveContext, config: Config) = SparkJobValid
+
+  def runJob(hive: HiveContext, config: Config): Any = hive.sql(config.getString("query")).collect()
+}
+
+/** The shape of `SparkHiveJob` in Spark Job Server 0.7. */
+object OwnContextType extends api.SparkJobBase {
+  type C = HiveContext
+  type JobData = String
+  type JobOutput = Any
+
+  def validate(hive: HiveContext, runtime: JobEnvironment, config: Config) = Good(config.getString("query"))
+
+  def runJob(hive: HiveContext, runtime: JobEnvironment, query: String): Any = hive.sql(query).collect()
+}
+
+object DataFile extends api.SparkJob {
+  type JobData = String
+  type JobOutput = String
+
+  def validate(sc: SparkContext, runtime: JobEnvironment, config: Config) = Good(config.getString("file"))
+
+  def runJob(sc: SparkContext, runtime: JobEnvironment, file: String): String =
+    new String(java.nio.file.Files.readAllBytes(runtime.asInstanceOf[DataFileCache].getDataFile(file).toPath))
+}
+
+case class Word(text: String)
+
+object Streams extends SparkStreamingJob {
+  def validate(ssc: StreamingContext, config: Config) = SparkJobValid
+
+  def runJob(ssc: StreamingContext, config: Config): Any = {
+    val first = Promise[Seq[(String, Long)]]()
+    val words = ssc.queueStream(mutable.Queue(ssc.sparkContext.makeRDD(Seq("a", "b", "a")))).map(Word(_))
+    words.print() // an output operation without a frame of the job's code
+    words.countByValue().foreachRDD(rdd => first.trySuccess(rdd.collect().map(p => (p._1.text, p._2)).sorted.toSeq))
+    ssc.start()
+    if (config.hasPath("forever")) ssc.awaitTermination()
+    try Await.result(first.future, 60.seconds)
+    finally ssc.stop(stopSparkContext = true)
+  }
+}
+
+object Program {
+  def main(args: Array[String]): Unit = {
+    val session = SparkSession.builder().getOrCreate()
+    println(session.sparkContext.parallelize(args.toSeq).map(Word(_)).collect().mkString("words: ", "|", ""))
+    session.stop()
+    System.exit(if (args.contains("fail")) 3 else 0)
+  }
+}
+
+class NoJob
+
+object NeedsLibrary extends SparkJob {
+  def validate(sc: SparkContext, config: Config) = SparkJobValid
+
+  def runJob(sc: SparkContext, config: Config): Any = own.Box(1).n
+}
