@@ -27,7 +27,7 @@ def main() -> None:
         compile_java(java)
         sources = [
             file
-            for folder in ("examples", "benchmarks", "tests")
+            for folder in ("examples", "benchmarks", "tests", "jobserver/drills")
             for file in (ROOT / folder).rglob("*.scala")
         ]
         with tempfile.TemporaryDirectory() as folder:

@@ -12,6 +12,7 @@ from pathlib import Path
 from jobserver.cli import credentials, scorecards
 from jobserver.cli.shown import say, show, table
 from jobserver.client import JobClient, core, sync
+from jobserver.drills import scala_workload
 from jobserver.drills.catalog import DRILLS
 from jobserver.drills.cluster import Cluster
 from jobserver.drills.runner import Programme, Runner, keep
@@ -39,6 +40,14 @@ def show_drills() -> None:
         fitting=True,
     )
     say("Name some, or `all`. Servers that are killed, frozen or drained are so for all their contexts.")
+
+
+def scala_jar() -> bytes:
+    """Compiles the Scala workload. Raises LocalPartFailed, or ModuleNotFoundError in the client package."""
+    from jobserver.local.java import find_java
+
+    say("Compiling the Scala workload …")
+    return scala_workload.compiled_jar(find_java().command)
 
 
 def reached(urls: Sequence[str], patience: float, ca: str | Path | None = None) -> Cluster:

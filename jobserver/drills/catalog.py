@@ -56,7 +56,7 @@ DRILLS = (
     Drill("kill-both", "kills owner and driver", _RESTORED, Nemesis.kill_both),
     Drill(
         "kill-writer",
-        "kills the driver while it writes DataFrames",
+        "kills the driver while it writes named data",
         "what was acknowledged is whole",
         Nemesis.kill_driver,
         clients=("rewrite", "update"),

@@ -10,6 +10,7 @@ The checks of a scorecard fail in these cases:
 * `requests`: a server failed a request during a planned move, even if a repetition succeeded.
 * `jobs`: an acknowledged job is lost or wrong, has ended twice, or a key has made two jobs.
 * `updates`, `rewrites`: an acknowledged update of this or an earlier drill is missing, or there twice.
+* `rdd` (Scala workload): an acknowledged element has changed, or the RDD has lost its order or its partitioner.
 * `progress`: a step that was acknowledged to the long job is not in its result.
 * `superseded`: an owner wrote for a job after a higher epoch had begun.
 * `epochs`, `owner`: an epoch fell, or had two owners or drivers; two servers go on owning the context.
@@ -201,12 +202,43 @@ def updates(history: Sequence[Operation], found: Sequence[int]) -> Check:
     return judged("updates", f"all {len(acknowledged)} acknowledged updates are there, once", failed)
 
 
+def rdd(
+    history: Sequence[Operation],
+    partitions: Sequence[Sequence[Mapping[str, int]]],
+    hash_partitions: int,
+    expected_partitions: int,
+) -> Check:
+    """The RDD of updates has each acknowledged element unchanged, in order, and in the partition of its key.
+
+    The key of an element is its `position`, counted from 0. `hash_partitions`: of the RDD's partitioner; 0 if it has none.
+    """
+    stored = {element["number"]: element for partition in partitions for element in partition}
+    failed = [
+        f"{one} was acknowledged as {one.result} and is stored as {stored.get(one.number)}"
+        for one in history
+        if one.acknowledged and one.result != stored.get(one.number)
+    ]
+    if (len(partitions), hash_partitions) != (expected_partitions, expected_partitions):
+        partitioner = (
+            f"a hash partitioner for {hash_partitions}" if hash_partitions else "no hash partitioner"
+        )
+        failed.append(
+            f"the RDD has {len(partitions)} partitions and {partitioner}; expected {expected_partitions}"
+        )
+    size = sum(map(len, partitions))
+    for index, partition in enumerate(partitions):
+        keys = [element["position"] for element in partition]
+        if keys != list(range(index, size, len(partitions))):
+            failed.append(f"partition {index} has wrong or reordered keys: {keys}")
+    return judged("rdd", f"{size} elements are unchanged and in order, with their partitioner", failed)
+
+
 def rewrites(history: Sequence[Operation], found: int | None) -> Check:
-    """The DataFrame is the one that was acknowledged last, or one whose outcome is unknown."""
+    """The named object is the one that was acknowledged last, or one whose outcome is unknown."""
     last = max((one.number for one in history if one.acknowledged), default=None)
     may_be = last is None or found in {last, *(one.number for one in history if not one.acknowledged)}
-    failed = [] if may_be else [f"rewrite {last} was acknowledged and is lost: the DataFrame holds {found}"]
-    return judged("rewrites", f"the DataFrame is that of rewrite {found}, the last one", failed)
+    failed = [] if may_be else [f"rewrite {last} was acknowledged and is lost: the object holds {found}"]
+    return judged("rewrites", f"the object is that of rewrite {found}, the last one", failed)
 
 
 def progress(job: JobSeen, output: str) -> Check:

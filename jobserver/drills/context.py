@@ -5,12 +5,12 @@ from __future__ import annotations
 import itertools
 import json
 import uuid
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
 from jobserver.client.core import FINAL, JSON
-from jobserver.drills import checker, jobs
+from jobserver.drills import checker, jobs, scala_workload
 from jobserver.drills.checker import JobSeen, Operation, Place
 from jobserver.drills.cluster import Cluster, with_query
 from jobserver.drills.workload import Task
@@ -26,10 +26,12 @@ class Context:
 
     What is known of it grows from drill to drill. `updates`: all that it was sent. `drivers`: ids of all that it was seen with.
     `accounted`: ids of jobs that were judged already, or that the drill itself has started.
+    `scala`: its named data are RDDs, which the jobs of `scala_workload` use.
     """
 
-    def __init__(self, cluster: Cluster, name: str) -> None:
+    def __init__(self, cluster: Cluster, name: str, *, scala: bool = False) -> None:
         self.cluster = cluster
+        self.scala = scala
         self.name = name
         self.id = ""
         self.full_name = name
@@ -38,6 +40,7 @@ class Context:
         self.updates: list[Operation] = []
         self.drivers: set[str] = set()
         self.accounted: set[str] = set()
+        self._fingerprints: Sequence[int] = ()
 
     def create(self, settings: Mapping[str, Any]) -> None:
         """Starts it with its named rows. Raises ContextInitFailed, too."""
@@ -45,9 +48,11 @@ class Context:
         cluster.send(cluster.anybody(), "POST", with_query(f"/contexts/{self.name}", **settings))
         self.id = cluster.read(f"/contexts/{self.name}")["id"]
         self.full_name = cluster.until("the context", lambda: self.shown(cluster.anybody()))["name"]
-        built = self.run("build")
+        built = self.run("build", {"rows": jobs.ROWS, "parts": jobs.PARTS})
         if built.status != "FINISHED":
             raise ContextInitFailed(f"the data of the drill could not be made: {built.result}")
+        if self.scala:
+            self._fingerprints = built.result
 
     def delete(self) -> None:
         """Stops it, if it runs."""
@@ -69,6 +74,8 @@ class Context:
 
     def task(self, kind: str) -> Task:
         """What a client of this kind submits: `query`, or a function of `jobs.py` that returns its number."""
+        if self.scala:
+            return scala_workload.task(kind, self._query(kind), self._fingerprints)
         if kind != "query":
             return Task(kind, self._query(kind), lambda n: {"number": n}, lambda n: n, sync=kind != "echo")
         sql = "select count(*), sum(amount) from drill_rows where part = :part"
@@ -105,12 +112,10 @@ class Context:
         return self.cluster.until(f"the end of job {job_id}", look)
 
     def _query(self, function: str) -> dict[str, str]:
-        return {
-            "context": self.name,
-            "cp": BINARY,
-            "mainClass": f"{BINARY}:{function}",
-            "maxAttempts": ATTEMPTS,
-        }
+        binary, main = BINARY, f"{BINARY}:{function}"
+        if self.scala and function in scala_workload.CLASSES:
+            binary, main = scala_workload.BINARY, scala_workload.CLASSES[function]
+        return {"context": self.name, "cp": binary, "mainClass": main, "maxAttempts": ATTEMPTS}
 
     # where it is
 

@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Callable, Sequence
 
 from jobserver.client.core import FINAL
-from jobserver.drills import checker
+from jobserver.drills import checker, jobs
 from jobserver.drills.checker import JobSeen, Operation
 from jobserver.drills.context import Context, in_use
 from jobserver.model.drills import Check, Verdict
@@ -59,8 +59,13 @@ def of_data(context: Context, history: Sequence[Operation]) -> list[Check]:
     job = context.run("read", {"latest": bool(rewrites)})
     if job.status != "FINISHED":
         return [checker.judged("updates", "", [f"the named data cannot be read: {job.result}"])]
-    of_frame = [checker.rewrites(rewrites, job.result["latest"])] if rewrites else []
-    return [checker.updates(context.updates, job.result["updates"]), *of_frame]
+    found = job.result
+    checks = [checker.updates(context.updates, found["updates"])]
+    if context.scala:
+        checks.append(checker.rdd(context.updates, found["partitions"], found["hash_partitions"], jobs.PARTS))
+    if rewrites:
+        checks.append(checker.rewrites(rewrites, found["latest"]))
+    return checks
 
 
 def of_long_job(context: Context, job_id: str) -> list[Check]:

@@ -21,7 +21,7 @@ ANSWERS = 2
 """Each client has so many answers before the fault, and again after it has healed."""
 HEALING = "healing"
 """The name of the check that is there if the cluster did not become whole again."""
-_OF_DATA = ("updates", "rewrites", "progress")
+_OF_DATA = ("updates", "rdd", "rewrites", "progress")
 
 
 class Play:

@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 
 from jobserver.client.core import JSON, TYPES, Refused
-from jobserver.drills import catalog, evidence, jobs
+from jobserver.drills import catalog, evidence, jobs, scala_workload
 from jobserver.drills.catalog import Drill
 from jobserver.drills.checker import judged
 from jobserver.drills.cluster import Cluster
@@ -48,6 +48,8 @@ class Programme:
     settings: Mapping[str, str] = field(default_factory=dict)
     clean_up: bool = True
     """Whether to check that the deleted contexts leave nothing. The leader removes checkpoints only twice a minute."""
+    scala_jar: bytes | None = field(default=None, repr=False)
+    """The compiled Scala workload; None selects the Python workload."""
 
 
 class Runner:
@@ -79,6 +81,10 @@ class Runner:
         """Runs the programme. It ends early when a promise has failed, or the cluster is not whole again."""
         code = Path(jobs.__file__).read_bytes()
         self._cluster.ask("POST", f"/binaries/{BINARY}", code, {"Content-Type": TYPES[".py"]})
+        if (jar := self._programme.scala_jar) is not None:
+            self._cluster.ask(
+                "POST", f"/binaries/{scala_workload.BINARY}", jar, {"Content-Type": TYPES[".jar"]}
+            )
         try:
             self._play_all()
             if self._programme.clean_up:
@@ -140,7 +146,7 @@ class Runner:
         return self._shared
 
     def _created(self, name: str, settings: Mapping[str, str]) -> Context:
-        self._contexts.append(Context(self._cluster, name))
+        self._contexts.append(Context(self._cluster, name, scala=self._programme.scala_jar is not None))
         try:
             self._contexts[-1].create({**NEEDED, **self._programme.settings, **settings})
         except Refused:
@@ -163,6 +169,8 @@ class Runner:
         for context in self._contexts:
             context.delete()
         self._cluster.ask("DELETE", f"/binaries/{BINARY}")
+        if self._programme.scala_jar is not None:
+            self._cluster.ask("DELETE", f"/binaries/{scala_workload.BINARY}")
 
     def _remove_in_haste(self) -> None:
         """If a context stays, the next drill says so."""

@@ -52,7 +52,7 @@ async def test_its_command_and_its_class_ask_a_cluster(installed, behind):
         assert "No drill has run" in await told("jobserver", "scorecards")
 
 
-@pytest.mark.parametrize("command", ["up", "demo", "config default"])
+@pytest.mark.parametrize("command", ["up", "demo", "config default", "drill kill-driver --workload scala"])
 def test_a_command_of_servers_says_what_to_install(installed, command):
     code, output = installed.run("jobserver", *command.split())
     assert (code, output.count("\n")) == (1, 1), output

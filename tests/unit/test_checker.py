@@ -38,6 +38,29 @@ def test_answers_are_right_or_name_the_fault(history, verdict, words):
     holds(checker.answers(history, excused="store"), verdict, words)
 
 
+FIRST, SECOND, THIRD = ({"position": n, "number": n + 1, "token": 70 + n} for n in range(3))
+APPENDED = [replace(SYNC, result=FIRST), replace(SYNC, number=2, result=SECOND), SILENT]
+
+
+@pytest.mark.parametrize(
+    ("partitions", "hash_partitions", "verdict", "words"),
+    [
+        ([[FIRST], [SECOND]], 2, "ok", "2 elements are unchanged"),
+        ([[FIRST, THIRD], [SECOND]], 2, "ok", "3 elements are unchanged"),
+        ([[FIRST | {"token": 5}], [SECOND]], 2, "failed", "update 1 was acknowledged as"),
+        ([[FIRST], []], 2, "failed", "is stored as None"),
+        ([[THIRD, FIRST], [SECOND]], 2, "failed", "partition 0 has wrong or reordered keys: [2, 0]"),
+        ([[SECOND], [FIRST]], 2, "failed", "partition 1 has wrong"),
+        ([[FIRST], [SECOND]], 0, "failed", "no hash partitioner"),
+        ([[FIRST, SECOND]], 2, "failed", "has 1 partitions"),
+    ],
+)
+def test_an_rdd_keeps_its_elements_their_order_and_its_partitioner(
+    partitions: list[list[dict[str, int]]], hash_partitions: int, verdict: str, words: str
+) -> None:
+    holds(checker.rdd(APPENDED, partitions, hash_partitions, 2), verdict, words)
+
+
 def test_no_error_is_excused_unless_the_drill_says_so():
     holds(checker.answers([REFUSED]), "failed", "the store is away")
 

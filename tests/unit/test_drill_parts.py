@@ -14,9 +14,11 @@ from jobserver.cli import drill as command
 from jobserver.cli import scorecards
 from jobserver.cli.main import app
 from jobserver.client.core import UNSENT, Response
+from jobserver.drills import scala_workload
 from jobserver.drills.catalog import DRILLS, named, schedule
 from jobserver.drills.checker import Why
 from jobserver.drills.cluster import Cluster
+from jobserver.drills.context import Context
 from jobserver.drills.runner import Programme, Runner
 from jobserver.drills.workload import Task, Workload
 from jobserver.model.drills import Check, Score, Scorecard, Verdict, scorecard_of, worst
@@ -161,6 +163,19 @@ def test_an_interrupted_run_removes_its_context_and_has_a_scorecard_that_says_so
     card = json.loads((tmp_path / "card").read_text())
     assert (card["verdict"], card["drills"][-1]["name"]) == ("unknown", "interrupted")
     assert changes[2:] == ["DELETE contexts", "DELETE binaries", "POST drills"]
+
+
+def test_every_client_of_the_scala_workload_submits_a_class_of_its_source() -> None:
+    context, source = Context(remote(), "drill", scala=True), scala_workload.SOURCE.read_text()
+    for kind in {kind for drill in DRILLS for kind in drill.clients}:
+        query = context.task(kind).query
+        assert query["cp"] == scala_workload.BINARY
+        assert f"object {query['mainClass'].removeprefix('drill.')} extends DrillJob" in source
+
+
+def test_a_scala_query_must_return_the_fingerprint_that_its_rows_were_created_with() -> None:
+    task = scala_workload.task("query", {}, [11, 12, 13, 14])
+    assert (task.config(6), task.expected(6)["fingerprint"]) == ({"part": 2}, 13)
 
 
 def test_the_worst_verdict_counts():

@@ -45,6 +45,7 @@ def test_our_code_commands_and_examples_are_where_the_commands_look_for_them():
     files = package.ours(package.ROOT, ["jobserver"])
     assert {"bin/jobserver", "bin/jobserver-submit", "deploy/cluster.yaml", "LICENSE"} <= set(files)
     assert {"lib/jobserver/cli/main.py", "lib/jobserver/drills/jobs.py"} <= set(files)
+    assert "lib/jobserver/drills/DrillJobs.scala" in files
     assert not [name for name in files if "__pycache__" in name or name.startswith("deploy/bin/")]
 
 

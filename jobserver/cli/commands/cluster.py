@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
 
@@ -19,6 +20,13 @@ from jobserver.cli.commands.options import (
 )
 
 app = typer.Typer()
+
+
+class WorkloadLanguage(StrEnum):
+    """The values of `drill --workload`."""
+
+    PYTHON = "python"
+    SCALA = "scala"
 
 
 @app.command()
@@ -54,6 +62,12 @@ def drill(
         typer.Option(min=1, max=300, help="Seconds of a freeze or cut; default: enough for a takeover."),
     ] = None,
     patience: Annotated[float, typer.Option(min=1, help="Seconds after which an outcome is unknown.")] = 120,
+    workload: Annotated[
+        WorkloadLanguage,
+        typer.Option(
+            help="Python jobs on a named DataFrame, or Scala jobs on named RDDs (needs Spark and Java here)."
+        ),
+    ] = WorkloadLanguage.PYTHON,
     local: Annotated[
         bool, typer.Option("--local", help="Start three servers without warm drivers for it, and end them.")
     ] = False,
@@ -79,6 +93,7 @@ def drill(
         interval=interval,
         outage=outage,
         settings=jobs.pairs(conf or []),
+        scala_jar=drill.scala_jar() if workload is WorkloadLanguage.SCALA else None,
     )
     order = drill.Order(programme, patience, json_file, junit)
     if local:

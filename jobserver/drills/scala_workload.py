@@ -1,0 +1,47 @@
+"""The Scala workload: the classes in `DrillJobs.scala`, and the results that they must return.
+
+The long-running job and the deliberately faulty jobs stay in Python. The Scala API has no saved progress, and a Scala job has no
+process of its own.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from jobserver.drills import jobs
+from jobserver.drills.workload import Task
+
+BINARY = "jobserver_drill_scala"
+SOURCE = Path(__file__).with_name("DrillJobs.scala")
+CLASSES = {name: f"drill.{name.title()}" for name in ("build", "query", "echo", "update", "rewrite", "read")}
+"""The classes that replace the SQL query and functions of `jobs.py`."""
+
+
+def compiled_jar(java: Path) -> bytes:
+    """Compiles the jobs for the Scala version of the installed Spark. Raises LocalPartFailed."""
+    from jobserver.jars.scala_api import api_jars, compile_scala  # the client package does not have it
+
+    with tempfile.TemporaryDirectory() as folder:
+        jar = Path(folder) / "drill.jar"
+        compile_scala(java, [SOURCE], api_jars(java), jar)
+        return jar.read_bytes()
+
+
+def task(kind: str, query: Mapping[str, str], fingerprints: Sequence[int]) -> Task:
+    """What a client of this kind submits. `fingerprints`: those of the parts of the rows when they were created."""
+    if kind == "update":
+        return Task(kind, query, lambda n: {"number": n}, lambda n: {"number": n})
+    if kind != "query":
+        return Task(kind, query, lambda n: {"number": n}, lambda n: n, sync=kind != "echo")
+    results = [
+        {
+            "count": jobs.ROWS // jobs.PARTS,
+            "sum": jobs.amounts(part),
+            "fingerprint": fingerprint,
+            "hash_partitions": jobs.PARTS,
+        }
+        for part, fingerprint in enumerate(fingerprints)
+    ]
+    return Task(kind, query, lambda n: {"part": n % jobs.PARTS}, lambda n: results[n % jobs.PARTS])
