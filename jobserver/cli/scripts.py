@@ -43,7 +43,12 @@ def _of_jar(jar: Path, given: str | None, arguments: Sequence[str]) -> str:
     name = given or manifest_main(jar)
     if name is None:
         raise Unclear(f"the manifest of {jar} names no Main-Class. Say --main package.Class")
-    is_program = bool(arguments) or entry_of([jar], name).kind is EntryKind.MAIN
+    entry = entry_of([jar], name)
+    if arguments and entry.java and not entry.has_main:
+        raise Unclear(
+            f"{name} has no main method, so it takes no arguments. Configure it with --conf key=value"
+        )
+    is_program = bool(arguments) or entry.kind is EntryKind.MAIN
     return f"{name}{SCRIPT}" if is_program and not is_script(name) else name
 
 

@@ -73,6 +73,7 @@ class Entry:
     kind: EntryKind
     java: int
     scala: str | None
+    has_main: bool
 
 
 def entry_of(jars: Sequence[Path], name: str) -> Entry:
@@ -86,13 +87,13 @@ def entry_of(jars: Sequence[Path], name: str) -> Entry:
                 if not _API_JOB.fullmatch(current) and (found := _find(archives, current)):
                     classes.append(found)
                     waiting += found.parents
-    kind = EntryKind.OTHER
+    kind, has_main = EntryKind.OTHER, any(one.has_main for one in classes)
     if any(_API_JOB.fullmatch(parent) for one in classes for parent in one.parents):
         kind = EntryKind.API_JOB
-    elif any(one.has_main for one in classes) and not any(one.has_run_job for one in classes):
+    elif has_main and not any(one.has_run_job for one in classes):
         kind = EntryKind.MAIN
     scala = next((one.scala for one in classes if one.scala), None)
-    return Entry(kind, max((one.java for one in classes), default=0), scala)
+    return Entry(kind, max((one.java for one in classes), default=0), scala, has_main)
 
 
 def version_problem(name: str, entry: Entry, java: int, scala: str) -> str | None:

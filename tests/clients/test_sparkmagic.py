@@ -109,3 +109,25 @@ def test_faults_between_a_notebook_and_its_server(balancer, notebook):
     # sparkmagic sends the cell again, without a key: this is why a server never answers so
     balancer.inject(Fault.FAILED, "POST .*/statements")
     assert cell(notebook, "n += 1; n") == (True, "4")
+
+
+def test_the_scala_kernel_runs_cells_and_sql(notebook, shop):
+    settings = {"kind": "spark", "conf": {"spark.jobserver.context": shop}}
+    notebook.run(
+        "controller.cleanup(); controller.add_session('scala', endpoint, False, settings)", settings=settings
+    )
+    assert notebook.run("sql('select sum(amount) as total from sales')") == [{"total": 4500}]
+    good, text = cell(
+        notebook,
+        "case class Sale(id: Long)\nval few = spark.table('sales').where('id < 2').as[Sale]".replace(
+            "'", '"'
+        ),
+    )
+    assert good, text
+    assert cell(notebook, "print(few.map(sale => Sale(sale.id + 1)).collect().toList)") == (
+        True,
+        "List(Sale(1), Sale(2))",
+    )
+    assert notebook.run("controller.run_command(SparkStoreCommand('few'))['id'].tolist()") == [0, 1]
+    good, text = cell(notebook, "missing")
+    assert (good, "not found: value missing" in text) == (False, True)

@@ -38,7 +38,7 @@ object OwnClasses {
     val levels = Seq(MEMORY_ONLY, MEMORY_ONLY_SER, MEMORY_AND_DISK_SER_2, DISK_ONLY).map { level =>
       level.description -> { () =>
         val cached = boxes.persist(level)
-        try (cached.count(), cached.collect().toList)
+        try cached.count() -> cached.collect().toList
         finally cached.unpersist()
       }
     }
