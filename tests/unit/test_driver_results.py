@@ -111,3 +111,14 @@ def test_every_plain_value_has_json_that_strict_parsers_read(value):
         raise AssertionError(constant)
 
     json.loads(to_json(value), parse_constant=refuse)
+
+
+def test_iterators_keep_their_items_beside_values_that_need_a_second_pass():
+    assert to_json({"rows": iter(range(3)), "mean": float("nan")}) == '{"rows":[0,1,2],"mean":null}'
+    assert to_json({"v": map(float, ["1", "nan", "3"])}) == '{"v":[1.0,null,3.0]}'
+    assert to_json([(iter([n]) for n in range(2)), {(1, 2): 3}]) == '[[[0],[1]],{"(1, 2)":3}]'
+
+
+def test_an_iterator_that_fails_midway_fails_the_result():
+    with pytest.raises(UnusableResult, match="could not convert string to float"):
+        to_json(map(float, ["1", "one", "3"]))

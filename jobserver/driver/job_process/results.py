@@ -16,6 +16,7 @@ import base64
 import json
 import math
 from collections.abc import Iterator, Mapping, MappingView, Set
+from functools import partial
 from itertools import islice
 from typing import Any
 
@@ -28,6 +29,9 @@ MAX_ITEMS = 10_000_000
 _LAZY = frozenset(
     {"DataFrame", "RDD", "PipelinedRDD", "Column", "GroupedData", "SparkSession", "SparkContext"}
 )
+
+_Taken = dict[int, tuple[Iterator[Any], list[Any]]]
+"""The iterators of a result with their items, by id: an iterator can be read only once, but a result may need two passes."""
 
 
 class UnusableResult(Exception):
@@ -54,23 +58,26 @@ def to_json(value: Any, limit: int = MAX_BYTES) -> str:
 
 def _dumped(value: Any) -> str:
     """Write most values in one pass of C code; those that it refuses are converted step by step."""
+    taken: _Taken = {}
     try:
-        return _encode(value)
+        return json.dumps(
+            value, allow_nan=False, separators=(",", ":"), default=partial(_plain_leaf, taken=taken)
+        )
     except UnusableResult:
         raise
     except (ValueError, TypeError, RecursionError):
         # NaN, a cycle, an unusual key, or too many levels: the careful way finds out which
-        return _dumped_carefully(value)
+        return _dumped_carefully(value, taken)
 
 
-def _dumped_carefully(value: Any) -> str:
+def _dumped_carefully(value: Any, taken: _Taken) -> str:
     try:
-        return json.dumps(_plain(value, 0, ()), allow_nan=False, separators=(",", ":"))
+        return json.dumps(_plain(value, 0, (), taken), allow_nan=False, separators=(",", ":"))
     except ValueError as error:  # an integer with more digits than Python converts to text
         raise UnusableResult(f"the result cannot be written as JSON: {error}") from error
 
 
-def _plain(value: Any, depth: int, parents: tuple[int, ...]) -> Any:
+def _plain(value: Any, depth: int, parents: tuple[int, ...], taken: _Taken) -> Any:
     if isinstance(value, float):
         return float(value) if math.isfinite(value) else None
     if value is None or isinstance(value, (bool, int, str)):
@@ -80,14 +87,14 @@ def _plain(value: Any, depth: int, parents: tuple[int, ...]) -> Any:
             raise ResultTooDeep("the result contains itself")
         if depth >= MAX_DEPTH:
             raise ResultTooDeep(f"the result is nested deeper than {MAX_DEPTH} levels")
-        return _plain_container(value, depth + 1, (*parents, id(value)))
-    return _plain(_plain_leaf(value), depth + 1, parents)
+        return _plain_container(value, depth + 1, (*parents, id(value)), taken)
+    return _plain(_plain_leaf(value, taken), depth + 1, parents, taken)
 
 
-def _plain_container(value: Any, depth: int, parents: tuple[int, ...]) -> Any:
+def _plain_container(value: Any, depth: int, parents: tuple[int, ...], taken: _Taken) -> Any:
     if isinstance(value, dict):
-        return {key_text(key): _plain(item, depth, parents) for key, item in value.items()}
-    return [_plain(item, depth, parents) for item in value]
+        return {key_text(key): _plain(item, depth, parents, taken) for key, item in value.items()}
+    return [_plain(item, depth, parents, taken) for item in value]
 
 
 def key_text(key: Any) -> str:
@@ -99,7 +106,7 @@ def key_text(key: Any) -> str:
     return _text(key)
 
 
-def _plain_leaf(value: Any) -> Any:
+def _plain_leaf(value: Any, taken: _Taken) -> Any:
     """The JSON value for a value of a type that JSON does not have."""
     kind = type(value)
     if isinstance(value, (bytes, bytearray, memoryview)):
@@ -115,21 +122,25 @@ def _plain_leaf(value: Any) -> Any:
         return value.to_dict("records") if kind.__name__ == "DataFrame" else value.tolist()
     if isinstance(value, Mapping):
         return dict(value)
-    if isinstance(value, (Set, MappingView, Iterator)):
+    if isinstance(value, Iterator):
+        if id(value) not in taken:
+            taken[id(value)] = (value, _items(value))
+        return taken[id(value)][1]
+    if isinstance(value, (Set, MappingView)):
         return _items(iter(value))  # type: ignore[arg-type]  # all views can be iterated
     return _text(value)
 
 
 def _items(values: Iterator[Any]) -> list[Any]:
-    items = list(islice(values, MAX_ITEMS + 1))
+    try:
+        items = list(islice(values, MAX_ITEMS + 1))
+    except (ValueError, TypeError, RecursionError) as error:  # these would pass for errors of the encoder
+        raise UnusableResult(f"an iterator in the result raised {error!r}") from error
     if len(items) > MAX_ITEMS:
         raise ResultTooLarge(
             f"the result has an iterator with more than {MAX_ITEMS} values: return a list, or write them to a file"
         )
     return items
-
-
-_encode = json.JSONEncoder(allow_nan=False, separators=(",", ":"), default=_plain_leaf).encode
 
 
 def _text(value: Any) -> str:
