@@ -103,13 +103,13 @@ async def post_job(call: Call) -> Answer | Streamed:
     check_posted(call.query, config)
     if (saved := CONFIG.read(call.query)) is not None:
         config = laid_under((await call.service.saved.config(saved)).body, config)
-    config, context = laid_under(call.limits.job_defaults, config), None
+    posted, config, context = config, laid_under(call.limits.job_defaults, config), None
     if (name := QUERY.read(call.query)) is not None:
         query = await call.service.saved.query(name)
         config, context = laid_under_query(query, config), query.context
     digest = None if key is None else request_digest("POST", "/jobs", call.query_text, body)
     asker = Asker(call.principal, key, digest, submitted_format(call.request.headers.get("Accept")))
-    asked = submission(call.query, config, wait, asker, call.limits)
+    asked = submission(call.query, config, wait, asker, call.limits, posted)
     if asked.sql is not None and isinstance(named := config.get("context"), str):
         context = named  # no code would read it
     if context is not None and asked.context is None:

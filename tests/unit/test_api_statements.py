@@ -137,3 +137,23 @@ def test_a_statement_may_begin_with_a_comment_and_a_mark_before_it_is_no_part_of
         made = asked(query, config)
         assert made.sql is not None
         assert made.sql.text == text
+
+
+@pytest.mark.parametrize(
+    ("sql", "on_failover"),
+    [
+        ("select 1", "rerun"),
+        ("/* select */ INSERT into t values (1)", "fail"),
+        ("with a as (select 1) merge into t", "fail"),
+    ],
+)
+def test_a_statement_that_writes_is_retried_only_if_the_client_asks(sql, on_failover):
+    rerun = {"jobserver": {"on-failover": "rerun"}}
+    assert asked({"sql": sql}).on_failover == on_failover
+    assert (
+        asked({"sql": sql, "onFailover": "rerun"}).on_failover
+        == asked({"sql": sql}, rerun).on_failover
+        == "rerun"
+    )
+    by_default = submission({"sql": sql}, rerun, Waiting(True, 1.0), Asker("me"), LIMITS, posted={})
+    assert by_default.on_failover == on_failover

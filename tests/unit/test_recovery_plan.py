@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
 
-from jobserver.model import AttemptOutcome, AttemptRef, JobRecord, JobSpec, JobState, OnFailover, OutcomeKind
+from jobserver.model import (
+    AttemptOutcome,
+    AttemptRef,
+    JobRecord,
+    JobSpec,
+    JobState,
+    OnFailover,
+    OutcomeKind,
+    SqlQuery,
+)
 from jobserver.owner.jobs.recovery_plan import Accept, Attached, Deliver, Fail, Queue, Rerun, after_loss, plan
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -72,3 +82,10 @@ def test_a_job_that_must_not_run_twice_fails_with_a_reason():
     (decision,) = plan([job(JobState.RUNNING, 1, on_failover=OnFailover.FAIL)], None)
     assert isinstance(decision, Fail)
     assert "on_failover is fail" in decision.error.message
+
+
+def test_a_statement_that_writes_says_that_its_write_may_have_happened():
+    insert = SqlQuery("insert into t values (1)", "{}", 10)
+    running = job(JobState.RUNNING, 1, on_failover=OnFailover.FAIL)
+    (decision,) = plan([replace(running, spec=replace(running.spec, sql=insert))], None)
+    assert "write may have happened" in decision.error.message

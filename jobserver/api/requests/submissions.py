@@ -17,6 +17,7 @@ from jobserver.model import OnFailover, Pool, ResultFormat
 from jobserver.model.errors import BadRequest
 from jobserver.model.launch_spec import PROXY_USER, flatten
 from jobserver.model.proxy_users import ProxyUsers, asked_in, proxy_user, stored_name
+from jobserver.model.sql_effects import Effect, effect_of
 from jobserver.model.users import Caller
 from jobserver.service.callback_rules import check_url
 from jobserver.service.jobs import Submission, context_settings
@@ -91,14 +92,25 @@ def waiting(query: Query, limits: ApiLimits) -> Waiting:
 
 
 def submission(
-    query: Query, config: Mapping[str, Any], wait: Waiting, asker: Asker, limits: ApiLimits
+    query: Query,
+    config: Mapping[str, Any],
+    wait: Waiting,
+    asker: Asker,
+    limits: ApiLimits,
+    posted: Mapping[str, Any] | None = None,
 ) -> Submission:
-    """The submission. Raises BadConfig, BadRequest, Rejected."""
+    """The submission. `posted`: `config` without the server's defaults. Raises BadConfig, BadRequest, Rejected."""
     sql = sql_query(query, config, asker.result_format, limits)
     main_class, binaries = (SQL_CLASS, ()) if sql is not None else _code(query, config, limits)
     if main_class.endswith(SCRIPT):
         _check_arguments(config.get("arguments"))
     extras = _block(config)
+    if sql is not None and effect_of(sql.text) is Effect.WRITE:  # only the client may risk writing twice
+        on_failover = _choice(
+            query, _block(config if posted is None else posted), "on-failover", OnFailover.FAIL
+        )
+    else:
+        on_failover = _choice(query, extras, "on-failover", OnFailover.RERUN)
     return Submission(
         main_class=check_text("the main class", main_class, _MAX_CLASS),
         binaries=binaries,
@@ -107,7 +119,7 @@ def submission(
         sync=wait.sync,
         wait_seconds=wait.seconds,
         max_attempts=_whole(query, extras, "max-attempts", 3),
-        on_failover=_choice(query, extras, "on-failover", OnFailover.RERUN),
+        on_failover=on_failover,
         priority=_whole(query, extras, "priority", 0),
         pool=Pool(_choice(query, extras, "pool", Pool.INTERACTIVE)),
         time_limit=float(_whole(query, extras, "timeout-run", 0)) or None,

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, JobRecord, JobState, OnFailover
+from jobserver.model.sql_effects import Effect, effect_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,12 +94,14 @@ def after_loss(job: JobRecord) -> Rerun | Fail:
 
 def _after_death(job: JobRecord, why: str) -> Rerun | Fail:
     if job.spec.on_failover is OnFailover.FAIL:
-        return Fail(
-            job,
-            _death(
-                f"The driver of context {job.context_name} died while the job ran{why}, and on_failover is fail"
-            ),
+        message = (
+            f"The driver of context {job.context_name} died while the job ran{why}, and on_failover is fail"
         )
+        if job.spec.sql is not None and effect_of(job.spec.sql.text) is Effect.WRITE:
+            message += (
+                ". The statement's write may have happened: check its target before you submit it again"
+            )
+        return Fail(job, _death(message))
     if job.attempt >= job.spec.max_attempts:
         deaths = job.deaths + 1
         each = "each" if deaths == job.attempt else f"{deaths}"
