@@ -26,6 +26,7 @@ from jobserver.local.java import find_java
 NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "api_overhead": ("api_overhead", {}),
     "sync_jobs": ("sync_jobs", {}),
+    "scala_jobs": ("scala_jobs", {}),
     "queries": ("queries", {}),
     "clients": ("clients", {}),
     "throughput": ("throughput", {}),
@@ -34,6 +35,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "failover_adopted": ("failover", {"standby": "cold"}),
     "failover": ("failover", {"standby": "warm"}),
     "failover_hot": ("failover", {"standby": "hot"}),
+    "failover_scala": ("scala_jobs", {"run": "run_failover"}),
     "failover_size": ("failover_size", {}),
     "failover_count": ("failover_size", {"run": "run_counts"}),
     "switchover": ("switchover", {}),

@@ -25,6 +25,8 @@ from jobserver.local.up import LocalCluster, Plan
 
 BINARY = "bench_jobs"
 """The name under which `benchmarks/jobs.py` is uploaded."""
+JAR = "bench_scala"
+"""The name under which the classes of `benchmarks/ScalaQueries.scala` are uploaded."""
 ANSWER_LIMIT = 100.0
 """Seconds that a job may take, unless its caller names others."""
 GRACE = 20.0
@@ -216,11 +218,12 @@ def job_request(
     limit: float = ANSWER_LIMIT,
     **headers: str,
 ) -> bytes:
-    """The request for a job that runs a function of `benchmarks/jobs.py`.
+    """The request for a job that runs a function of `benchmarks/jobs.py` or, if the name has a dot, a Scala class.
 
     `limit`: seconds after which the answer of a sync job says that the job goes on.
     """
-    query = {"cp": BINARY, "mainClass": f"{BINARY}:{function}", "context": context}
+    binary, main = (JAR, function) if "." in function else (BINARY, f"{BINARY}:{function}")
+    query = {"cp": binary, "mainClass": main, "context": context}
     waiting = {"sync": "true", "timeout": f"{limit:.0f}"} if sync else {}
     return http_request("POST", f"/jobs?{urlencode(query | waiting)}", json.dumps(config).encode(), **headers)
 

@@ -92,7 +92,7 @@ def run(effort: Effort, standby: str = "warm") -> Section:
         use(bench, CONTEXT, [QUESTIONS[what] for what in parts])
         for _ in range(effort.rounds_of(20)):
             for what, series in parts.items():
-                _wait_ready(bench, standby)
+                wait_ready(bench, standby)
                 _calm(bench, calm[QUESTIONS[what][0]], QUESTIONS[what], wanted[what])
                 _round(bench, what, wanted[what], series)
     return Section(
@@ -115,7 +115,7 @@ def use(bench: BenchCluster, context: str, questions: list[Question]) -> None:
     time.sleep(NOTED)
 
 
-def _wait_ready(bench: BenchCluster, standby: str) -> None:
+def wait_ready(bench: BenchCluster, standby: str) -> None:
     """Waits until the standbys are ready: the hot one is announced, or each server has a warm driver."""
     bench.wait_warm(1)
     running_context(bench, "s1")
