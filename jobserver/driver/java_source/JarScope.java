@@ -12,6 +12,8 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.lang.ref.WeakReference;
 import java.net.URL;
+import java.nio.file.Files;
+import java.nio.file.attribute.FileAttribute;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -21,11 +23,13 @@ import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 import java.util.jar.JarOutputStream;
 import java.util.jar.Manifest;
 import org.apache.spark.JobArtifactSet$;
 import org.apache.spark.JobArtifactState;
 import org.apache.spark.SparkContext;
+import org.apache.spark.SparkFiles;
 import org.apache.spark.executor.IsolatedSessionState;
 import org.apache.spark.rpc.RpcEnv;
 import org.apache.spark.rpc.RpcEnvFileServer;
@@ -36,7 +40,7 @@ import scala.Option;
 import scala.collection.JavaConverters;
 import scala.collection.mutable.HashMap;
 
-public final class JarScope extends MutableURLClassLoader implements Consumer {
+public final class JarScope extends MutableURLClassLoader implements Consumer, Predicate {
     /** Spark's local properties that name the scope of a thread, and the job group of its job. */
     public static final String SCOPE = "jobserver.scope", JOB = "jobserver.job";
 
@@ -58,7 +62,11 @@ public final class JarScope extends MutableURLClassLoader implements Consumer {
     private final File folder;
     private final boolean childFirst;
     private final Map archives = new Artifacts(this.id);
+    private final List jars;
+    private final List libraries;
     private int added;
+    private boolean outdated;
+    private JarScope replacement;
 
     /**
      * `jars`: files in class path order, with unique names. `libraries`: the jars of `parent` that executors do not have. `root`:
@@ -68,6 +76,8 @@ public final class JarScope extends MutableURLClassLoader implements Consumer {
             throws IOException {
         super(new URL[0], parent);
         this.context = context;
+        this.jars = jars;
+        this.libraries = libraries;
         this.folder = new File(root, this.id);
         this.childFirst = context.conf().getBoolean("spark.executor.userClassPathFirst", false);
         this.classes().mkdirs();
@@ -83,6 +93,9 @@ public final class JarScope extends MutableURLClassLoader implements Consumer {
         List all = new ArrayList(libraries);
         all.addAll(jars);
         this.publish(all);
+        // Spark keeps the files of a state in a folder of its own, but tasks look for them one level above it
+        File files = new File(SparkFiles.getRootDirectory(), this.id);
+        Files.createSymbolicLink(files.toPath(), new File(".").toPath(), new FileAttribute[0]);
         forgetCollected(context, root);
         LIVE.put(this.id, new WeakReference(this));
     }
@@ -121,7 +134,7 @@ public final class JarScope extends MutableURLClassLoader implements Consumer {
         }
         try {
             File own = new File(this.folder, this.id + "-added-" + this.added + ".jar");
-            java.nio.file.Files.copy(((File) jar).toPath(), own.toPath(), new java.nio.file.CopyOption[0]);
+            Files.copy(((File) jar).toPath(), own.toPath(), new java.nio.file.CopyOption[0]);
             if (!this.context.isLocal()) {
                 this.archives.put(this.served(own) + "#added-" + this.added, Long.valueOf(System.currentTimeMillis()));
             }
@@ -130,6 +143,23 @@ public final class JarScope extends MutableURLClassLoader implements Consumer {
         } catch (IOException error) {
             throw new UncheckedIOException(error);
         }
+    }
+
+    /** Whether an outdated class came from an added jar. If so, later jobs get a scope without that jar. */
+    public synchronized boolean test(Object outdatedClass) {
+        URL file = this.findResource(((Class) outdatedClass).getName().replace('.', '/') + ".class");
+        boolean wasAdded = file != null && file.toString().contains(this.id + "-added-") && !this.jars.isEmpty();
+        this.outdated = this.outdated || wasAdded;
+        return wasAdded;
+    }
+
+    /** The scope for a new job of these jars: this one, unless it is outdated. */
+    public synchronized JarScope current() throws IOException {
+        if (this.outdated && this.replacement == null) {
+            this.replacement = new JarScope(
+                    this.context, this.getParent(), this.libraries, this.jars, this.folder.getParentFile(), false);
+        }
+        return this.outdated ? this.replacement.current() : this;
     }
 
     public Class loadClass(String name, boolean resolve) throws ClassNotFoundException {
@@ -198,6 +228,7 @@ public final class JarScope extends MutableURLClassLoader implements Consumer {
                 context.addedFiles().remove(id);
                 context.addedJars().remove(id);
                 context.addedArchives().remove(id);
+                new File(SparkFiles.getRootDirectory(), (String) id).delete();
                 Utils.deleteRecursively(new File(root, (String) id));
             }
         }

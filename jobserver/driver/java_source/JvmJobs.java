@@ -26,6 +26,7 @@ import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.internal.SharedState;
 import org.apache.spark.util.ThreadUtils;
+import scala.runtime.AbstractFunction0;
 
 public final class JvmJobs implements Callable {
     private final SparkSession root;
@@ -89,6 +90,7 @@ public final class JvmJobs implements Callable {
     public String validate(
             JarScope scope, Object session, String id, String group, String pool, String main, String config, int limit)
             throws Exception {
+        scope = scope.current();
         Call call = new Call(scope, session == null ? this.takeSession() : (SparkSession) session);
         this.context.setLocalProperties(new Properties());
         this.context.setJobGroup(group, "job " + id, true);
@@ -150,10 +152,21 @@ public final class JvmJobs implements Callable {
     public Object call() throws Exception {
         SparkSession session = this.root.newSession();
         if (this.artifacts != null) {
+            this.replaceArtifactBuilder(session);
             this.artifacts.accept(session);
         }
         this.showTables(session);
         return session;
+    }
+
+    /** Spark would create an artifact manager with a folder for each session, and later start an `rm` process to delete it. */
+    private void replaceArtifactBuilder(SparkSession session) {
+        final Object fixed = this.artifacts;
+        ScopedSerializers.setField(session.sessionState(), "artifactManagerBuilder", new AbstractFunction0() {
+            public Object apply() {
+                return fixed;
+            }
+        });
     }
 
     private JarScope newScope(List jars, boolean withApi, boolean compiles) throws IOException {

@@ -90,7 +90,10 @@ public final class ScopeHooks {
                 JarScope caller = (JarScope) this.stack.walk(this);
                 if (caller != null) {
                     scope = caller;
-                    adopt(properties, caller);
+                    properties.setProperty(JarScope.SCOPE, scope.id);
+                    if (isPooled()) {
+                        adopt(properties, caller);
+                    }
                 }
             }
             if (scope != null) {
@@ -110,7 +113,7 @@ public final class ScopeHooks {
             if (current.isDefined() && ((JobArtifactState) current.get()).uuid().startsWith(ScopedSerializers.PREFIX)) {
                 this.state.set(Option.empty());
             }
-            if (Thread.currentThread().getContextClassLoader() instanceof JarScope) {
+            if (ScopedSerializers.loaderOfThread() != null) {
                 Thread.currentThread().setContextClassLoader(this.shared);
             }
         }
@@ -132,29 +135,40 @@ public final class ScopeHooks {
             return null;
         }
 
+        private static boolean isPooled() {
+            for (StackTraceElement frame : Thread.currentThread().getStackTrace()) {
+                if (frame.getMethodName().equals("runWorker")
+                        && frame.getClassName().startsWith("java.util.concurrent.")) {
+                    return true;
+                }
+            }
+            return false;
+        }
+
         /** A class loader that a library has set on purpose, as Hive's client does, stays. */
         private void enter(JarScope scope) {
             this.state.set(scope.state);
             ClassLoader current = Thread.currentThread().getContextClassLoader();
+            if (current == scope) {
+                return;
+            }
             ClassLoader above = scope;
             while (above != null && above != current) {
                 above = above.getParent();
             }
-            if (above == current || current instanceof JarScope) {
+            ClassLoader inherited = ScopedSerializers.loaderOfThread();
+            if (above == current || (inherited != null && inherited != scope)) {
                 Thread.currentThread().setContextClassLoader(scope);
             }
         }
 
-        /** Leaves the job group of a job that has ended: if that was killed, Spark would cancel all that this thread submits. */
+        /**
+         * A pooled thread may work for any job of the scope. It takes the job group of the only one, and none if there are several:
+         * otherwise killing one job would cancel the Spark jobs of another. Any other thread stays with the job that started it.
+         */
         private static void adopt(Properties properties, JarScope scope) {
-            properties.setProperty(JarScope.SCOPE, scope.id);
             String job = properties.getProperty(JarScope.JOB, "");
             Object[] running = scope.running.toArray();
-            for (Object one : running) {
-                if (job.equals(((Properties) one).getProperty(JarScope.JOB))) {
-                    return;
-                }
-            }
             if (running.length == 0 || !job.equals(properties.getProperty(GROUP, ""))) {
                 return; // a streaming query, or the job itself, has chosen the group
             }

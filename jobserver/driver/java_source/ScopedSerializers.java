@@ -7,9 +7,15 @@
  */
 package jobserver;
 
+import java.io.File;
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.lang.ref.SoftReference;
 import java.lang.ref.WeakReference;
 import java.lang.reflect.Field;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.FileAttribute;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Iterator;
@@ -20,6 +26,7 @@ import java.util.TimerTask;
 import java.util.WeakHashMap;
 import org.apache.spark.SparkConf;
 import org.apache.spark.SparkEnv$;
+import org.apache.spark.SparkFiles;
 import org.apache.spark.api.plugin.DriverPlugin;
 import org.apache.spark.api.plugin.ExecutorPlugin;
 import org.apache.spark.api.plugin.PluginContext;
@@ -209,7 +216,13 @@ public final class ScopedSerializers implements SparkPlugin {
             for (Iterator all = states().asMap().values().iterator(); all.hasNext(); ) {
                 IsolatedSessionState state = (IsolatedSessionState) all.next();
                 if (state.replClassLoader() == loader && state.sessionUUID().startsWith(PREFIX)) {
-                    this.used.put(state.sessionUUID(), Boolean.TRUE);
+                    Integer files = Integer.valueOf(state.currentFiles().size()
+                            + state.currentArchives().size());
+                    synchronized (this) {
+                        if (!files.equals(this.used.put(state.sessionUUID(), files))) {
+                            linkFiles(new File(SparkFiles.getRootDirectory(), state.sessionUUID()));
+                        }
+                    }
                     register(loader);
                 }
             }
@@ -226,6 +239,22 @@ public final class ScopedSerializers implements SparkPlugin {
 
         public void shutdown() {
             this.timer.cancel();
+        }
+
+        /** Spark fetches the files of a state into a folder of its own, but `SparkFiles.get` looks one level above it. */
+        private static void linkFiles(File folder) {
+            for (File file : folder.listFiles()) {
+                Path link = new File(folder.getParentFile(), file.getName()).toPath();
+                try {
+                    if (!file.getName().matches(".*\\.jar|added-\\d+|fetchFileTemp.*")
+                            && !link.toFile().exists()) {
+                        Files.deleteIfExists(link); // a link into the folder of an expired state
+                        Files.createSymbolicLink(link, file.getAbsoluteFile().toPath(), new FileAttribute[0]);
+                    }
+                } catch (IOException error) {
+                    throw new UncheckedIOException(error);
+                }
+            }
         }
 
         private static Cache states() {

@@ -111,7 +111,7 @@ class JvmShelf:
         # a task attempt that has failed or was speculative may have left a file, and may still be writing it
         wanted = set(facts["files"])
         sealed = seal_data(folder.files, folder.context_id, path, digests=True)
-        files = tuple(entry for entry in sealed if entry.name.partition("/")[0] in wanted)
+        files = tuple(entry for entry in sealed if entry.name in wanted)
         held.record = record_of(
             held, path=path, files=files, size=sum(entry.size for entry in files), rows=facts["rows"]
         )

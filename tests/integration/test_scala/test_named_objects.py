@@ -91,6 +91,8 @@ def test_a_class_that_changed_incompatibly_is_named_and_an_update_replaces_the_o
     changed = source("Named", {"noise: Double) // ITEM": 'noise: Double, label: String = "")'})
     name = live.upload(package(compiled(java, [changed]), "named"), JAR)
     jobs.rdd("update", "changing")
+    reader = ("reader", "reader.Reader", jobs.context, {"name": "changing"})
+    assert live.value(*reader) == 81
     message = jobs.error("Rdds", "read", "changing", name)["message"]
     assert "class named.Item has changed" in message
     assert (
@@ -98,6 +100,41 @@ def test_a_class_that_changed_incompatibly_is_named_and_an_update_replaces_the_o
         in message
     )
     assert jobs.rdd("update", "changing", name) == jobs.rdd("read", "changing", name)
+    assert "run it again" in live.submit(*reader).json["result"]["message"], "it has loaded the older class"
+    assert live.value(*reader) == 81
+
+
+def test_a_stored_function_is_refused_once_its_name_means_other_code(live, jobs, java):
+    changed = source("Named", {"(item: Item) => item.id)": "(item: Item) => -item.id)"})
+    name = live.upload(package(compiled(java, [changed]), "named"), JAR)
+    assert jobs.rdd("sorted", "sorted") == jobs.rdd("sorted", "sorted", "named2") == [[7], 4]
+    assert (
+        "of class named.Rdds$, whose code has changed"
+        in jobs.error("Rdds", "sorted", "sorted", name)["message"]
+    )
+
+
+def test_a_sorted_rdd_can_be_named_with_kryo(live, shared):
+    assert Jobs(live, shared).rdd("sorted", "sorted", "named,own") == [[7], 4]
+
+
+def test_references_within_an_element_are_kept(jobs):
+    assert jobs.rdd("cycles", "cycles") == [True, True]
+
+
+def test_a_graph_is_reported_as_not_durable(jobs):
+    assert jobs.object("graph", "graph") == 2
+    assert "cannot be deserialized" in jobs.shown("graph")["not_durable"]
+
+
+def test_killing_a_job_leaves_the_spark_jobs_of_another_in_the_same_thread_pool(live, jobs):
+    creator = live.start("named", "named.Rdds", jobs.context, {"do": "pooled", "name": "", "pause": 0})
+    assert jobs.rdd("first", "") is True
+    other = live.start("named", "named.Rdds", jobs.context, {"do": "pooled", "name": "", "pause": 60})
+    assert jobs.rdd("held", "") is True
+    assert live.ask("DELETE", f"/jobs/{creator}").json == {"status": "KILLED"}
+    jobs.rdd("release", "")
+    assert live.ended(other).get("result") == 1
 
 
 def test_one_job_builds_while_others_wait_or_time_out_or_are_killed(live, jobs):
@@ -184,11 +221,14 @@ def test_objects_are_the_same_after_a_killed_driver_and_a_switchover(live):
             jobs.rdd("read", "items", jar),
             jobs.object("model", "model", jar),
             jobs.object("broadcast", "one", jar),
+            jobs.object("factors", "factors", jar),
+            jobs.rdd("days", "days", jar),
         ]
 
     jobs.rdd("update", "items")
     before = state("named")
     assert (before[1]["view"], before[1]["levels"]) == (3, [True, True, True])
+    assert before[3:] == [list(range(11)), [2] * 7]
     jobs.object("pool", "pool")
     live.eventually(
         lambda: live.seen("durable")["standbys"], lambda all: any(one["mode"] == "hot" for one in all)
@@ -198,7 +238,7 @@ def test_objects_are_the_same_after_a_killed_driver_and_a_switchover(live):
     assert state("named") == before
     assert live.driver("durable") != driver
     assert jobs.rdd("lookup", "items") == [5]
-    assert jobs.rdd("names", "") == ["items", "model", "one"]
+    assert jobs.rdd("names", "") == ["days", "factors", "items", "model", "one"]
 
     assert live.ask("POST", "/contexts/durable/switchover", timeout=180).status == 200
     assert state("named2") == before

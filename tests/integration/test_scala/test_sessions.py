@@ -88,10 +88,28 @@ def test_printed_output_and_results_come_in_order(session):
 )
 def test_an_error_fails_its_statement_and_the_session_continues(session, code, text):
     output = session.output(code)
-    assert (output["status"], text in output["evalue"] + "".join(output["traceback"])) == ("error", True), (
-        output
-    )
+    assert (output["status"], text in output["evalue"]) == ("error", True), output
     assert session.text("print(1 + 1)") == "2"
+
+
+def test_comments_companions_and_redefinitions_work_as_in_the_shell(session):
+    assert session.text("// nothing") == ""
+    code = "// first\nclass Safe { private val n = 3 }\n/* its */ object Safe { def n = new Safe().n }\ndef f = 1\ndef f = 2"
+    session.text(code)
+    assert session.text("print(Safe.n + f)") == "5"
+
+
+def test_what_a_pooled_thread_prints_goes_to_the_session_of_its_code(live, local, session):
+    other = Session(live, local)
+    code = """{
+        import scala.concurrent._
+        Await.result(Future(print("WORD"))(ExecutionContext.global), duration.Duration.Inf)
+    }"""
+    assert [one.text(code.replace("WORD", word)) for one, word in ((session, "one"), (other, "two"))] == [
+        "one",
+        "two",
+    ]
+    live.ask("DELETE", other.path)
 
 
 def test_scala_sql_and_python_statements_share_views_and_functions(session):

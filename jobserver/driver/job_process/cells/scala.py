@@ -6,6 +6,7 @@ They use the same Spark session as its Python and SQL statements. Their variable
 from __future__ import annotations
 
 import json
+import re
 import signal
 from typing import Any
 
@@ -18,6 +19,7 @@ from jobserver.model import ErrorInfo
 
 POLL_MILLIS = 50
 """How long one call waits for a statement. A cancellation is noticed between two calls."""
+_COMPILER_ERROR = re.compile(r"\s*(<console>:\d+: |On line \d+: )?error: ")
 
 
 class ScalaFailed(Exception):
@@ -25,8 +27,11 @@ class ScalaFailed(Exception):
 
     def __init__(self, output: str) -> None:
         super().__init__(output)
-        first, _, rest = output.strip().partition("\n")
-        self.error = ErrorInfo(first, "Error", f"{rest}\n" if rest else "")
+        lines = output.strip("\n").splitlines(keepends=True) or ["The statement failed"]
+        # Scala 2.13 prints a marker for the position above a compiler's message
+        summary = next((line for line in lines if _COMPILER_ERROR.match(line)), lines[0])
+        lines.remove(summary)
+        self.error = ErrorInfo(summary.strip(), "Error", "".join(lines))
 
 
 class ScalaStatements:

@@ -3,6 +3,7 @@ package spark.jobserver.runtime
 
 import com.typesafe.config.Config
 import java.io.File
+import java.net.URLClassLoader
 import org.apache.spark.SparkContext
 import org.apache.spark.api.java.JavaSparkContext
 import org.apache.spark.sql.{SQLContext, SparkSession}
@@ -93,9 +94,12 @@ private[runtime] object ApiJob {
   )
 
   /** The Scala `object` with this name if that is a job, since it may be a mere companion; otherwise a new instance. */
-  def instantiate(name: String, loader: ClassLoader): AnyRef = {
+  def instantiate(name: String, loader: URLClassLoader): AnyRef = {
     val module = name.stripSuffix("$") + "$"
-    val singleton = Option(loader.getResource(module.replace('.', '/') + ".class")).map(_ => loader.loadClass(module))
+    val file = module.replace('.', '/') + ".class"
+    // the job's own jars first, because `getResource` searches all of Spark's jars before them
+    val found = Option(loader.findResource(file)).orElse(Option(loader.getResource(file)))
+    val singleton = found.map(_ => loader.loadClass(module))
     singleton.filter(isJob) match {
       case Some(kind) => kind.getField("MODULE$").get(null)
       case None =>

@@ -5,7 +5,7 @@ import com.fasterxml.jackson.databind.JsonNode
 import com.typesafe.config.{Config, ConfigFactory, ConfigParseOptions, ConfigSyntax}
 import java.io.File
 import java.net.URLClassLoader
-import java.util.function.{Consumer, Function => JavaFunction}
+import java.util.function.{Consumer, Function => JavaFunction, Predicate}
 import org.apache.spark.SparkContext
 import org.apache.spark.sql.SparkSession
 import scala.collection.concurrent.TrieMap
@@ -19,6 +19,9 @@ private[runtime] final class Caller(val job: String, val scope: URLClassLoader, 
   val frames = TrieMap.empty[String, NamedDataFrame]
 
   def addJar(jar: File): Unit = scope.asInstanceOf[Consumer[File]].accept(jar)
+
+  /** If the class came from `addJar`, makes later jobs of the same jars start with a new class loader. Returns whether it did. */
+  def discardIfAdded(kind: Class[_]): Boolean = scope.asInstanceOf[Predicate[Class[_]]].test(kind)
 }
 
 /** The settings with which the context was created. */
@@ -41,6 +44,7 @@ final class ApiRuntime(root: SparkSession, jobs: AnyRef, places: AnyRef, address
   private[runtime] val host = jobs.asInstanceOf[ApiRuntime.Host]
   private[runtime] val namedObjects = new ContextObjects(this, places.asInstanceOf[ContextObjects.Places])
   @volatile private[runtime] var settings = new ContextSettings("{}")
+  private[runtime] lazy val outputs = new SessionOutputs(sc)
   private val client = new DriverClient(address)
   private val running = TrieMap.empty[String, Caller]
   private val defaults = new java.util.WeakHashMap[ClassLoader, Config]

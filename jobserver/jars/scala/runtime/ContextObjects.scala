@@ -3,7 +3,7 @@ package spark.jobserver.runtime
 
 import com.fasterxml.jackson.databind.JsonNode
 import java.util.UUID
-import org.apache.spark.sql.{DataFrame, SparkSession}
+import org.apache.spark.sql.DataFrame
 import org.apache.spark.storage.StorageLevel
 import org.apache.spark.util.SerializableConfiguration
 import scala.collection.concurrent.TrieMap
@@ -106,16 +106,10 @@ private[runtime] final class ContextObjects(runtime: ApiRuntime, places: Context
       caller.frames.getOrElseUpdate(
         key, {
           val level = StorageLevel.fromString(found.get("storage_level").asText.stripSuffix("_DESER"))
-          val frame = inSession(places.shared(key).asInstanceOf[DataFrame], caller.session)
+          val frame = Frames.inSession(places.shared(key).asInstanceOf[DataFrame], caller.session)
           NamedDataFrame(frame, found.get("force").asBoolean, level)
         }
       )
-  }
-
-  /** The same plan, and so the same cache, in another session. `ofRows` is in different packages in Spark 3.5 and 4. */
-  private def inSession(frame: DataFrame, session: SparkSession): DataFrame = {
-    val ofRows = frame.getClass.getMethods.find(method => method.getName == "ofRows" && method.getParameterCount == 2)
-    ofRows.get.invoke(null, session, frame.queryExecution.analyzed).asInstanceOf[DataFrame]
   }
 
   private def seconds(timeout: FiniteDuration): Double = timeout.toMillis / 1000.0

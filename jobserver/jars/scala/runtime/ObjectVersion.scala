@@ -1,12 +1,12 @@
 // One version of a named object in this driver, and the copies of it for jobs with different classes.
 package spark.jobserver.runtime
 
-import java.io.{IOException, ObjectStreamException}
+import java.io.{IOException, InvalidClassException, ObjectStreamException}
 import org.apache.spark.SparkContext
 import org.apache.spark.api.java.JavaSparkContext
 import org.apache.spark.broadcast.Broadcast
 import org.apache.spark.rdd.RDD
-import org.apache.spark.sql.{Dataset, Encoder, SparkSession}
+import org.apache.spark.sql.{DataFrame, Dataset, Encoder, SparkSession}
 import org.apache.spark.storage.StorageLevel
 import scala.collection.mutable
 import scala.reflect.ClassTag
@@ -39,7 +39,7 @@ private[runtime] final class ObjectVersion private (
   }
 
   def cachedDatasets: Int = synchronized {
-    if (copies.isEmpty) 0 else header.parts.count(part => part.schema.nonEmpty && part.level.isValid)
+    copies.size * header.parts.count(part => part.schema.nonEmpty && part.level.isValid)
   }
 
   /** Frees the caches of data that was read from the checkpoint. What a job has built itself may be in use elsewhere. */
@@ -55,31 +55,38 @@ private[runtime] final class ObjectVersion private (
     copy
   }
 
-  /** Copies of a Dataset share one cache. The creator's copy of an object in memory is the only complete one. */
+  /** The creator's copy of an object in memory is the only complete one. */
   private def keep(copy: Copy): Unit = {
     copies(copy.loader) = copy
     if (copies.size > MaxCopies && storage.isDefined) {
-      copies.remove(copies.head._1).foreach(_.data.filter(_.isInstanceOf[RDD[_]]).foreach(unpersist))
+      copies.remove(copies.head._1).foreach(_.data.foreach(unpersist))
     }
   }
 
   private def load(caller: Caller): Copy = {
     if (storage.isEmpty) checkUsableInMemory(caller)
-    if (header.shapes.exists(shape => classIn(caller.scope, shape.name).isEmpty)) {
-      storage.foreach(_.withClasses(caller.addJar))
-    }
-    for (shape <- header.shapes) {
-      val current = classIn(caller.scope, shape.name).getOrElse {
-        throw new ClassNotFoundException(
-          s"named object '$name' needs class ${shape.name}, which the job does not have: add its jar to `cp`"
-        )
-      }
-      shape.check(current, name)
-    }
+    if (header.needs.classNames.exists(classIn(caller.scope, _).isEmpty)) storage.foreach(_.withClasses(caller.addJar))
+    for (shape <- header.needs.shapes) check(shape.name, caller)(shape.problem)
+    for (code <- header.needs.code) check(code.owner, caller)(_ => code.problem(caller.scope))
     val copy = new Copy(loaderFor(caller))
     copy.wrapperFor(caller.session)
     copy.restoreLevels()
     copy
+  }
+
+  /** Throws if the caller lacks the class, or has a version of it that cannot read the object. */
+  private def check(className: String, caller: Caller)(problemOf: Class[_] => Option[String]): Unit = {
+    val current = classIn(caller.scope, className).getOrElse {
+      throw new ClassNotFoundException(
+        s"named object '$name' needs class $className, which the job does not have: add its jar to `cp`"
+      )
+    }
+    for (problem <- problemOf(current)) {
+      val advice =
+        if (caller.discardIfAdded(current)) "The job got that class from an earlier named object: run it again"
+        else "Rebuild the object with update, or destroy it, or run a version of the jar with the old class"
+      throw new InvalidClassException(s"named object '$name' cannot be read, because $problem. $advice")
+    }
   }
 
   private def checkUsableInMemory(caller: Caller): Unit = {
@@ -96,7 +103,7 @@ private[runtime] final class ObjectVersion private (
   }
 
   private def loaderFor(caller: Caller): ClassLoader = {
-    val shareable = storage.isDefined && header.shapes.forall { shape =>
+    val shareable = storage.isDefined && header.needs.shapes.forall { shape =>
       val loader = classIn(caller.scope, shape.name).get.getClassLoader
       loader != caller.scope && (loader != Shared || shape.name.startsWith("spark.jobserver."))
     }
@@ -142,10 +149,11 @@ private[runtime] final class ObjectVersion private (
       placeholder match {
         case part: RddPart => parts.getOrElseUpdate(part.index, storage.get.rdd(part, stored(part.index)).setName(name))
         case DatasetPart(index, encoder) =>
-          val rows = storage.get.rows(stored(index), session)
-          parts(index) = rows
+          val first = parts.getOrElseUpdate(index, storage.get.rows(stored(index), session))
+          val rows = Frames.inSession(first.asInstanceOf[DataFrame], session)
           encoder.fold[AnyRef](rows)(typed => rows.as(typed.asInstanceOf[Encoder[Any]]))
         case BroadcastPart(index, value)     => parts.getOrElseUpdate(index, sc.broadcast(value)(ClassTag.Any))
+        case part: RangePart                 => Wrappers.rangePartitioner(part, sc)
         case MemoryPart(index)               => inMemory(index)
         case ContextPart("SparkContext")     => sc
         case ContextPart("JavaSparkContext") => JavaSparkContext.fromSparkContext(sc)
@@ -186,7 +194,7 @@ private[runtime] object ObjectVersion {
   def create(name: String, built: NamedObject, storage: Option[StoredObject], caller: Caller)(
       persist: NamedObject => Unit
   ): (ObjectVersion, DriverClient.Message) = {
-    var wrapper = Serialized(null, IndexedSeq.empty, Set.empty)
+    var wrapper = Serialized(null, IndexedSeq.empty, Needs(Set.empty, Set.empty))
     val (version, facts) =
       try {
         wrapper =
@@ -198,7 +206,7 @@ private[runtime] object ObjectVersion {
         )
       } catch {
         case reason: NotDurable =>
-          val version = new ObjectVersion(name, None, wrapper.bytes, Header(wrapper.shapes, Nil), wrapper.parts)
+          val version = new ObjectVersion(name, None, wrapper.bytes, Header(wrapper.needs, Nil), wrapper.parts)
           version.createCopy(built, wrapper.parts, caller)
           persist(built)
           (version, Map("not_durable" -> reason.getMessage))
@@ -221,9 +229,9 @@ private[runtime] object ObjectVersion {
       persist(copy.wrapperFor(caller.session))
       copy.restoreLevels()
       version.header = header.copy(parts = header.parts.map(part => part.copy(level = levelOf(copy.parts(part.index)))))
-      val own = header.shapes.map(_.name).filter(classIn(caller.scope, _).exists(_.getClassLoader == caller.scope))
+      val own = header.needs.classNames.filter(classIn(caller.scope, _).exists(_.getClassLoader == caller.scope))
       val files = storage.finish(version.header, wrapper.bytes, own, caller.scope)
-      (version, Map("files" -> files, "rows" -> Some(rows).filter(_ => wrapper.parts.exists(_.isInstanceOf[RDD[_]]))))
+      (version, Map("files" -> files, "rows" -> Some(rows).filter(_ => header.parts.nonEmpty)))
     } catch {
       case error: Throwable =>
         version.release()

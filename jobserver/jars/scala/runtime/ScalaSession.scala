@@ -1,7 +1,7 @@
 // The Scala interpreter of one Livy session. The session's Python process calls it (`job_process/cells/scala.py`).
 package spark.jobserver.runtime
 
-import java.io.{ByteArrayOutputStream, File, PrintStream, PrintWriter}
+import java.io.{File, PrintWriter}
 import java.net.URLClassLoader
 import java.nio.charset.StandardCharsets.UTF_8
 import java.util.concurrent.{CompletableFuture, TimeUnit, TimeoutException}
@@ -16,13 +16,15 @@ import spark.jobserver.NamedObjects
 final class ScalaSession private[runtime] (runtime: ApiRuntime, session: SparkSession, outputLimit: Int) {
   private val scope = runtime.host.compilingScope().asInstanceOf[URLClassLoader]
   private val output = new LimitedOutput(outputLimit)
-  private val printer = new PrintStream(output, true, "UTF-8")
+  private val messages = new LimitedOutput(outputLimit)
+  private val reporter = new PrintWriter(messages, true, UTF_8)
   private var interpreter: IMain = _
   @volatile private var cancelled = false
   @volatile private var worker: Thread = _
   @volatile private var result = new CompletableFuture[String]
 
   runtime.host.showTables(session)
+  runtime.outputs.register(scope, output)
 
   /** Starts to run a statement, in a thread that inherits the caller's job group. */
   def start(code: String): Unit = {
@@ -50,42 +52,40 @@ final class ScalaSession private[runtime] (runtime: ApiRuntime, session: SparkSe
   def enter(): Unit = runtime.host.enter(scope, session)
 
   private def run(code: String): String = {
-    var printed = 0
     val failed =
       try {
         enter()
         val caller = runtime.begin(session)
-        try
-          Console.withOut(printer) {
-            if (interpreter == null) interpreter = newInterpreter()
-            output.reset()
-            Statements.split(code, interpreter).exists { statement =>
-              printed = output.size
-              cancelled || !succeeds(statement)
-            }
-          }
+        try Console.withOut(runtime.outputs.printer)(Console.withErr(runtime.outputs.printer)(failsIn(code)))
         finally runtime.end(caller)
       } catch {
         case error: Throwable =>
-          error.printStackTrace(printer)
+          error.printStackTrace(reporter)
           true
       }
-    val (before, after) = output.toByteArray.splitAt(if (failed) printed else output.size)
+    reporter.flush()
+    val error = Some(messages.toString("UTF-8")).filter(_ => failed)
     DriverClient.Json.writeValueAsString(
-      Map(
-        "output" -> new String(before, UTF_8),
-        "error" -> Some(new String(after, UTF_8)).filter(_ => failed),
-        "truncated" -> output.truncated
-      )
+      Map("output" -> output.toString("UTF-8"), "error" -> error, "truncated" -> output.truncated)
     )
   }
 
-  private def succeeds(statement: String): Boolean = interpreter.interpret(statement) match {
-    case Results.Success => true
-    case Results.Error   => false
-    case Results.Incomplete =>
-      printer.println("error: the statement is incomplete; check its brackets and quotes")
-      false
+  /** Runs the statements up to the first that fails, whose messages stay in `messages`. */
+  private def failsIn(code: String): Boolean = {
+    if (interpreter == null) interpreter = newInterpreter()
+    output.reset()
+    messages.reset()
+    Statements.split(code, interpreter).exists { statement =>
+      val result = if (cancelled) Results.Error else interpreter.interpret(statement)
+      if (result == Results.Incomplete)
+        reporter.println("error: the statement is incomplete; check its brackets and quotes")
+      reporter.flush()
+      if (result == Results.Success) {
+        messages.writeTo(output)
+        messages.reset()
+      }
+      result != Results.Success
+    }
   }
 
   private def newInterpreter(): IMain = {
@@ -96,12 +96,15 @@ final class ScalaSession private[runtime] (runtime: ApiRuntime, session: SparkSe
     val jars = parents.collect { case loader: URLClassLoader => loader.getURLs }.flatten.filter(_.getProtocol == "file")
     settings.classpath.value = jars.map(url => new File(url.toURI).getPath).mkString(File.pathSeparator)
     settings.embeddedDefaults(scope)
-    val created = Interpreters.create(settings, new PrintWriter(printer, true, UTF_8))
+    val created = Interpreters.create(settings, reporter)
     // class names contain the line number; named objects carry such classes into other sessions
     for (_ <- 0 until Random.nextInt(10000) * 10000) created.naming.freshLineId()
     ScalaSession.starting.set((session, runtime.namedObjects))
     val result = ScalaSession.Preamble.map(created.interpret)
-    require(result.forall(_ == Results.Success), s"the Scala interpreter could not start: ${output.toString("UTF-8")}")
+    require(
+      result.forall(_ == Results.Success),
+      s"the Scala interpreter could not start: ${messages.toString("UTF-8")}"
+    )
     created
   }
 }
@@ -122,23 +125,4 @@ object ScalaSession {
       |import _root_.spark.jobserver.{NamedBroadcast, NamedDataFrame, NamedObject, NamedObjectPersister, NamedRDD}
       |import _root_.spark.jobserver.{BroadcastPersister, DataFramePersister, RDDPersister}""".stripMargin
   )
-}
-
-/** Drops what is written after `limit` bytes, and remembers that it did. */
-private final class LimitedOutput(limit: Int) extends ByteArrayOutputStream {
-  var truncated = false
-
-  override def write(byte: Int): Unit = write(Array(byte.toByte), 0, 1)
-
-  override def write(bytes: Array[Byte], offset: Int, length: Int): Unit = synchronized {
-    val room = math.min(length, limit - count)
-    truncated ||= room < length
-    super.write(bytes, offset, room)
-  }
-
-  override def reset(): Unit = synchronized {
-    truncated = false
-    buf = new Array[Byte](32)
-    count = 0
-  }
 }

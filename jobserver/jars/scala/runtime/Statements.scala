@@ -7,20 +7,21 @@ import scala.tools.nsc.reporters.StoreReporter
 
 /** Splits a notebook cell into the statements that a user would type into spark-shell one after the other. */
 private[runtime] object Statements {
-  private val Definition =
-    """(?s)(?:(?:sealed|abstract|final|implicit|case|@\S+)\s+)*(?:class|trait|object|def)\s.*""".r
+  private val Comments = """(?s)^(?:\s++|//[^\n]*+|/\*.*?\*/)*+""".r
+  private val Definition = """(?s)(?:(?:sealed|abstract|final|implicit|case|@\S+)\s+)*(?:class|trait|object)\s.*""".r
 
   /**
-   * Adjacent definitions stay together, because companions and recursive functions must be compiled at once.
+   * Adjacent classes and objects stay together, because companions must be compiled at once.
    *
    * Code with a syntax error is returned whole, so that none of it runs.
    */
   def split(code: String, interpreter: IMain): Seq[String] = {
     val bounds = (0 +: startsIn(code, interpreter) :+ code.length).distinct
     val statements = bounds.zip(bounds.tail).map { case (from, until) => code.substring(from, until) }
-    def defines(statement: String): Boolean = Definition.pattern.matcher(statement.trim).matches
+    def bare(statement: String): String = Comments.replaceFirstIn(statement, "")
+    def defines(statement: String): Boolean = Definition.pattern.matcher(bare(statement)).matches
     val merged = mutable.ArrayBuffer.empty[String]
-    for (statement <- statements if statement.trim.nonEmpty) {
+    for (statement <- statements if bare(statement).nonEmpty) {
       if (merged.lastOption.exists(defines) && defines(statement)) merged(merged.size - 1) += statement
       else merged += statement
     }

@@ -2,6 +2,7 @@
 package spark.jobserver.runtime
 
 import java.io._
+import java.lang.invoke.SerializedLambda
 import java.net.URLClassLoader
 import java.util.zip.{ZipEntry, ZipOutputStream}
 import org.apache.xbean.asm9.{ClassReader, ClassWriter}
@@ -12,19 +13,15 @@ import scala.collection.mutable
 private[runtime] final case class ClassShape(name: String, uid: Long, parent: String, fields: String) {
 
   /**
-   * Throws if instances that were written with this shape cannot be read as `current`.
+   * Why instances that were written with this shape cannot be read as `current`; empty if they can.
    *
    * The compiler's `serialVersionUID` changes with every method, so equal fields are enough. A class that keeps a declared
    * `serialVersionUID` has asked for Java's own rules.
    */
-  def check(current: Class[_], objectName: String): Unit = {
+  def problem(current: Class[_]): Option[String] = {
     val now = ClassShape.of(current)
-    if (now.parent != parent || (now.uid != uid && now.fields != fields)) {
-      throw new InvalidClassException(
-        s"named object '$objectName' cannot be read, because class $name has changed: it was stored with $describe and now " +
-          s"has ${now.describe}. Rebuild the object with update, or destroy it, or run a version of the jar with the old class"
-      )
-    }
+    if (now.parent == parent && (now.uid == uid || now.fields == fields)) None
+    else Some(s"class $name has changed: it was stored with $describe and now has ${now.describe}")
   }
 
   private def describe: String = s"the fields ($fields)" + (if (parent.isEmpty) "" else s" and the superclass $parent")
@@ -39,14 +36,41 @@ private[runtime] object ClassShape {
   }
 }
 
-/** Remembers the classes of all that it writes. */
+/** The classes and the anonymous code that serialized data needs. */
+private[runtime] final case class Needs(shapes: Set[ClassShape], code: Set[AnonymousCode]) {
+  def ++(other: Needs): Needs = Needs(shapes ++ other.shapes, code ++ other.code)
+
+  def classNames: Set[String] = shapes.map(_.name) ++ code.map(_.owner)
+}
+
+/** Remembers what is needed to read all that it writes. */
 private[runtime] class RecordingOutput(out: OutputStream) extends ObjectOutputStream(out) {
   private val seen = mutable.Set.empty[Class[_]]
+  private val lambdas = mutable.Set.empty[(String, String)]
 
-  def shapes: Set[ClassShape] = seen.iterator.map(ClassShape.of).toSet
+  enableReplaceObject(true)
+
+  def needs: Needs = {
+    val loader = Thread.currentThread.getContextClassLoader
+    val anonymous = seen.map(_.getName).filter(_.matches(""".*\$\d+""")).map(_ -> "")
+    val ofSpark = classOf[org.apache.spark.SparkContext].getClassLoader
+    val ofJobs = (lambdas ++ anonymous).filter(one => ofSpark.getResource(one._1.replace('.', '/') + ".class") == null)
+    Needs(seen.iterator.map(ClassShape.of).toSet, ofJobs.map(one => AnonymousCode.of(one._1, one._2, loader)).toSet)
+  }
+
+  def hasEnum: Boolean = seen.contains(classOf[Enum[_]])
 
   override protected def annotateClass(kind: Class[_]): Unit =
     if (kind.isArray) annotateClass(kind.getComponentType) else if (!kind.isPrimitive) seen += kind
+
+  override protected def replaceObject(part: AnyRef): AnyRef = {
+    part match {
+      case lambda: SerializedLambda if lambda.getImplMethodName.contains('$') =>
+        lambdas += lambda.getImplClass.replace('/', '.') -> lambda.getImplMethodName
+      case _ =>
+    }
+    part
+  }
 }
 
 /** Reads with the classes of `loader`, whatever their `serialVersionUID`. The caller has checked their shapes. */

@@ -37,7 +37,8 @@ private[runtime] final class StoredRdd[T: ClassTag](
 private[runtime] final case class WrittenFile(
     name: String,
     rows: Long,
-    shapes: Set[ClassShape],
+    needs: Needs,
+    enumKeys: Boolean,
     problem: Option[String]
 )
 
@@ -64,13 +65,16 @@ private[runtime] object StoredRdd {
       val file = path.getFileSystem(hadoop.value.value).create(path, true)
       Resources.using(new RecordingOutput(new LZ4BlockOutputStream(file))) { out =>
         var rows = 0L
+        var enumKeys = false
         var problem = Option.empty[String]
         while (problem.isEmpty && elements.hasNext) {
-          problem = writeElement(out, elements.next(), rows)
+          val element = elements.next()
+          problem = writeElement(out, element, rows)
+          if (problem.isEmpty && rows % ResetEvery == 0) enumKeys ||= hasEnumKey(element)
           rows += 1
         }
         out.writeBoolean(false)
-        WrittenFile(path.getName, rows, out.shapes, problem)
+        WrittenFile(path.getName, rows, out.needs, enumKeys, problem)
       }
     }
 
@@ -79,12 +83,22 @@ private[runtime] object StoredRdd {
         if (position == 0) readBack(element)
         if (position % ResetEvery == 0) out.reset()
         out.writeBoolean(true)
-        out.writeUnshared(element)
+        out.writeObject(element)
         None
       } catch {
         case error: NotSerializableException => Some(s"${error.getMessage} is not serializable")
         case error: InvalidClassException    => Some(error.getMessage)
       }
+
+    /** The hash code of a Java enum differs between JVMs and class loaders. */
+    private def hasEnumKey(element: Any): Boolean = element match {
+      case (_: String | _: Number, _) => false
+      case (key, _) =>
+        val out = new RecordingOutput(OutputStream.nullOutputStream)
+        out.writeObject(key)
+        out.hasEnum
+      case _ => false
+    }
 
     /** Java writes an object whose superclass has no constructor without parameters, and then cannot read it. */
     private def readBack(element: Any): Unit = {

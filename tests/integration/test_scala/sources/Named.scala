@@ -21,6 +21,15 @@ class Backwards extends Partitioner {
   def getPartition(key: Any): Int = 2 - key.asInstanceOf[Int] % 3
 }
 
+class Node(val parent: Node) extends Serializable {
+  val child: Node = if (parent == null) new Node(this) else null
+}
+
+/** Like Spark's `ALSModel`. */
+class Factors(@transient val rows: Dataset[java.lang.Long]) extends NamedObject with Serializable
+
+case class Routes(graph: org.apache.spark.graphx.Graph[Int, Int]) extends NamedObject
+
 class Connection(val id: Int)
 
 case class Model(
@@ -46,6 +55,16 @@ object Counters {
   @volatile var unpersisted = 0
   val building = new CountDownLatch(1)
   val finish = new CountDownLatch(1)
+  val holding = new CountDownLatch(1)
+  val released = new CountDownLatch(1)
+  val first = new CountDownLatch(1)
+  lazy val pool: ExecutionContext =
+    ExecutionContext.fromExecutor(java.util.concurrent.Executors.newSingleThreadExecutor())
+
+  /** Called by tasks, which share this object with the driver under a local master. */
+  def hold(seconds: Long): Unit =
+    if (seconds == 0) first.countDown()
+    else { holding.countDown(); released.await(seconds, TimeUnit.SECONDS) }
 }
 
 object Rdds extends SparkJob with NamedRddSupport {
@@ -69,11 +88,34 @@ object Rdds extends SparkJob with NamedRddSupport {
       case "slow" =>
         implicit val timeout: FiniteDuration = config.getDouble("timeout").seconds
         namedRdds.getOrElseCreate(name, slowly(sc)).sum()
-      case "await"     => Counters.building.await(1, TimeUnit.MINUTES)
-      case "finish"    => Counters.finish.countDown()
-      case "builds"    => Counters.builds
-      case "fail"      => namedRdds.update[Int](name, throw new ArithmeticException("no data")).count()
-      case "destroy"   => namedRdds.destroy(name)
+      case "await"   => Counters.building.await(1, TimeUnit.MINUTES)
+      case "finish"  => Counters.finish.countDown()
+      case "builds"  => Counters.builds
+      case "fail"    => namedRdds.update[Int](name, throw new ArithmeticException("no data")).count()
+      case "destroy" => namedRdds.destroy(name)
+      case "sorted" =>
+        implicit val order: Ordering[Item] = Ordering.by((item: Item) => item.id) // ORDER
+        val sorted =
+          namedRdds.getOrElseCreate(name, sc.parallelize(1 to 40, 4).map(id => (Item(id, 0), id)).sortByKey())
+        Seq(sorted.lookup(Item(7, 0)), sorted.partitioner.get.numPartitions)
+      case "days" =>
+        def days = sc.parallelize(1 to 14).map(day => (java.time.DayOfWeek.of(1 + day % 7), 1)).reduceByKey(_ + _, 5)
+        val counts = namedRdds.getOrElseCreate(name, days)
+        java.time.DayOfWeek.values.map(counts.lookup(_).sum)
+      case "cycles" =>
+        namedRdds
+          .update(name, sc.parallelize(1 to 2).map(_ => new Node(null)))
+          .map(node => node.child.parent eq node)
+          .collect()
+      case "pooled" =>
+        val pause = config.getLong("pause")
+        def action = sc.parallelize(1 to 1).map { n => Counters.hold(pause); n }.count()
+        val count = Await.result(Future(action)(Counters.pool), 1.minute)
+        if (pause == 0) Thread.sleep(600000)
+        count
+      case "first"     => Counters.first.await(1, TimeUnit.MINUTES)
+      case "held"      => Counters.holding.await(1, TimeUnit.MINUTES)
+      case "release"   => Counters.released.countDown()
       case "names"     => namedRdds.getNames().toList
       case "persisted" => sc.getPersistentRDDs.values.count(_.name == name)
     }
@@ -100,6 +142,8 @@ object Objects extends SparkSessionJob {
   implicit val frames: NamedObjectPersister[NamedDataFrame] = new DataFramePersister
   implicit def broadcasts[T]: NamedObjectPersister[NamedBroadcast[T]] = new BroadcastPersister[T]
   implicit val pools: NamedObjectPersister[Pool] = new Quiet
+  implicit val factors: NamedObjectPersister[Factors] = new Quiet
+  implicit val routes: NamedObjectPersister[Routes] = new Quiet
   implicit val locks: NamedObjectPersister[Lock] = new Quiet
   implicit val models: NamedObjectPersister[Model] = new Quiet[Model] {
     override def persist(it: Model, name: String): Unit = { it.items.persist(StorageLevel.DISK_ONLY); it.typed.cache() }
@@ -126,6 +170,10 @@ object Objects extends SparkSessionJob {
       case "broadcast" =>
         val shared = objects.getOrElseCreate(name, NamedBroadcast(sc.broadcast(items.first()))).broadcast
         sc.parallelize(1 to 2).map(_ => shared.value.noise).collect()
+      case "factors" => objects.getOrElseCreate(name, new Factors(session.range(0, 11, 1, 2))).rows.collect()
+      case "graph" =>
+        def graph = org.apache.spark.graphx.Graph.fromEdgeTuples(sc.parallelize(Seq((1L, 2L))), 0)
+        objects.getOrElseCreate(name, Routes(graph)).graph.vertices.count()
       case "pool" => objects.getOrElseCreate(name, Pool(new Connection(7))).connection.id
       case "lock" => System.identityHashCode(objects.getOrElseCreate(name, Lock(new Object)).monitor)
       case "unpool" =>

@@ -68,6 +68,13 @@ object OwnClasses {
       ),
       "new session" -> (() => session.newSession().range(2).map(id => Box(id.toInt * version)).collect().toList),
       "future" -> (() => Await.result(Future(boxes.collect().toList)(ExecutionContext.global), Duration.Inf)),
+      "file" -> { () =>
+        val file = java.nio.file.Files.createTempFile("added", ".txt")
+        sc.addFile(java.nio.file.Files.writeString(file, "text").toString)
+        val name = file.getFileName.toString
+        def text = java.nio.file.Files.readString(new java.io.File(org.apache.spark.SparkFiles.get(name)).toPath)
+        text :: boxes.map(_ => text).take(1).toList
+      },
       "resource" -> (() => boxes.map(_ => classOf[Box].getResource("Box.class") != null).first())
     )
     ways.map { case (name, way) => name -> way().toString }.toMap
