@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
 
-.PHONY: setup demo drill fences test spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences test scala spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -26,9 +26,14 @@ drill: setup
 fences: setup
 	$(PYTEST) tests/fences $(PART)
 
-# Two processes share the files, in the order of tests/conftest.py. The code is compiled first: where PYTHONDONTWRITEBYTECODE is
+# Scala and Java jobs, their named objects and Scala sessions. They take five minutes, so CI runs them after `make test`.
+SCALA_TESTS := tests/integration/test_scala
+scala: setup
+	$(PYTEST) $(SCALA_TESTS) $(PART)
+
+# All other tests. Two processes share the files, in the order of tests/conftest.py. The code is compiled first: where PYTHONDONTWRITEBYTECODE is
 # set, each of the hundreds of processes that tests start would compile it anew.
-TESTS ?= $(wildcard tests/unit tests/contract tests/sim tests/integration)
+TESTS ?= $(wildcard tests/unit tests/contract tests/sim tests/integration) --ignore=$(SCALA_TESTS)
 PROCESSES ?= 2
 test: setup
 	@$(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes

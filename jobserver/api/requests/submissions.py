@@ -40,7 +40,11 @@ CONTEXT = Word("context", "Name of a running context; without it the job gets on
 SYNC = Flag("sync", "Answer with the job's value instead of at its acceptance.")
 TIMEOUT = Whole("timeout", "Seconds to wait for acceptance or value; the job goes on after it.", lowest=1)
 ATTEMPTS = Whole("maxAttempts", "How often the job may be started, counting after failovers.", 1, 100)
-ON_FAILOVER = Word("onFailover", "What becomes of the job when its driver dies.", tuple(OnFailover))
+ON_FAILOVER = Word(
+    "onFailover",
+    "What happens if the driver dies. Default: rerun; for SQL that writes, fail.",
+    tuple(OnFailover),
+)
 PRIORITY = Whole("priority", "Among waiting jobs the highest starts first.", -_MAX_PRIORITY, _MAX_PRIORITY)
 POOL = Word("pool", "Fair pool of the job's Spark work; interactive if absent.", tuple(Pool))
 TIME_LIMIT = Whole("timeoutRun", "Seconds that one attempt may run; then the job is ended.", 1, 30 * 86_400)
