@@ -67,7 +67,7 @@ def run_failover(effort: Effort) -> Section:
     customers = _customers()
     with cluster(3, "hot") as bench:
         _load(bench)
-        for _ in range(effort.rounds_of(20)):
+        for _ in range(effort.rounds_of(10)):
             failover.wait_ready(bench, "hot")
             context = failover.running_context(bench, "s1")
             server = bench.other_than(context["owner"])
