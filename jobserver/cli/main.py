@@ -16,7 +16,7 @@ from jobserver.cli.commands.operators import checkpoint_app, config_app, db_app,
 from jobserver.model.errors import JobServerError
 
 app = typer.Typer(
-    help="Shared, long-lived Spark contexts that survive the death of their server and driver.",
+    help="Run Spark jobs in shared, long-lived contexts that survive server and driver failures.",
     no_args_is_help=True,
     add_completion=True,
     context_settings={"help_option_names": ["-h", "--help"]},
@@ -40,24 +40,25 @@ def _version(asked: bool) -> None:
 @app.callback()
 def options(
     version: Annotated[
-        bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version.")
+        bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version and exit.")
     ] = False,
     user: Annotated[
         str | None,
         typer.Option(
             envvar="JOBSERVER_USER",
-            help="Your name, if the servers want a login; the password is asked for, unless JOBSERVER_PASSWORD has it.",
+            help="User name, if the servers require authentication. The command prompts for the password unless "
+            "JOBSERVER_PASSWORD is set.",
         ),
     ] = None,
     ca: Annotated[
         Path | None,
         typer.Option(
             envvar="JOBSERVER_CA",
-            help="File with the authority of the servers' certificates; default: those that the system trusts.",
+            help="CA bundle for verifying the servers' certificates. Defaults to the system trust store.",
         ),
     ] = None,
 ) -> None:
-    """Shared, long-lived Spark contexts that survive the death of their server and driver."""
+    """Run Spark jobs in shared, long-lived contexts that survive server and driver failures."""
     if user is not None:
         os.environ["JOBSERVER_USER"] = user
     if ca is not None:

@@ -1,4 +1,4 @@
-"""`jobserver token create | list | withdraw`: what they print."""
+"""`jobserver token create | list | revoke`: what they print."""
 
 from __future__ import annotations
 

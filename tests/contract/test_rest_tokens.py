@@ -197,7 +197,8 @@ async def test_a_known_token_does_not_wait_for_a_store_that_hangs(one, behind, c
     assert await status(one, {"token": "jst_" + "0" * 64}) == 401
 
 
-async def test_commands_clients_and_the_script_for_schedulers_use_tokens(one, behind):
+@pytest.mark.parametrize("revoke", ["revoke", "withdraw"])
+async def test_commands_clients_and_the_script_for_schedulers_use_tokens(one, behind, revoke):
     async def command(*words, **variables):
         environment = {**os.environ, "JOBSERVER_URL": one.base, "JOBSERVER_PASSWORD": "root's", **variables}
         run = await asyncio.create_subprocess_exec(
@@ -221,6 +222,6 @@ async def test_commands_clients_and_the_script_for_schedulers_use_tokens(one, be
         await client.withdraw_token((await client.create_token("ci", ["jobs"], expires="1h"))["id"])
     _, line = (await command("--user", "root", "token", "list")).splitlines()
     assert line.split()[1:4] == ["cron", "root", "jobs"]
-    await command("--user", "root", "token", "withdraw", line.split()[0])
+    await command("--user", "root", "token", revoke, line.split()[0])
     with pytest.raises(Refused, match="authentication is invalid"):
         await asyncio.to_thread(JobClient(one.base, credentials=Token(text)).read, "/jobs")

@@ -194,6 +194,12 @@ def test_the_command_tells_its_version_and_each_part_its_options():
         assert jobserver(*words, "-h").stdout == jobserver(*words, "--help").stdout != ""
 
 
+def test_token_help_lists_revoke_and_hides_its_alias():
+    listed = jobserver("token", "--help").stdout
+    assert "revoke" in listed
+    assert "withdraw" not in listed
+
+
 def test_a_schema_is_made_and_told(tmp_path):
     file = tmp_path / "a.yaml"
     file.write_text(f"database: {{url: 'sqlite:///{tmp_path}/j.db'}}\n")

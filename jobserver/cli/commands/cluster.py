@@ -33,47 +33,79 @@ class WorkloadLanguage(StrEnum):
 def drill(
     names: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[NAME...]", help="Drills, or `all`; without any they are listed."),
+        typer.Argument(
+            metavar="[NAME...]",
+            help="Names of the drills to run, or `all`. If omitted, the available drills are listed.",
+        ),
     ] = None,
     rounds: Annotated[
         int | None,
-        typer.Option(min=1, help="How often each runs; default: once, or until --seconds are over."),
+        typer.Option(
+            min=1,
+            help="Number of times to run each drill. By default, each runs once, or repeatedly until --seconds "
+            "expires.",
+        ),
     ] = None,
     seconds: Annotated[
-        float | None, typer.Option(min=0, help="After so long no further drill begins.")
+        float | None, typer.Option(min=0, help="Do not start another drill after this many seconds.")
     ] = None,
     shuffled: Annotated[
-        bool, typer.Option("--random", help="In random order; without names, all drills.")
+        bool,
+        typer.Option(
+            "--random", help="Run the drills in random order. If no names are given, run all drills."
+        ),
     ] = False,
-    seed: Annotated[int | None, typer.Option(min=0, help="Repeats the order of an earlier run.")] = None,
-    json_file: Annotated[Path | None, typer.Option("--json", help="File for the scorecard.")] = None,
-    junit: Annotated[Path | None, typer.Option(help="File for the scorecard as JUnit XML.")] = None,
+    seed: Annotated[
+        int | None, typer.Option(min=0, help="Random seed, which reproduces the order of an earlier run.")
+    ] = None,
+    json_file: Annotated[
+        Path | None, typer.Option("--json", help="Write the scorecard to this file as JSON.")
+    ] = None,
+    junit: Annotated[Path | None, typer.Option(help="Write the scorecard to this file as JUnit XML.")] = None,
     conf: Annotated[
-        list[str] | None, typer.Option(help="key=value of the drill's context, like standby=hot; repeatable.")
+        list[str] | None,
+        typer.Option(
+            help="Setting of the drill's context as key=value, such as standby=hot. Can be repeated."
+        ),
     ] = None,
     pause: Annotated[
-        float, typer.Option(min=0, help="Seconds before each drill, for standbys to get ready.")
+        float,
+        typer.Option(min=0, help="Seconds to wait before each drill, so that standbys can become ready."),
     ] = 0,
     interval: Annotated[
-        float, typer.Option(min=0.01, help="Seconds between two requests of a client.")
+        float, typer.Option(min=0.01, help="Interval between the requests of each client, in seconds.")
     ] = 0.25,
     outage: Annotated[
         float | None,
-        typer.Option(min=1, max=300, help="Seconds of a freeze or cut; default: enough for a takeover."),
+        typer.Option(
+            min=1,
+            max=300,
+            help="Duration of a freeze or network partition, in seconds. The default is long enough for a takeover.",
+        ),
     ] = None,
-    patience: Annotated[float, typer.Option(min=1, help="Seconds after which an outcome is unknown.")] = 120,
+    patience: Annotated[
+        float, typer.Option(min=1, help="Timeout in seconds, after which an outcome is reported as unknown.")
+    ] = 120,
     workload: Annotated[
         WorkloadLanguage,
         typer.Option(
-            help="Python jobs on a named DataFrame, or Scala jobs on named RDDs (needs Spark and Java here)."
+            help="Run Python jobs on a named DataFrame, or Scala jobs on named RDDs. Scala requires Spark and "
+            "Java on this machine."
         ),
     ] = WorkloadLanguage.PYTHON,
     local: Annotated[
-        bool, typer.Option("--local", help="Start three servers without warm drivers for it, and end them.")
+        bool,
+        typer.Option(
+            "--local", help="Run the drills on a temporary cluster of three servers without warm drivers."
+        ),
     ] = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Break a cluster under load, and see whether its promises hold. Exit code 1: one broke; 5: an outcome is unknown."""
+    """Inject faults into a cluster under load and verify its guarantees.
+
+    The exit code is 1 if a guarantee was violated, and 5 if an outcome is
+    unknown.
+    """
     import secrets
 
     from jobserver.cli import drill, jobs
@@ -106,9 +138,12 @@ def drill(
 @app.command()
 def scorecards(
     ids: Annotated[
-        list[str] | None, typer.Argument(metavar="[ID [ID]]", help="One to show, or two to compare.")
+        list[str] | None,
+        typer.Argument(
+            metavar="[ID [ID]]", help="ID of one scorecard to show, or IDs of two scorecards to compare."
+        ),
     ] = None,
-    limit: Annotated[int, typer.Option(min=1, max=1000, help="Largest number of scorecards.")] = 20,
+    limit: Annotated[int, typer.Option(min=1, max=1000, help="Maximum number of scorecards to list.")] = 20,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
@@ -122,9 +157,11 @@ def scorecards(
 @app.command()
 def status(
     url: UrlsOption = DEFAULT_URLS,
-    as_json: Annotated[bool, typer.Option("--json", help="The answer as it is.")] = False,
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print the server's JSON response unchanged.")
+    ] = False,
 ) -> None:
-    """Show servers, contexts, owners, drivers and the last failovers."""
+    """Show servers, contexts, owners, drivers and the most recent failovers."""
     from jobserver.cli import status
     from jobserver.cli.credentials import client
 
@@ -137,18 +174,18 @@ def switchover(
     to: Annotated[
         str | None,
         typer.Option(
-            help="The server that takes the context over; default: the best one.",
+            help="Server that takes over the context. By default, the most suitable server is chosen.",
             autocompletion=completion.servers,
         ),
     ] = None,
     grace: GraceOption = "30s",
     keep_driver: Annotated[
-        bool, typer.Option("--keep-driver", help="The driver stays where it is; only its owner changes.")
+        bool, typer.Option("--keep-driver", help="Keep the driver where it is and change only its owner.")
     ] = False,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Move a context to another server; no request fails and no job is lost."""
+    """Move a context to another server without failing requests or losing jobs."""
     from jobserver.cli import moves
     from jobserver.cli.credentials import client
 
@@ -163,14 +200,18 @@ def drain(
         bool,
         typer.Option(
             "--keep-drivers",
-            help="The drivers stay where they are, and the answer names them; only their owners change.",
+            help="Keep the drivers where they are and change only their owners. The output lists these drivers.",
         ),
     ] = False,
-    wait: Annotated[bool, typer.Option(help="Return only when nothing is left to move.")] = True,
+    wait: Annotated[bool, typer.Option(help="Wait until all contexts and drivers have been moved.")] = True,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Move all contexts and drivers away from a server; it takes none until it is undrained or restarted."""
+    """Move all contexts and drivers off a server.
+
+    The server accepts no new contexts or drivers until it is undrained or
+    restarted.
+    """
     from jobserver.cli import moves
     from jobserver.cli.credentials import client
 
@@ -183,7 +224,7 @@ def undrain(
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Let a drained server take contexts again."""
+    """Allow a drained server to accept contexts again."""
     from jobserver.cli import moves
     from jobserver.cli.credentials import client
 

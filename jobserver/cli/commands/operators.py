@@ -16,29 +16,37 @@ from jobserver.cli.commands.options import (
 )
 from jobserver.cli.told import Told
 
-config_app = typer.Typer(help="Settings files, users and certificates.", no_args_is_help=True)
-db_app = typer.Typer(help="The database: its schema, old records, export and import.", no_args_is_help=True)
+config_app = typer.Typer(help="Manage configuration files, users and certificates.", no_args_is_help=True)
+db_app = typer.Typer(
+    help="Manage the database schema, delete old records, and export or import data.", no_args_is_help=True
+)
 checkpoint_app = typer.Typer(
-    help="Checkpoints: list, check and remove them. No server is needed.", no_args_is_help=True
+    help="List, verify and delete checkpoints. These commands do not need a running server.",
+    no_args_is_help=True,
 )
 token_app = typer.Typer(
-    help="Tokens, with which programs log in. These commands need --user.", no_args_is_help=True
+    help="Manage API tokens, which programs use to authenticate. These commands require --user.",
+    no_args_is_help=True,
 )
-ContextsArgument = Annotated[list[str] | None, typer.Argument(help="Ids of contexts.", metavar="[ID]...")]
+ContextsArgument = Annotated[list[str] | None, typer.Argument(help="IDs of the contexts.", metavar="[ID]...")]
 
 
 @config_app.command("user")
 def config_user(
-    name: Annotated[str, typer.Argument(help="The user's name.")],
+    name: Annotated[str, typer.Argument(help="Name of the user.")],
     permission: Annotated[
-        list[str] | None, typer.Option(help="A permission, like jobs, contexts:read or *; repeatable.")
+        list[str] | None,
+        typer.Option(help="Permission to grant, such as `jobs`, `contexts:read` or `*`. Can be repeated."),
     ] = None,
     role: Annotated[
-        list[str] | None, typer.Option(help="A role that the users file defines; repeatable.")
+        list[str] | None, typer.Option(help="Role to assign, as defined in the users file. Can be repeated.")
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Print an entry for the users file. The password is asked for, or read from stdin."""
+    """Print an entry for the users file.
+
+    The command prompts for the password or reads it from stdin.
+    """
     from jobserver.cli import users
 
     users.entry(name, permission or [], role or []).show(as_json=as_json)
@@ -46,9 +54,9 @@ def config_user(
 
 @config_app.command("check-users")
 def config_check_users(
-    file: Annotated[Path, typer.Argument(help="Users file.")], as_json: JsonOption = False
+    file: Annotated[Path, typer.Argument(help="Path to the users file.")], as_json: JsonOption = False
 ) -> None:
-    """Say what is wrong with a users file."""
+    """Validate a users file."""
     from jobserver.cli import users
 
     users.check(file).show(as_json=as_json)
@@ -58,18 +66,24 @@ def config_check_users(
 def config_certificates(
     hosts: Annotated[
         list[str] | None,
-        typer.Argument(help="Names and addresses of all servers, beside localhost.", metavar="[HOST]..."),
+        typer.Argument(
+            help="Host names and IP addresses of all servers, in addition to localhost.", metavar="[HOST]..."
+        ),
     ] = None,
     directory: Annotated[
         Path,
         typer.Option(
-            "--dir", help="Folder for the files; give it again to renew the certificate.", file_okay=False
+            "--dir",
+            help="Output directory. Use the same directory again to renew the certificate.",
+            file_okay=False,
         ),
     ] = Path("tls"),
-    days: Annotated[int, typer.Option(min=1, max=3650, help="For how long the certificate is valid.")] = 365,
+    days: Annotated[
+        int, typer.Option(min=1, max=3650, help="Validity period of the certificate, in days.")
+    ] = 365,
     as_json: JsonOption = False,
 ) -> None:
-    """Make an authority and a certificate for trying TLS, and print the settings that name them."""
+    """Generate a CA and a certificate for testing TLS, and print the matching settings."""
     import yaml
 
     from jobserver.local import certificates
@@ -83,9 +97,10 @@ def config_certificates(
 
 @config_app.command("check")
 def config_check(
-    file: Annotated[Path, typer.Argument(help="Settings file.")], as_json: JsonOption = False
+    file: Annotated[Path, typer.Argument(help="Path to the server configuration file.")],
+    as_json: JsonOption = False,
 ) -> None:
-    """Say what is wrong with a settings file."""
+    """Validate a server configuration file."""
     from jobserver.cli import settings_check
 
     settings_check.check(file).show(as_json=as_json)
@@ -93,7 +108,7 @@ def config_check(
 
 @config_app.command("default")
 def config_default(as_json: JsonOption = False) -> None:
-    """Print a settings file with every key, its meaning and its default."""
+    """Print a configuration file with every setting, its description and its default value."""
     from jobserver.settings.document import default_file
     from jobserver.settings.loading import defaults
 
@@ -110,12 +125,14 @@ def checkpoint_ls(config: ConfigOption, as_json: JsonOption = False) -> None:
 
 @checkpoint_app.command("show")
 def checkpoint_show(
-    context: Annotated[str, typer.Argument(help="Id of the context.")],
+    context: Annotated[str, typer.Argument(help="ID of the context.")],
     config: ConfigOption,
-    manifest: Annotated[str | None, typer.Option(help="An older manifest, as <epoch>-<number>.")] = None,
+    manifest: Annotated[
+        str | None, typer.Option(help="Show an older manifest, specified as `<epoch>-<number>`.")
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show what a restore of a context would find."""
+    """Show what would be restored from the checkpoint of a context."""
     from jobserver.cli import checkpoint
 
     checkpoint.show(config, context, manifest, as_json=as_json)
@@ -125,7 +142,10 @@ def checkpoint_show(
 def checkpoint_verify(
     config: ConfigOption, contexts: ContextsArgument = None, as_json: JsonOption = False
 ) -> None:
-    """Check manifests and data files. Exit code 1: something is damaged."""
+    """Verify manifests and data files.
+
+    The exit code is 1 if any of them is damaged.
+    """
     from jobserver.cli import checkpoint
 
     sys.exit(checkpoint.verify(config, contexts or (), as_json=as_json))
@@ -136,11 +156,18 @@ def checkpoint_prune(
     config: ConfigOption,
     contexts: ContextsArgument = None,
     yes: Annotated[
-        bool, typer.Option("--yes", help="Remove them. Without it, only print what would be removed.")
+        bool,
+        typer.Option(
+            "--yes", help="Delete the checkpoints. Without this option, the command only lists them."
+        ),
     ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove the checkpoints of ended contexts. Those that were kept, or that SQL does not know, must be named."""
+    """Delete the checkpoints of contexts that have ended.
+
+    Checkpoints that were kept on request, or whose context is not in the
+    database, are deleted only if you specify their IDs.
+    """
     from jobserver.cli import checkpoint
 
     checkpoint.prune(config, contexts or (), yes=yes, as_json=as_json)
@@ -148,7 +175,7 @@ def checkpoint_prune(
 
 @db_app.command("upgrade")
 def db_upgrade(config: ConfigOption, as_json: JsonOption = False) -> None:
-    """Bring the schema up to what this version needs."""
+    """Upgrade the database schema to the revision that this version requires."""
     from jobserver.cli import db
 
     db.upgrade(config).show(as_json=as_json)
@@ -156,7 +183,7 @@ def db_upgrade(config: ConfigOption, as_json: JsonOption = False) -> None:
 
 @db_app.command("current")
 def db_current(config: ConfigOption, as_json: JsonOption = False) -> None:
-    """Print the revision of the schema."""
+    """Print the current revision of the database schema."""
     from jobserver.cli import db
 
     db.current(config).show(as_json=as_json)
@@ -164,7 +191,7 @@ def db_current(config: ConfigOption, as_json: JsonOption = False) -> None:
 
 @db_app.command("check")
 def db_check(config: ConfigOption, as_json: JsonOption = False) -> None:
-    """Say whether this version can use the database."""
+    """Check whether this version can use the database."""
     from jobserver.cli import db
 
     db.check(config).show(as_json=as_json)
@@ -173,10 +200,15 @@ def db_check(config: ConfigOption, as_json: JsonOption = False) -> None:
 @db_app.command("prune")
 def db_prune(
     config: ConfigOption,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only count what would be removed.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Count the records without deleting them.")
+    ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove now what section `retention` of the settings no longer keeps. Servers may run meanwhile."""
+    """Delete the records that have expired under the `retention` settings.
+
+    You can run this command while servers are running.
+    """
     from jobserver.cli import db
 
     db.prune(config, dry_run=dry_run).show(as_json=as_json)
@@ -184,11 +216,11 @@ def db_prune(
 
 @db_app.command("export")
 def db_export(
-    file: Annotated[Path, typer.Argument(help="New file to write.", dir_okay=False)],
+    file: Annotated[Path, typer.Argument(help="Output file, which must not exist yet.", dir_okay=False)],
     config: ConfigOption,
     as_json: JsonOption = False,
 ) -> None:
-    """Write the whole database to a file of JSON lines, as a backup or to move to another database."""
+    """Export the entire database to a JSON Lines file, for a backup or a migration to another database."""
     from jobserver.cli import db
 
     db.export(config, file).show(as_json=as_json)
@@ -196,11 +228,15 @@ def db_export(
 
 @db_app.command("import")
 def db_import(
-    file: Annotated[Path, typer.Argument(help="File of `db export`.", dir_okay=False)],
+    file: Annotated[Path, typer.Argument(help="File that was written by `db export`.", dir_okay=False)],
     config: ConfigOption,
     as_json: JsonOption = False,
 ) -> None:
-    """Fill an empty database (`db upgrade` makes its tables) from an exported file: with all of it, or nothing."""
+    """Import an exported file into an empty database.
+
+    Run `db upgrade` first to create the tables. The import is atomic: it
+    loads either all records or none.
+    """
     from jobserver.cli import db
 
     db.take_in(config, file).show(as_json=as_json)
@@ -208,15 +244,20 @@ def db_import(
 
 @token_app.command("create")
 def token_create(
-    name: Annotated[str, typer.Argument(help="What it is for, like nightly-report.")],
-    permission: Annotated[
-        list[str], typer.Option(help="One of your permissions, like jobs or jobs:read; repeatable.")
+    name: Annotated[
+        str, typer.Argument(help="Name that describes the token's purpose, such as nightly-report.")
     ],
-    expires: Annotated[str, typer.Option(help="For how long it is valid, like 12h.")] = "90d",
+    permission: Annotated[
+        list[str],
+        typer.Option(
+            help="One of your own permissions to grant, such as `jobs` or `jobs:read`. Can be repeated."
+        ),
+    ],
+    expires: Annotated[str, typer.Option(help="Validity period of the token, such as 12h.")] = "90d",
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Make a token that acts as you, and print it."""
+    """Create and print a token that acts on your behalf."""
     from jobserver.cli import tokens
     from jobserver.cli.credentials import client
 
@@ -225,20 +266,21 @@ def token_create(
 
 @token_app.command("list")
 def token_list(as_json: JsonOption = False, url: UrlsOption = DEFAULT_URLS) -> None:
-    """List your tokens; with the permission * everybody's."""
+    """List your tokens, or the tokens of all users if you have the `*` permission."""
     from jobserver.cli import tokens
     from jobserver.cli.credentials import client
 
     tokens.show_all(client(url).read("/tokens"), as_json=as_json)
 
 
-@token_app.command("withdraw")
-def token_withdraw(
-    token: Annotated[str, typer.Argument(help="Id of the token.", metavar="ID")],
+@token_app.command("withdraw", hidden=True)
+@token_app.command("revoke")
+def token_revoke(
+    token: Annotated[str, typer.Argument(help="ID of the token.", metavar="ID")],
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Withdraw a token, on all servers."""
+    """Revoke a token on all servers."""
     from jobserver.cli.credentials import client
 
     client(url).withdraw_token(token)

@@ -9,42 +9,49 @@ import typer
 
 from jobserver.cli import completion
 
-ConfigOption = Annotated[Path, typer.Option(help="Settings file.", dir_okay=False)]
-JsonOption = Annotated[bool, typer.Option("--json", help="As JSON.")]
-ServersOption = Annotated[int, typer.Option(min=1, max=9, help="How many servers.")]
+ConfigOption = Annotated[Path, typer.Option(help="Path to the server configuration file.", dir_okay=False)]
+JsonOption = Annotated[bool, typer.Option("--json", help="Print the output as JSON.")]
+ServersOption = Annotated[int, typer.Option(min=1, max=9, help="Number of servers to start.")]
 PortOption = Annotated[
-    int, typer.Option(min=1, max=65000, help="Port of the first server; the others follow.")
+    int,
+    typer.Option(
+        min=1, max=65000, help="Port of the first server. The other servers use the following ports."
+    ),
 ]
 StandbyOption = Annotated[
     Literal["cold", "warm", "hot"] | None,
-    typer.Option(help="What is kept ready for a failover; overrides the settings."),
+    typer.Option(help="Standby mode for failovers. Overrides the configuration."),
 ]
 TlsOption = Annotated[
-    bool, typer.Option("--tls", help="Encrypt connections, with certificates made for this cluster.")
+    bool, typer.Option("--tls", help="Enable TLS with certificates that are generated for this cluster.")
 ]
 GraceOption = Annotated[
     str,
-    typer.Option(help="Time that running jobs have to end, like 30s; the others run again after the move."),
+    typer.Option(
+        help="Time to wait for running jobs, such as 30s. Unfinished jobs are retried after the move."
+    ),
 ]
 DEFAULT_URLS = ["http://127.0.0.1:8090"]
 UrlsOption = Annotated[
     list[str],
     typer.Option(
         envvar="JOBSERVER_URL",
-        help="URL of a server; repeatable: if one does not answer, the next is asked.",
+        help="URL of a server. Repeat the option to add servers that are tried if one does not respond.",
     ),
 ]
 ContextArgument = Annotated[
     str, typer.Argument(help="Name of the context.", autocompletion=completion.contexts)
 ]
-ServerArgument = Annotated[str, typer.Argument(help="Id of the server.", autocompletion=completion.servers)]
+ServerArgument = Annotated[str, typer.Argument(help="ID of the server.", autocompletion=completion.servers)]
 ContextOption = Annotated[
     str | None,
     typer.Option(
-        help="A running context; default: a new one for this job.", autocompletion=completion.contexts
+        help="Name of a running context. By default, a new context is created for this job.",
+        autocompletion=completion.contexts,
     ),
 ]
-SyncOption = Annotated[bool, typer.Option("--sync", help="Wait for the result, with a progress bar.")]
+SyncOption = Annotated[bool, typer.Option("--sync", help="Wait for the result and show a progress bar.")]
 TimeoutOption = Annotated[
-    float | None, typer.Option(min=0.1, help="Seconds to wait; default: as long as it takes.")
+    float | None,
+    typer.Option(min=0.1, help="Maximum time to wait, in seconds. By default, there is no timeout."),
 ]

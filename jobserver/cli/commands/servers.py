@@ -23,10 +23,13 @@ app = typer.Typer()
 def serve(
     config: ConfigOption,
     parent_pipe: Annotated[
-        int | None, typer.Option(hidden=True, help="Descriptor of a pipe; its end counts as SIGTERM.")
+        int | None,
+        typer.Option(
+            hidden=True, help="File descriptor of a pipe. Closing the pipe has the same effect as SIGTERM."
+        ),
     ] = None,
 ) -> None:
-    """Run one server."""
+    """Run a single server."""
     from jobserver.cli import serve
 
     serve.serve(config, parent_pipe)
@@ -34,12 +37,19 @@ def serve(
 
 @app.command()
 def task(
-    config: Annotated[Path, typer.Option(envvar="JOBSERVER_CONFIG", help="Settings file.", dir_okay=False)],
+    config: Annotated[
+        Path,
+        typer.Option(
+            envvar="JOBSERVER_CONFIG", help="Path to the server configuration file.", dir_okay=False
+        ),
+    ],
 ) -> None:
-    """Keep one server running, as a task of a scheduler. SIGTERM ends both.
+    """Run a server as a scheduler task and keep it running.
 
-    It completes the environment for the settings: SERVER_ID is $HOST, ADVERTISE is http://$HOST:$PORT0, and DATA_DIR is
-    $MESOS_SANDBOX/data.
+    SIGTERM stops both the task and the server. The command supplies
+    defaults for environment variables that the configuration can use:
+    SERVER_ID is `$HOST`, ADVERTISE is `http://$HOST:$PORT0`, and DATA_DIR
+    is `$MESOS_SANDBOX/data`.
     """
     from jobserver.cli.serve import log_to_stderr
     from jobserver.daemon import task
@@ -53,27 +63,40 @@ def up(
     servers: ServersOption = 3,
     port: PortOption = 8090,
     directory: Annotated[
-        Path, typer.Option("--dir", help="Folder of the cluster's data; give it again to go on with them.")
+        Path,
+        typer.Option(
+            "--dir", help="Data directory of the cluster. Use the same directory again to keep the data."
+        ),
     ] = Path("cluster"),
     standby: StandbyOption = None,
     config: Annotated[
-        Path | None, typer.Option(help="Settings for all servers; `up` sets ports, paths and ZooKeeper.")
+        Path | None,
+        typer.Option(
+            help="Configuration file for all servers. The command sets ports, paths and ZooKeeper itself."
+        ),
     ] = None,
     drills: Annotated[
-        bool, typer.Option("--drills", help="Allow drills, and start again what they end.")
+        bool,
+        typer.Option("--drills", help="Enable failover drills, and restart the processes that they stop."),
     ] = False,
     mysql: Annotated[
         bool,
-        typer.Option("--mysql", help="Start a MariaDB for jobs and contexts; without it they are in SQLite."),
+        typer.Option("--mysql", help="Start MariaDB and store jobs and contexts there instead of in SQLite."),
     ] = False,
-    hdfs: Annotated[bool, typer.Option("--hdfs", help="Start an HDFS for the checkpoints.")] = False,
+    hdfs: Annotated[
+        bool, typer.Option("--hdfs", help="Start HDFS and use it as the checkpoint store.")
+    ] = False,
     tls: TlsOption = False,
     connect_port: Annotated[
         int | None,
-        typer.Option(min=1, max=65500, help="Port of the first server for Spark Connect; the others follow."),
+        typer.Option(
+            min=1,
+            max=65500,
+            help="Spark Connect port of the first server. The other servers use the following ports.",
+        ),
     ] = None,
 ) -> None:
-    """Run a cluster on this machine until Ctrl-C: ZooKeeper and some servers."""
+    """Run a local cluster of ZooKeeper and several servers until you press Ctrl-C."""
     from jobserver.cli import up
 
     parts = {"drills": drills, "mysql": mysql, "hdfs": hdfs, "tls": tls}
@@ -82,16 +105,19 @@ def up(
 
 @app.command()
 def demo(
-    servers: Annotated[int, typer.Option(min=3, max=9, help="How many servers.")] = 3,
+    servers: Annotated[int, typer.Option(min=3, max=9, help="Number of servers to start.")] = 3,
     port: PortOption = 8090,
     directory: Annotated[
-        Path | None, typer.Option("--dir", help="Folder of the cluster's data; default: a temporary one.")
+        Path | None,
+        typer.Option("--dir", help="Data directory of the cluster. Defaults to a temporary directory."),
     ] = None,
     standby: StandbyOption = None,
-    keep: Annotated[bool, typer.Option("--keep", help="Leave the cluster up until Ctrl-C.")] = False,
+    keep: Annotated[
+        bool, typer.Option("--keep", help="Keep the cluster running until you press Ctrl-C.")
+    ] = False,
     tls: TlsOption = False,
 ) -> None:
-    """Watch a cluster lose servers and drivers, but no data. The shortest drill."""
+    """Run a short failover drill in which a local cluster loses servers and drivers but no data."""
     from jobserver.cli import demo
 
     sys.exit(demo.run(directory, servers, port, standby, keep=keep, tls=tls))

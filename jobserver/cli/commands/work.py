@@ -30,7 +30,7 @@ def submit(
     code: Annotated[
         str,
         typer.Argument(
-            help="A file of code, which is uploaded first, or the name of an upload, or an address.",
+            help="Local file to upload and run, name of an uploaded binary, or URL.",
             autocompletion=completion.binaries,
         ),
     ],
@@ -38,35 +38,42 @@ def submit(
         list[str] | None,
         typer.Argument(
             metavar="[-- ARGUMENTS...]",
-            help="Arguments of a script or a main method, such as -- --day 2026-01-01.",
+            help="Arguments for a script or a main method, such as `-- --day 2026-01-01`.",
         ),
     ] = None,
     main: Annotated[
         str | None,
         typer.Option(
-            help="package.module.Class or package.module:function, or package.module:__main__ for a script; default: "
-            "a .py file is a script, and a jar runs the Main-Class of its manifest."
+            help="Entry point: `package.module.Class`, `package.module:function`, or `package.module:__main__` "
+            "for a script. By default, a .py file runs as a script, and a jar runs the Main-Class of its "
+            "manifest."
         ),
     ] = None,
     context: ContextOption = None,
     conf: Annotated[
         list[str] | None,
         typer.Option(
-            help="key=value of the configuration, or spark.…=value for a context of its own; repeatable."
+            help="Job configuration entry as key=value. Keys that start with `spark.` configure the job's own "
+            "context. Can be repeated."
         ),
     ] = None,
     config: Annotated[
-        Path | None, typer.Option(help="Configuration, HOCON or JSON.", exists=True, dir_okay=False)
+        Path | None,
+        typer.Option(help="Job configuration file in HOCON or JSON format.", exists=True, dir_okay=False),
     ] = None,
     key: Annotated[
-        str | None, typer.Option(help="Your name for this submission: the same key is the same job.")
+        str | None, typer.Option(help="Idempotency key. Submissions with the same key refer to the same job.")
     ] = None,
     sync: SyncOption = False,
     timeout: TimeoutOption = None,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Run a job or a script. Exit code 3: it failed; 4: it was killed; 5: the time is over, and the job goes on."""
+    """Submit a job or a script.
+
+    The exit code is 3 if the job failed, 4 if it was killed, and 5 if the
+    wait timed out while the job is still running.
+    """
     from jobserver.cli import jobs, scripts
     from jobserver.cli.credentials import client
     from jobserver.client import Work
@@ -84,11 +91,13 @@ def submit(
 
 @app.command()
 def classpath(
-    api: Annotated[bool, typer.Option("--api", help="Leave out the jars of Spark.")] = False,
+    api: Annotated[bool, typer.Option("--api", help="Omit Spark's jars.")] = False,
 ) -> None:
-    """Print the class path for compiling Scala and Java jobs: the spark.jobserver API, its libraries and Spark's jars.
+    """Print the classpath for compiling Scala and Java jobs.
 
-    Outside the release archive, the first call downloads two libraries and compiles the API.
+    It contains the spark.jobserver API, its libraries and Spark's jars.
+    Outside the release archive, the first call downloads two libraries and
+    compiles the API.
     """
     from jobserver.jars.locations import spark_jars
     from jobserver.jars.scala_api import api_jars
@@ -109,23 +118,30 @@ class _TakesSql(TyperCommand):
 
 @app.command(cls=_TakesSql)
 def sql(
-    statement: Annotated[str, typer.Argument(help="One SQL statement, over tables and named objects.")],
+    statement: Annotated[
+        str, typer.Argument(help="A single SQL statement, which can refer to tables and named objects.")
+    ],
     context: ContextOption = None,
     arg: Annotated[
-        list[str] | None, typer.Option(help="name=value for a parameter :name of the statement; repeatable.")
+        list[str] | None,
+        typer.Option(help="Value for the statement's parameter `:name`, as name=value. Can be repeated."),
     ] = None,
     limit: Annotated[
-        int | None, typer.Option(min=0, help="Largest number of rows; default: 10,000, in a file all.")
+        int | None,
+        typer.Option(min=0, help="Maximum number of rows. Defaults to 10,000, or to all rows with --out."),
     ] = None,
     out: Annotated[
-        Path | None, typer.Option(help="File for the rows: .parquet, .arrow or .json.", dir_okay=False)
+        Path | None,
+        typer.Option(help="Write the rows to this .parquet, .arrow or .json file.", dir_okay=False),
     ] = None,
-    reuse: Annotated[bool, typer.Option(help="Take the known answer if the named data is unchanged.")] = True,
+    reuse: Annotated[
+        bool, typer.Option(help="Use the result cache if the named objects have not changed.")
+    ] = True,
     timeout: TimeoutOption = None,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Run a query and print its rows, or write them to a file."""
+    """Run a SQL query and print its rows or write them to a file."""
     from jobserver.cli import jobs
     from jobserver.cli.credentials import client
     from jobserver.client import Work
@@ -144,8 +160,8 @@ def sql(
 
 @app.command("jobs")
 def list_jobs(
-    limit: Annotated[int, typer.Option(min=1, help="Largest number of jobs.")] = 20,
-    state: Annotated[str | None, typer.Option("--status", help="Only jobs in this state.")] = None,
+    limit: Annotated[int, typer.Option(min=1, help="Maximum number of jobs to list.")] = 20,
+    state: Annotated[str | None, typer.Option("--status", help="List only jobs with this status.")] = None,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
@@ -158,7 +174,7 @@ def list_jobs(
 
 @app.command()
 def contexts(as_json: JsonOption = False, url: UrlsOption = DEFAULT_URLS) -> None:
-    """List the contexts that run."""
+    """List running contexts."""
     from jobserver.cli import jobs
     from jobserver.cli.credentials import client
 
@@ -167,7 +183,7 @@ def contexts(as_json: JsonOption = False, url: UrlsOption = DEFAULT_URLS) -> Non
 
 @app.command()
 def binaries(as_json: JsonOption = False, url: UrlsOption = DEFAULT_URLS) -> None:
-    """List uploads."""
+    """List uploaded binaries."""
     from jobserver.cli import jobs
     from jobserver.cli.credentials import client
 
@@ -177,18 +193,20 @@ def binaries(as_json: JsonOption = False, url: UrlsOption = DEFAULT_URLS) -> Non
 @app.command()
 def upload(
     file: Annotated[
-        Path, typer.Argument(help="A .jar, .egg, .whl, .zip or .py.", exists=True, dir_okay=False)
+        Path,
+        typer.Argument(help="The .jar, .egg, .whl, .zip or .py file to upload.", exists=True, dir_okay=False),
     ],
     name: Annotated[
         str | None,
         typer.Option(
-            help="Name of the upload; default: that of the file without its ending, or of a wheel's distribution."
+            help="Name of the binary. Defaults to the file name without its extension, or to the distribution "
+            "name of a wheel."
         ),
     ] = None,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Upload code. Jobs that are submitted from now on use it."""
+    """Upload a binary. Jobs that are submitted afterwards use the new version."""
     from jobserver.cli.credentials import client
 
     stored = client(url).upload(file, name)
@@ -197,12 +215,14 @@ def upload(
 
 @app.command()
 def create(
-    context: Annotated[str, typer.Argument(help="Name of the context; a letter first.")],
-    conf: Annotated[list[str] | None, typer.Option(help="key=value of its settings; repeatable.")] = None,
+    context: Annotated[str, typer.Argument(help="Name of the context, which must start with a letter.")],
+    conf: Annotated[
+        list[str] | None, typer.Option(help="Context setting as key=value. Can be repeated.")
+    ] = None,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Start a context; returns when it runs."""
+    """Create a context and wait until it is running."""
     from jobserver.cli import jobs
     from jobserver.cli.credentials import client
 
@@ -214,15 +234,22 @@ def create(
 def delete(
     context: ContextArgument,
     keep_data: Annotated[
-        bool, typer.Option("--keep-data", help="Let its named objects stay, for a new context.")
+        bool,
+        typer.Option("--keep-data", help="Keep the named objects, so that a new context can restore them."),
     ] = False,
     yes: Annotated[
-        bool, typer.Option("--yes", help="Do not ask; without a terminal nobody is asked.")
+        bool,
+        typer.Option(
+            "--yes", help="Do not prompt for confirmation. The command never prompts without a terminal."
+        ),
     ] = False,
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Stop a context and its jobs. Its named objects are removed, unless you say --keep-data."""
+    """Stop a context and its jobs.
+
+    The context's named objects are deleted unless you specify --keep-data.
+    """
     from jobserver.cli import deletion, jobs
     from jobserver.cli.credentials import client
 
@@ -234,7 +261,7 @@ def delete(
 
 @app.command()
 def kill(
-    job: Annotated[str, typer.Argument(help="Id of the job.")],
+    job: Annotated[str, typer.Argument(help="ID of the job.")],
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
@@ -247,10 +274,12 @@ def kill(
 
 @app.command()
 def logs(
-    job: Annotated[str, typer.Argument(help="Id of the job.")],
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on until the job has ended.")] = False,
+    job: Annotated[str, typer.Argument(help="ID of the job.")],
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Keep printing new output until the job ends.")
+    ] = False,
     as_json: Annotated[
-        bool, typer.Option("--json", help="Pieces of output as JSON, one on each line.")
+        bool, typer.Option("--json", help="Print each chunk of output as JSON on a separate line.")
     ] = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
