@@ -64,8 +64,8 @@ def _rendered(content_type: str | None) -> str:
     return "none/none" if content_type is None else content_type[:200]
 
 
-RESET = Word("reset", "Delete every data file.", ("reboot",), needed=True)
-SYNC = Flag("sync", "Answer when it is done.", default=True)
+RESET = Word("reset", "Delete all data files.", ("reboot",), needed=True)
+SYNC = Flag("sync", "Wait for the operation to complete before responding.", default=True)
 
 
 async def list_data(call: Call) -> Answer:

@@ -12,8 +12,10 @@ from jobserver.api.requests.parameters import Moment, Whole
 from jobserver.model.errors import NotFound
 from jobserver.model.sessions import Dialect, Ending, Session
 
-LIMIT = Whole("limit", "Most sessions to list.", lowest=0)
-SINCE = Moment("since", "Also sessions that have ended then or later, unless their client closed them.")
+LIMIT = Whole("limit", "Maximum number of sessions to return.", lowest=0)
+SINCE = Moment(
+    "since", "Also return sessions that ended at or after this time, unless their client closed them."
+)
 LAST_ENTRIES = 20
 """Among so many entries of a session its last jobs are looked for."""
 

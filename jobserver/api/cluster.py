@@ -17,10 +17,10 @@ from jobserver.api.requests.parameters import Flag, Span, Word
 from jobserver.model import timeline
 from jobserver.service.contexts import ContextView
 
-TO = Word("to", "Server that takes the context over; the best placed one if absent.")
-GRACE = Span("grace", "How long running jobs may go on; those that have not ended then run again.")
-KEEP_DRIVER = Flag("keep-driver", "The other server adopts the running driver.")
-KEEP_DRIVERS = Flag("keep-drivers", "The other servers adopt the running drivers.")
+TO = Word("to", "Server that takes over the context. By default, the most suitable server is chosen.")
+GRACE = Span("grace", "Time to wait for running jobs. Unfinished jobs are retried after the move.")
+KEEP_DRIVER = Flag("keep-driver", "Keep the running driver, which the new owner adopts.")
+KEEP_DRIVERS = Flag("keep-drivers", "Keep the running drivers, which the new owners adopt.")
 GONE_FOR = timedelta(days=3)
 """How long a server is listed after it has left: over a weekend."""
 

@@ -25,11 +25,12 @@ from jobserver.peers.questions import KEPT_AWAKE_BY
 from jobserver.service.contexts import ContextView
 
 KEEP = Flag(
-    "keep-checkpoint", "Let its checkpoint stay, for a new context that is started with restore-from."
+    "keep-checkpoint",
+    "Keep the checkpoint, so that a new context can be created from it with `restore-from`.",
 )
-FORCE = Flag("force", "End the driver at once instead of letting running jobs be cancelled first.")
-RESET = Word("reset", "Stop every context and start the configured ones again.", ("reboot",), needed=True)
-SYNC = Flag("sync", "Answer when it is done.", default=True)
+FORCE = Flag("force", "Stop the driver immediately, without cancelling running jobs first.")
+RESET = Word("reset", "Stop all contexts and restart the predefined ones.", ("reboot",), needed=True)
+SYNC = Flag("sync", "Wait for the operation to complete before responding.", default=True)
 SETTINGS = dict.fromkeys(OF_CONTEXTS, NAMES)
 """Settings of a context whose values have a form that is looked at, as OpenAPI describes them."""
 

@@ -10,11 +10,12 @@ from jobserver.model.drills import LONGEST_OUTAGE, Fault
 from jobserver.model.errors import BadRequest, FaultRefused
 from jobserver.service.drills import Faults
 
-LIMIT = Whole("limit", "Most scorecards to list.", 0, 1000, default=20)
-FAULT = Word("fault", "What the server does.", tuple(fault.value for fault in Fault), needed=True)
-CONTEXT = Word("context", "Id of the drill's context.")
+LIMIT = Whole("limit", "Maximum number of scorecards to return.", 0, 1000, default=20)
+FAULT = Word("fault", "The fault to inject.", tuple(fault.value for fault in Fault), needed=True)
+CONTEXT = Word("context", "ID of the drill's context.")
 SECONDS = Span(
-    "seconds", "How long a freeze or a cut lasts, 5m at most; if absent, long enough for a takeover."
+    "seconds",
+    "Duration of a freeze or network partition, at most 5m. The default is long enough for a takeover.",
 )
 
 

@@ -13,8 +13,8 @@ from jobserver.api.requests.parameters import Moment, Whole
 from jobserver.model.history import Operation
 from jobserver.model.timeline import OF_SERVERS, Kind
 
-LIMIT = Whole("limit", "Most entries to list.", lowest=0)
-SINCE = Moment("since", "Only what has happened then or later; the last 30 days if absent.")
+LIMIT = Whole("limit", "Maximum number of entries to return.", lowest=0)
+SINCE = Moment("since", "Return only events at or after this time. Defaults to the last 30 days.")
 
 
 async def job_history(call: Call) -> Answer:

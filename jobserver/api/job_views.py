@@ -25,9 +25,16 @@ PLAIN = "text/plain; charset=utf-8"
 VARY = {"Vary": "Accept"}
 TRUNCATED = "X-Truncated"
 """Header of answers whose rows were cut at the limit of their query."""
-LAST_EVENT_ID = Word("lastEventId", "Id of the last event that was seen; the header Last-Event-ID wins.")
-OFFSET = Whole("offset", "First byte that is wanted; negative: counted from the end.", -(2**31), 2**31 - 1)
-LIMIT = Whole("limit", "Bytes that are wanted at most.", 0, 2**31 - 1)
+LAST_EVENT_ID = Word(
+    "lastEventId", "ID of the last event received. The `Last-Event-ID` header takes precedence."
+)
+OFFSET = Whole(
+    "offset",
+    "Offset of the first byte to return. A negative offset counts from the end.",
+    -(2**31),
+    2**31 - 1,
+)
+LIMIT = Whole("limit", "Maximum number of bytes to return.", 0, 2**31 - 1)
 _RANGE = re.compile(r"bytes=(\d{0,15})-(\d{0,15})")
 
 

@@ -22,15 +22,15 @@ from jobserver.model.listing import JobQuery, Place, place_of
 from jobserver.service.jobs import Submitted
 from jobserver.service.saved import laid_under
 
-LIMIT = Whole("limit", "Most jobs to list.", lowest=0)
-WAIT = Span("wait", "How long to wait for the job's end, in seconds or with a unit (ms, s, m, h).")
-STATUS = Word("status", "Only jobs in this state, in any case.")
-IN_CONTEXT = Word("context", "Only jobs of contexts of this name.")
-OF_CLASS = Word("class", "Only jobs with this main class.")
-SINCE = Moment("since", "Only jobs submitted then or later.")
-UNTIL = Moment("until", "Only jobs submitted before.")
-CURSOR = Word("cursor", "Where the page before ended: from its Link header.")
-OFFSET = Whole("offset", "Jobs to leave out at the beginning; a cursor is quicker.", 0, 1_000_000)
+LIMIT = Whole("limit", "Maximum number of jobs to return.", lowest=0)
+WAIT = Span("wait", "Maximum time to wait for the job to end, in seconds or with a unit (ms, s, m, h).")
+STATUS = Word("status", "Return only jobs with this status (case-insensitive).")
+IN_CONTEXT = Word("context", "Return only jobs of contexts with this name.")
+OF_CLASS = Word("class", "Return only jobs with this main class.")
+SINCE = Moment("since", "Return only jobs submitted at or after this time.")
+UNTIL = Moment("until", "Return only jobs submitted before this time.")
+CURSOR = Word("cursor", "Pagination cursor from the `Link` header of the previous page.")
+OFFSET = Whole("offset", "Number of jobs to skip. Using `cursor` is faster.", 0, 1_000_000)
 LISTING = (LIMIT, STATUS, IN_CONTEXT, OF_CLASS, SINCE, UNTIL, CURSOR, OFFSET)
 """What GET /jobs reads of its query."""
 ALL_OF = Word("context", "The context whose jobs are killed.", needed=True)

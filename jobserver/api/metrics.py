@@ -67,17 +67,20 @@ class Metrics:
         self._registry = CollectorRegistry()
         self._seconds = Histogram(
             "jobserver_request_seconds",
-            "Duration of requests.",
+            "Request latency in seconds, by route.",
             ("route",),
             buckets=_BUCKETS,
             registry=self._registry,
         )
         self._answers = Counter(
-            "jobserver_answers", "Answers by route and status.", ("route", "status"), registry=self._registry
+            "jobserver_answers",
+            "Number of responses, by route and HTTP status.",
+            ("route", "status"),
+            registry=self._registry,
         )
         self._errors = Counter(
             "jobserver_internal_errors",
-            "Requests that ended in an error nobody foresaw; each is a bug.",
+            "Number of requests that ended in an unexpected error. Each one is a bug.",
             registry=self._registry,
         )
         self._series: dict[tuple[Route | None, int], tuple[Histogram, Counter]] = {}

@@ -10,9 +10,9 @@ from jobserver.api.requests.parameters import Whole, Word
 from jobserver.model import NamedObjectInfo, ObjectDeed, ObjectOrder
 from jobserver.model.errors import BadRequest
 
-REFRESH = Word("refresh", "Build the object anew.")
-REVERT = Word("revert", "Version to go back to.")
-TIMEOUT = Whole("timeout", "Seconds to wait for the build; it goes on after them.", lowest=0)
+REFRESH = Word("refresh", "Rebuild the object.")
+REVERT = Word("revert", "Version to revert to.")
+TIMEOUT = Whole("timeout", "Seconds to wait for the build. The build continues after a timeout.", lowest=0)
 
 
 async def list_objects(call: Call) -> Answer:

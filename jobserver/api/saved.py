@@ -19,9 +19,9 @@ from jobserver.api.requests.statements import arguments, sql_text
 from jobserver.model.saved import SavedConfig, SavedQuery
 from jobserver.service.saved import laid_under
 
-CONFIG_LIMIT = Whole("limit", "Most configs to list.", lowest=0)
-QUERY_LIMIT = Whole("limit", "Most queries to list.", lowest=0)
-AFTER = Word("after", "List the names behind this one.")
+CONFIG_LIMIT = Whole("limit", "Maximum number of configurations to return.", lowest=0)
+QUERY_LIMIT = Whole("limit", "Maximum number of queries to return.", lowest=0)
+AFTER = Word("after", "Return only names that sort after this one.")
 
 
 async def list_configs(call: Call) -> Answer:

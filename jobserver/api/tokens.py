@@ -17,9 +17,11 @@ from jobserver.model.users import Caller
 USUAL, LONGEST = "90d", "3650d"
 LONGEST_NAME = 100
 PERMISSIONS = Word(
-    "permissions", "What the token allows, separated by commas: `jobs:start,jobs:read`.", needed=True
+    "permissions", "Comma-separated permissions of the token, such as `jobs:start,jobs:read`.", needed=True
 )
-EXPIRES = Word("expires", f"For how long it is valid, like `12h`; {USUAL} by default, {LONGEST} at most.")
+EXPIRES = Word(
+    "expires", f"Validity period, such as `12h`. The default is {USUAL}, and the maximum is {LONGEST}."
+)
 
 
 async def list_tokens(call: Call) -> Answer:

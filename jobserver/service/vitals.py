@@ -38,6 +38,13 @@ WRITE_PATIENCE = 15.0
 """Seconds that such a file may take; longer is trouble."""
 CONTENT = b"written to see whether the store takes data\n"
 _SO = "updates of named data, large results and uploads fail"
+_CAUSES = {
+    Trouble.AWAY: "store unavailable",
+    Trouble.FULL: "disk full or quota exceeded",
+    Trouble.SAFE_MODE: "HDFS safe mode",
+    Trouble.REFUSED: "access denied",
+    Trouble.OTHER: "other error",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,28 +120,44 @@ class Vitals:
         link = self._coordination.link is Link.CONNECTED
         leads = self._coordination.leader == self._me
         return [
-            Gauge("contexts_owned", "Contexts that this server owns and serves.", len(counts)),
-            Gauge("jobs_running", "Jobs that run in contexts of this server.", sum(run for run, _ in counts)),
-            Gauge("jobs_waiting", "Jobs that wait for a slot in them.", sum(wait for _, wait in counts)),
+            Gauge(
+                "contexts_owned", "Number of awake contexts that this server owns and serves.", len(counts)
+            ),
+            Gauge(
+                "jobs_running",
+                "Number of running jobs in this server's contexts.",
+                sum(run for run, _ in counts),
+            ),
+            Gauge(
+                "jobs_waiting",
+                "Number of queued jobs in this server's contexts.",
+                sum(wait for _, wait in counts),
+            ),
             Gauge(
                 "jobs_stuck",
-                "Killed jobs that their driver could not end, in contexts of this server.",
+                "Number of killed jobs that the drivers of this server's contexts could not stop.",
                 sum(keeper.watch.stuck_jobs for keeper in self._registry.owned()),
             ),
-            Gauge("drivers_warm", "Started drivers that wait without a context.", self._pool.ready),
+            Gauge("drivers_warm", "Number of warm drivers that are ready for a context.", self._pool.ready),
             Gauge(
-                "servers", "Servers of the cluster, as this one sees them.", len(self._coordination.servers)
+                "servers",
+                "Number of servers in the cluster, as seen by this server.",
+                len(self._coordination.servers),
             ),
-            Gauge("leader", "1 while this server leads.", float(leads)),
-            Gauge("zookeeper_connected", "1 while ZooKeeper answers this server.", float(link)),
+            Gauge("leader", "1 if this server is the leader, otherwise 0.", float(leads)),
+            Gauge(
+                "zookeeper_connected", "1 if this server is connected to ZooKeeper, otherwise 0.", float(link)
+            ),
             *self._sleep_gauges(),
             Gauge(
                 "unreachable",
-                "Servers, and machines with drivers, that this server cannot connect to.",
+                "Number of servers and driver machines that this server cannot connect to.",
                 len(unreached_by(self._me, self._coordination.servers)),
             ),
             Gauge(
-                "contexts_without_executors", "Contexts of this server that get none.", len(self._starved())
+                "contexts_without_executors",
+                "Number of this server's contexts that cannot get executors.",
+                len(self._starved()),
             ),
             *self._store_gauges(),
             *self._answer_gauges(),
@@ -148,21 +171,37 @@ class Vitals:
         return [
             Gauge(
                 "answers_reused",
-                "Queries that drivers of this server's contexts answered without Spark.",
+                "Number of result cache hits in the drivers of this server's contexts.",
                 counts["reused"],
             ),
-            Gauge("answers_kept", "Answers that these drivers keep.", counts["kept"]),
-            Gauge("answers_kept_bytes", "Bytes of these answers.", counts["bytes"]),
+            Gauge(
+                "answers_kept",
+                "Number of cached results in the drivers of this server's contexts.",
+                counts["kept"],
+            ),
+            Gauge(
+                "answers_kept_bytes",
+                "Size of the cached results in the drivers of this server's contexts, in bytes.",
+                counts["bytes"],
+            ),
         ]
 
     def _sleep_gauges(self) -> list[Gauge]:
         sleepers = self._registry.sleepers
         kept = sum(bool(keeper.idleness.kept_awake_by) for keeper in self._registry.owned())
         return [
-            Gauge("contexts_asleep", "Further contexts of this server, which sleep.", len(sleepers.asleep)),
-            Gauge("contexts_kept_awake", "Idle contexts of this server that cannot sleep.", kept),
-            Gauge("wakings", "How often this server has woken a context.", sleepers.wakings),
-            Gauge("waking_seconds", "How long these wakings took together.", sleepers.waking_seconds),
+            Gauge(
+                "contexts_asleep",
+                "Number of this server's contexts that are asleep. They are not counted as owned.",
+                len(sleepers.asleep),
+            ),
+            Gauge("contexts_kept_awake", "Number of this server's idle contexts that cannot sleep.", kept),
+            Gauge("wakings", "Number of times that this server has woken a context.", sleepers.wakings),
+            Gauge(
+                "waking_seconds",
+                "Total time that this server has spent waking contexts, in seconds.",
+                sleepers.waking_seconds,
+            ),
         ]
 
     def _store_gauges(self) -> list[Gauge]:
@@ -176,18 +215,18 @@ class Vitals:
         return [
             Gauge(
                 "checkpoint_damaged",
-                "Damaged manifests that contexts of this server had to do without.",
+                "Number of damaged manifests that this server's contexts had to skip.",
                 damaged,
             ),
             Gauge(
                 "checkpoint_damaged_objects",
-                "Named objects of this server's contexts whose data is proven to be damaged.",
+                "Number of named objects in this server's contexts whose data is known to be damaged.",
                 spoilt,
             ),
             *(
                 Gauge(
                     f"checkpoint_trouble_{trouble.value.replace(' ', '_')}",
-                    f"Calls that the checkpoint store left undone ({trouble.value}), of this server and its drivers.",
+                    f"Number of failed checkpoint store calls by this server and its drivers (cause: {_CAUSES[trouble]}).",
                     counts[trouble.value],
                 )
                 for trouble in Trouble

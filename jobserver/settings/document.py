@@ -18,9 +18,10 @@ from jobserver.settings.model import Section, Settings
 
 WIDTH = 110
 HEAD = """\
-# Settings of a server. Every key is shown with its default; leave out what you do not change.
-# Durations carry a unit (300ms, 4s, 2m, 1h, 3d), sizes too (512KiB, 30MiB, 1GiB). Unknown keys are refused.
-# `jobserver config check FILE` says what is wrong with a file. Relative paths start at the server's working directory.
+# Server configuration. Every setting is shown with its default value, so you can omit those you do not change.
+# Durations (300ms, 4s, 2m, 1h, 3d) and sizes (512KiB, 30MiB, 1GiB) require a unit. Unknown keys are rejected.
+# Relative paths are resolved against the server's working directory.
+# To validate a file, run `jobserver config check FILE`.
 """
 
 

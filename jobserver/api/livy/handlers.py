@@ -28,12 +28,16 @@ from jobserver.service.livy.states import Seen
 from jobserver.service.saved import note
 
 PATHS = {Dialect.LIVY: "/sessions", Dialect.BATCH: "/batches"}
-DO_AS = Word("doAs", "The user for whom the request is sent; wins over `proxyUser`.")
-FROM = Whole("from", "Entries to leave out at the beginning.", lowest=0)
-SIZE = Whole("size", "Most entries to list.", lowest=0)
-ORDER = Word("order", "`desc`: the newest first.")
-FIRST_LINE = Whole("from", "The first line, counted from 0. Without it, the last lines are sent.")
-LINES = Whole("size", "Most lines; -1: all. Without it: all from `from` on, or the last 100.")
+DO_AS = Word("doAs", "The user to impersonate. It takes precedence over `proxyUser`.")
+FROM = Whole("from", "Number of entries to skip.", lowest=0)
+SIZE = Whole("size", "Maximum number of entries to return.", lowest=0)
+ORDER = Word("order", "Use `desc` to list the newest first.")
+FIRST_LINE = Whole("from", "Zero-based index of the first line. If omitted, the last lines are returned.")
+LINES = Whole(
+    "size",
+    "Maximum number of lines, or -1 for all. If omitted, all lines starting at `from` are returned, "
+    "or the last 100 if `from` is also omitted.",
+)
 
 
 def has_path(raw_path: str) -> bool:

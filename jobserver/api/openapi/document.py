@@ -22,33 +22,45 @@ GUARDED = (401, 403)
 
 _HEADERS: dict[str, tuple[str, dict[str, Any]]] = {
     "Idempotency-Key": (
-        "The client's name for one submission: 1 to 255 printable ASCII characters.",
+        "Idempotency key that makes a submission safe to retry. It has 1 to 255 printable ASCII characters.",
         {"type": "string", "pattern": "^[ -~]{1,255}$"},
     ),
-    "Prefer": ("`wait=<seconds>`: answer when the job ends, or after so long.", {"type": "string"}),
-    "If-None-Match": ("Tag of an answer that the client has.", {"type": "string"}),
-    "ETag": ("Tag of an answer that never changes.", {"type": "string"}),
-    "Link": ('`<…>; rel="next"`: the next page, while there is one.', {"type": "string"}),
-    "Last-Event-ID": ("Id of the last event that the client has seen.", {"type": "string"}),
-    "Range": ("`bytes=<first>-<last>`: one range of the whole.", {"type": "string"}),
-    "Content-Range": ("The range that is sent, and the size of the whole.", {"type": "string"}),
-    "X-Log-Size": ("Bytes of the whole output until now.", {"type": "string"}),
-    "X-Job-Id": ("The job whose rows are sent alone.", {"type": "string"}),
-    "X-Reused": ("`true` where Spark did not run the query, as its answer was known.", {"type": "string"}),
-    "X-Truncated": (
-        "`true` where a query has more rows than its `limit` let through; absent where all are there.",
+    "Prefer": (
+        "With `wait=<seconds>`, the server responds when the job ends or when that time has elapsed.",
         {"type": "string"},
     ),
-    "Location": ("Where to look.", {"type": "string"}),
-    "Preference-Applied": ("The preference that was followed.", {"type": "string"}),
-    "Retry-After": ("Seconds after which the same request may succeed.", {"type": "string"}),
+    "If-None-Match": ("ETag of a response that the client has cached.", {"type": "string"}),
+    "ETag": ("Entity tag of an immutable response.", {"type": "string"}),
+    "Link": ('Link to the next page, if there is one, in the form `<…>; rel="next"`.', {"type": "string"}),
+    "Last-Event-ID": ("ID of the last event that the client received.", {"type": "string"}),
+    "Range": ("A single byte range, in the form `bytes=<first>-<last>`.", {"type": "string"}),
+    "Content-Range": ("The returned byte range and the total size.", {"type": "string"}),
+    "X-Log-Size": ("Current total size of the output, in bytes.", {"type": "string"}),
+    "X-Job-Id": ("ID of the job, if the response body contains only its rows.", {"type": "string"}),
+    "X-Reused": (
+        "Set to `true` if the result came from the result cache and Spark did not run the query.",
+        {"type": "string"},
+    ),
+    "X-Truncated": (
+        "Set to `true` if the query has more rows than its `limit`. Absent if all rows are returned.",
+        {"type": "string"},
+    ),
+    "Location": ("URL of the resource to request next.", {"type": "string"}),
+    "Preference-Applied": ("The preference that the server applied.", {"type": "string"}),
+    "Retry-After": ("Number of seconds to wait before retrying the request.", {"type": "string"}),
 }
 _EXAMPLES = {"id": "job-0001", "name": "demo", "item": "rows"}
-_MEANINGS = {"id": "The job's id.", "name": "A name, percent-encoded.", "item": "The named object's name."}
+_MEANINGS = {
+    "id": "ID of the job.",
+    "name": "Name of the resource, percent-encoded.",
+    "item": "Name of the named object.",
+}
 _DESCRIPTION = (
-    "Any server takes every request. `_method=<VERB>` in the query replaces the method; HEAD is answered like GET. "
-    "Web pages of other origins may only read, unless `access.origins` of the settings names them: 403. "
-    "Bodies of refusals are JSON with `status` and `result`, or one sentence as text where existing servers send text."
+    "Any server accepts any request. The query parameter `_method=<VERB>` overrides the HTTP "
+    "method, and HEAD is handled like GET. Cross-origin requests that make changes are rejected "
+    "with 403 unless their origin is listed in the `access.origins` setting. An error response is "
+    "JSON with `status` and `result`, or a plain-text message in the cases where Spark Job Server "
+    "returns plain text."
 )
 
 
@@ -125,7 +137,7 @@ _ANY_QUERY = {
     "in": "query",
     "style": "form",
     "explode": True,
-    "description": "Settings of the context, each a parameter of its own.",
+    "description": "Context settings, each as a separate query parameter.",
     "schema": {"type": "object", "additionalProperties": {"type": "string"}},
 }
 

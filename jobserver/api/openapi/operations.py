@@ -37,20 +37,21 @@ _UPLOAD = {name: {"type": "string", "format": "binary"} for name in MEDIA_TYPES}
 _BYTES = {"application/octet-stream": {"type": "string", "format": "binary"}}
 _THRIFT = {"application/x-thrift": {"type": "string", "format": "binary"}}
 _THRIFT_REPLY = tuple(
-    Reply(200, "The call's answer, or its error.", form, kind) for kind, form in _THRIFT.items()
+    Reply(200, "The result or error of the call.", form, kind) for kind, form in _THRIFT.items()
 )
-_NOT_MODIFIED = Reply(304, "The client has this answer already.", headers=("ETag",))
+_NOT_MODIFIED = Reply(304, "The client's cached response is still valid.", headers=("ETag",))
 _SAVE_CONFIG = Operation(
     "configs",
-    "Saves a configuration for `POST /jobs?config=<name>`.",
-    (Reply(201, "Saved.", _OK), Reply(200, "Saved in the place of an older one.", _OK)),
+    "Saves a job configuration for use with `POST /jobs?config=<name>`.",
+    (Reply(201, "The entry was created.", _OK), Reply(200, "An existing entry was replaced.", _OK)),
     (408, 413),
     body=posted({"type": "object"}),
 )
 _SAVE_QUERY = Operation(
     "queries",
-    "Saves a query for `POST /jobs?query=<name>`: `sql`, and optionally `args` and `context`.",
-    (Reply(201, "Saved.", _OK), Reply(200, "Saved in the place of an older one.", _OK)),
+    "Saves a query for use with `POST /jobs?query=<name>`. The body contains `sql`, and optionally "
+    "`args` and `context`.",
+    (Reply(201, "The entry was created.", _OK), Reply(200, "An existing entry was replaced.", _OK)),
     (408, 413),
     body=posted(ref("QueryToSave")),
 )
@@ -58,45 +59,51 @@ _SAVE_QUERY = Operation(
 OPERATIONS: dict[Route, Operation] = {
     Route.LIST_BINARIES: Operation(
         "binaries",
-        "The latest upload of each name.",
-        (Reply(200, "Uploads by their names.", ref("Binaries")),),
+        "Lists the latest version of each binary.",
+        (Reply(200, "The binaries, keyed by name.", ref("Binaries")),),
     ),
     Route.GET_BINARY: Operation(
         "binaries",
-        "One upload.",
-        (Reply(200, "Its latest version.", ref("Binary"), headers=("ETag",)), _NOT_MODIFIED),
+        "Returns the metadata of a binary.",
+        (Reply(200, "The latest version of the binary.", ref("Binary"), headers=("ETag",)), _NOT_MODIFIED),
         headers=("If-None-Match",),
     ),
     Route.POST_BINARY: Operation(
         "binaries",
-        "Uploads code; a name that exists gets a new version, running jobs keep theirs.",
-        (Reply(201, "Stored durably.", _OK),),
+        "Uploads a binary. If the name exists, a new version is created, and running jobs keep their version.",
+        (Reply(201, "The data was stored durably.", _OK),),
         (408, 413, 415),
         body=_UPLOAD,
     ),
     Route.POST_JAR: Operation(
         "binaries",
-        "Uploads a jar whatever the content type says; the oldest clients' route.",
-        (Reply(200, "`OK`", schemas.TEXT, PLAIN),),
+        "Uploads a jar regardless of the content type. This endpoint exists for legacy clients.",
+        (Reply(200, "The text `OK`.", schemas.TEXT, PLAIN),),
         (408, 413),
         body=_BYTES,
     ),
     Route.DELETE_BINARY: Operation(
-        "binaries", "Deletes every version of a name.", (Reply(200, "Deleted.", _OK),), (403,)
+        "binaries",
+        "Deletes all versions of a binary.",
+        (Reply(200, "The resource was deleted.", _OK),),
+        (403,),
     ),
     Route.LIST_CONTEXTS: Operation(
-        "contexts", "Names of contexts, newest first.", (Reply(200, "Names.", array(schemas.TEXT)),)
+        "contexts",
+        "Lists the names of contexts, newest first.",
+        (Reply(200, "The context names.", array(schemas.TEXT)),),
     ),
     Route.GET_CONTEXT: Operation(
         "contexts",
-        "The most recent context of a name, ended or not.",
+        "Returns the most recent context with this name, even if it has ended.",
         (Reply(200, "The context.", ref("Context")),),
     ),
     Route.POST_CONTEXT: Operation(
         "contexts",
-        "Starts a context. Every query parameter is one of its settings; `spark.context-settings` of the body wins. "
-        "`spark.proxy.user` names for whom its Spark works, where `access.proxy_users` of the settings allows it.",
-        (Reply(200, "It runs.", _OK),),
+        "Creates a context. Each query parameter is a context setting, and `spark.context-settings` in "
+        "the body takes precedence. `spark.proxy.user` specifies the user to impersonate, if the "
+        "`access.proxy_users` setting allows it.",
+        (Reply(200, "The context is running.", _OK),),
         (408, 413),
         body=posted(ref("ContextConfiguration")),
         any_query=True,
@@ -105,56 +112,68 @@ OPERATIONS: dict[Route, Operation] = {
         "contexts",
         "Stops a context and its jobs.",
         (
-            Reply(200, "Stopped.", _OK),
-            Reply(202, "Still stopping; `Location` is where to look.", headers=("Location", "Retry-After")),
+            Reply(200, "The context has stopped.", _OK),
+            Reply(
+                202,
+                "The context is still stopping. Poll the URL in `Location`.",
+                headers=("Location", "Retry-After"),
+            ),
         ),
         parameters=(contexts.FORCE, contexts.KEEP),
     ),
     Route.RESET_CONTEXTS: Operation(
         "contexts",
-        "Stops every context and starts the configured ones again.",
-        (Reply(200, "Done, or with sync=false begun.", _OK),),
+        "Stops all contexts and restarts the predefined ones.",
+        (Reply(200, "The reset is complete or, with `sync=false`, has started.", _OK),),
         parameters=(contexts.RESET, contexts.SYNC),
     ),
     Route.LIST_OBJECTS: Operation(
         "named objects",
-        "Named objects of a running context.",
-        (Reply(200, "Objects.", array(ref("NamedObject"))),),
+        "Lists the named objects of a running context.",
+        (Reply(200, "The named objects.", array(ref("NamedObject"))),),
     ),
     Route.GET_OBJECT: Operation(
         "named objects",
-        "One named object with its schema.",
+        "Returns a named object and its schema.",
         (
-            Reply(200, "The object.", ref("NamedObject")),
-            Reply(202, "It is being rebuilt.", ref("NamedObject")),
+            Reply(200, "The named object.", ref("NamedObject")),
+            Reply(202, "The object is being rebuilt.", ref("NamedObject")),
         ),
     ),
     Route.POST_OBJECT: Operation(
         "named objects",
-        "Rebuilds a named object, or goes back to an older version.",
+        "Rebuilds a named object or reverts it to an earlier version.",
         (
-            Reply(200, "Done.", {"anyOf": [ref("NamedObject"), _OK]}),
-            Reply(202, "The build goes on.", ref("NamedObject")),
+            Reply(200, "The operation is complete.", {"anyOf": [ref("NamedObject"), _OK]}),
+            Reply(202, "The build is still running.", ref("NamedObject")),
         ),
         (409,),
         parameters=(objects.REFRESH, objects.REVERT, objects.TIMEOUT),
     ),
     Route.DELETE_OBJECT: Operation(
-        "named objects", "Destroys a named object.", (Reply(200, "Durably gone.", _OK),)
+        "named objects", "Deletes a named object.", (Reply(200, "The object was deleted durably.", _OK),)
     ),
     Route.LIST_JOBS: Operation(
         "jobs",
-        "Jobs, newest first, without their values.",
-        (Reply(200, "Jobs; `Link` leads to the next page.", array(ref("Job")), headers=("Link",)),),
+        "Lists jobs without their results, newest first.",
+        (
+            Reply(
+                200,
+                "A page of jobs. The `Link` header points to the next page.",
+                array(ref("Job")),
+                headers=("Link",),
+            ),
+        ),
         parameters=jobs.LISTING,
     ),
     Route.GET_JOB: Operation(
         "jobs",
-        "One job with its value or error; with `wait`, when it ends or the time is over.",
+        "Returns a job with its result or error. With `wait`, the server responds when the job ends or "
+        "the wait times out.",
         (
             Reply(
                 200,
-                "The job. Once it has ended, this answer does not change.",
+                "The job. After the job has ended, this response no longer changes.",
                 ref("Job"),
                 headers=("ETag", "Preference-Applied", "X-Truncated"),
             ),
@@ -164,20 +183,28 @@ OPERATIONS: dict[Route, Operation] = {
         headers=("If-None-Match", "Prefer"),
     ),
     Route.GET_JOB_CONFIG: Operation(
-        "jobs", "The posted configuration of a job.", (Reply(200, "The configuration.", {"type": "object"}),)
+        "jobs",
+        "Returns the configuration that was submitted with a job.",
+        (Reply(200, "The configuration.", {"type": "object"}),),
     ),
     Route.POST_JOB: Operation(
         "jobs",
-        "Submits a job. The body is its configuration. The same request with the same Idempotency-Key gets the same job.",
+        "Submits a job. The body is the job configuration. Repeating the request with the same "
+        "`Idempotency-Key` returns the same job.",
         (
             Reply(
                 200,
-                "The value or error of a job that was waited for.",
+                "The result or error of the job, if the request waited for it.",
                 ref("JobValue"),
                 headers=("Preference-Applied", "X-Job-Id", "X-Reused", "X-Truncated"),
                 others=COLUMNS,
             ),
-            Reply(202, "Accepted, and never lost.", ref("JobStarted"), headers=("Preference-Applied",)),
+            Reply(
+                202,
+                "The job was accepted and will not be lost in a failure.",
+                ref("JobStarted"),
+                headers=("Preference-Applied",),
+            ),
         ),
         (406, 408, 409, 413, 422),
         parameters=submissions.PARAMETERS,
@@ -185,253 +212,303 @@ OPERATIONS: dict[Route, Operation] = {
         body=posted(ref("JobConfiguration")),
     ),
     Route.DELETE_JOB: Operation(
-        "jobs", "Kills a job.", (Reply(200, "Killed; or the error of one that had failed.", ref("Killed")),)
+        "jobs",
+        "Kills a job.",
+        (
+            Reply(
+                200,
+                "The job was killed. If it had already failed, the response contains its error.",
+                ref("Killed"),
+            ),
+        ),
     ),
     Route.DELETE_JOBS: Operation(
         "jobs",
-        "Kills every job of a context that has not ended.",
-        (Reply(200, "Ids of those that this killed.", ref("KilledJobs")),),
+        "Kills all unfinished jobs of a context.",
+        (Reply(200, "The IDs of the jobs that this request killed.", ref("KilledJobs")),),
         parameters=(jobs.ALL_OF,),
     ),
     Route.GET_JOB_HISTORY: Operation(
         "jobs",
-        "Every state that a job has been in, oldest first.",
-        (Reply(200, "Its states.", array(ref("JobMove"))),),
+        "Returns the state history of a job, oldest first.",
+        (Reply(200, "The states of the job.", array(ref("JobMove"))),),
     ),
     Route.GET_PROGRESS: Operation(
         "jobs",
-        "How far a job is: what it reports itself, and Spark's stages and tasks.",
-        (Reply(200, "Its progress.", ref("JobProgress")),),
+        "Returns the progress that a job reports, and the progress of its Spark stages and tasks.",
+        (Reply(200, "The progress of the job.", ref("JobProgress")),),
     ),
     Route.GET_EVENTS: Operation(
         "jobs",
-        "States and progress of a job as server-sent events, until it has ended. After a break a client can go on at any server.",
-        (Reply(200, "Events, each with an id.", ref("JobEvent"), job_views.EVENTS),),
+        "Streams the states and progress of a job as server-sent events until the job ends. After a "
+        "disconnect, the client can resume the stream on any server.",
+        (Reply(200, "A stream of events, each with an ID.", ref("JobEvent"), job_views.EVENTS),),
         parameters=(job_views.LAST_EVENT_ID,),
         headers=("Last-Event-ID",),
     ),
     Route.GET_LOG: Operation(
         "jobs",
-        "What a job wrote to stdout, stderr and its log, also while it runs.",
+        "Returns the stdout, stderr and log output of a job. The output is also available while the job runs.",
         (
             Reply(
-                200, "The output; its whole size is in `X-Log-Size`.", schemas.TEXT, PLAIN, ("X-Log-Size",)
+                200,
+                "The output. The `X-Log-Size` header contains its total size.",
+                schemas.TEXT,
+                PLAIN,
+                ("X-Log-Size",),
             ),
-            Reply(206, "The range that was asked for.", schemas.TEXT, PLAIN, ("Content-Range",)),
-            Reply(416, "The output ends before the range begins.", headers=("Content-Range",)),
+            Reply(206, "The requested byte range.", schemas.TEXT, PLAIN, ("Content-Range",)),
+            Reply(416, "The range starts after the end of the output.", headers=("Content-Range",)),
         ),
         parameters=(job_views.OFFSET, job_views.LIMIT),
         headers=("Range",),
     ),
     Route.GET_RESULT: Operation(
         "jobs",
-        "Only the value of a finished job; a DataFrame in the format that was asked for with the submission.",
+        "Returns only the result of a finished job. A DataFrame is returned in the format that was "
+        "requested at submission.",
         (
-            Reply(200, "The value.", schemas.ANY, headers=("X-Truncated",), others=COLUMNS),
-            Reply(206, "The range that was asked for.", headers=("Content-Range", "X-Truncated")),
-            Reply(416, "The value ends before the range begins.", headers=("Content-Range",)),
+            Reply(200, "The result.", schemas.ANY, headers=("X-Truncated",), others=COLUMNS),
+            Reply(206, "The requested byte range.", headers=("Content-Range", "X-Truncated")),
+            Reply(416, "The range starts after the end of the result.", headers=("Content-Range",)),
         ),
         (406,),
         headers=("Range",),
     ),
     Route.LIST_CLIENTS: Operation(
         "clients",
-        "Your sessions of Livy, JDBC and Spark Connect, oldest first; with the permission `*` everybody's.",
-        (Reply(200, "Sessions.", array(ref("Client"))),),
+        "Lists your Livy, JDBC and Spark Connect sessions, oldest first. Users with the `*` permission "
+        "see the sessions of all users.",
+        (Reply(200, "The sessions.", array(ref("Client"))),),
         parameters=(clients.LIMIT, clients.SINCE),
     ),
     Route.GET_CLIENT: Operation(
         "clients",
-        "One session by its id, with its last `jobs`.",
+        "Returns a session by its ID, with its most recent jobs in `jobs`.",
         (Reply(200, "The session.", ref("Client")),),
     ),
     Route.DELETE_CLIENT: Operation(
-        "clients", "Ends a session, its jobs, and a context of its own.", (Reply(200, "Ended.", _OK),)
+        "clients",
+        "Closes a session and stops its jobs. If the session has its own context, that context is also "
+        "stopped.",
+        (Reply(200, "The session was closed.", _OK),),
     ),
     Route.LIST_TOKENS: Operation(
         "tokens",
-        "Your tokens, oldest first; with the permission `*` everybody's.",
-        (Reply(200, "Tokens, without their texts.", array(ref("Token"))),),
+        "Lists your API tokens, oldest first. Users with the `*` permission see the tokens of all users.",
+        (Reply(200, "The tokens, without their secret values.", array(ref("Token"))),),
     ),
     Route.POST_TOKEN: Operation(
         "tokens",
-        "Makes a token that acts as you, for `Authorization: Bearer <token>`. Its name says what it is for.",
-        (Reply(201, "The token; its text is never shown again.", ref("Token")),),
+        "Creates an API token that acts on your behalf, for use in `Authorization: Bearer <token>`. The "
+        "name describes the token's purpose.",
+        (Reply(201, "The new token. Its secret value is returned only once.", ref("Token")),),
         parameters=(tokens.PERMISSIONS, tokens.EXPIRES),
     ),
     Route.DELETE_TOKEN: Operation(
-        "tokens", "Withdraws the token whose id is in the path.", (Reply(200, "Withdrawn.", _OK),)
+        "tokens", "Revokes the token whose ID is in the path.", (Reply(200, "The token was revoked.", _OK),)
     ),
     Route.GET_SUBMISSION: Operation(
         "jobs",
-        "Who has submitted a job, and its uploads or its statement.",
+        "Returns the user who submitted a job, and the job's binaries or SQL statement.",
         (Reply(200, "The submission.", ref("Submission")),),
     ),
     Route.LIST_CONFIGS: Operation(
         "configs",
-        "Saved configurations by name, without their bodies.",
-        (Reply(200, "Configs; `Link` leads to the next page.", array(ref("Config")), headers=("Link",)),),
+        "Lists saved configurations by name, without their contents.",
+        (
+            Reply(
+                200,
+                "A page of configurations. The `Link` header points to the next page.",
+                array(ref("Config")),
+                headers=("Link",),
+            ),
+        ),
         parameters=(saved.CONFIG_LIMIT, saved.AFTER),
     ),
     Route.GET_CONFIG: Operation(
-        "configs", "One saved configuration.", (Reply(200, "The configuration.", {"type": "object"}),)
+        "configs", "Returns a saved configuration.", (Reply(200, "The configuration.", {"type": "object"}),)
     ),
     Route.PUT_CONFIG: _SAVE_CONFIG,
     Route.POST_CONFIG: _SAVE_CONFIG,
     Route.DELETE_CONFIG: Operation(
-        "configs", "Deletes a saved configuration.", (Reply(200, "Deleted.", _OK),)
+        "configs", "Deletes a saved configuration.", (Reply(200, "The resource was deleted.", _OK),)
     ),
     Route.LIST_QUERIES: Operation(
         "queries",
-        "Saved queries by name.",
-        (Reply(200, "Queries; `Link` leads to the next page.", array(ref("Query")), headers=("Link",)),),
+        "Lists saved queries by name.",
+        (
+            Reply(
+                200,
+                "A page of queries. The `Link` header points to the next page.",
+                array(ref("Query")),
+                headers=("Link",),
+            ),
+        ),
         parameters=(saved.QUERY_LIMIT, saved.AFTER),
     ),
-    Route.GET_QUERY: Operation("queries", "One saved query.", (Reply(200, "The query.", ref("Query")),)),
+    Route.GET_QUERY: Operation(
+        "queries", "Returns a saved query.", (Reply(200, "The query.", ref("Query")),)
+    ),
     Route.PUT_QUERY: _SAVE_QUERY,
     Route.POST_QUERY: _SAVE_QUERY,
-    Route.DELETE_QUERY: Operation("queries", "Deletes a saved query.", (Reply(200, "Deleted.", _OK),)),
+    Route.DELETE_QUERY: Operation(
+        "queries", "Deletes a saved query.", (Reply(200, "The resource was deleted.", _OK),)
+    ),
     Route.LIST_OPERATIONS: Operation(
         "server",
-        "What operators and clients did to the cluster, newest first.",
-        (Reply(200, "Operations.", array(ref("Operation"))),),
+        "Returns the audit log of actions by operators and clients, newest first.",
+        (Reply(200, "The audit log entries.", array(ref("Operation"))),),
         parameters=(history.LIMIT,),
     ),
     Route.TIMELINE: Operation(
         "server",
-        "Failovers and moves of contexts, and servers that came and went, newest first.",
+        "Lists failovers, planned moves, and servers that joined or left the cluster, newest first.",
         (Reply(200, "The timeline.", array(ref("TimelineEntry"))),),
         parameters=(history.LIMIT, history.SINCE),
     ),
     Route.ME: Operation(
         "server",
-        "Who the caller is, and what they may do.",
-        (Reply(200, "`name` is null where nobody has to log in.", ref("Me")),),
+        "Returns the current user and their permissions.",
+        (Reply(200, "The current user. `name` is null if authentication is disabled.", ref("Me")),),
     ),
     Route.PAGE_PASS: Operation(
         "server",
-        "For the page: a pass with which other servers take its requests, in the header `X-Page-Pass`.",
-        (Reply(200, "The pass, and the servers that the page can reach.", ref("Pass")),),
+        "Issues a cross-origin token, which the web UI sends to other servers in the `X-Page-Pass` header.",
+        (Reply(200, "The token and the servers that the web UI can reach.", ref("Pass")),),
     ),
     Route.JDBC: Operation(
         "jobs",
-        "One call of a JDBC client to this context, in the protocol of HiveServer2.",
+        "Handles a JDBC client's call to this context, using the HiveServer2 protocol.",
         _THRIFT_REPLY,
         (408, 413),
         body=_THRIFT | _BYTES,
     ),
     Route.JDBC_BY_SETTING: Operation(
         "jobs",
-        "One call of a JDBC client that names its context by the setting `spark.jobserver.context`.",
+        "Handles a call from a JDBC client that selects its context with the `spark.jobserver.context` "
+        "setting.",
         _THRIFT_REPLY,
         (408, 413),
         body=_THRIFT | _BYTES,
     ),
     **livy.OPERATIONS,
     Route.LIST_DATA: Operation(
-        "data", "Paths of data files, as jobs open them.", (Reply(200, "Paths.", array(schemas.TEXT)),)
+        "data",
+        "Lists data files by the paths that jobs use to open them.",
+        (Reply(200, "The paths of the files.", array(schemas.TEXT)),),
     ),
     Route.POST_DATA: Operation(
         "data",
-        "Uploads a data file. Its name begins with the name in the path.",
-        (Reply(200, "Stored durably.", ref("DataFile")),),
+        "Uploads a data file. The name in the path becomes the prefix of the file name.",
+        (Reply(200, "The data was stored durably.", ref("DataFile")),),
         (408, 413, 415),
         body=_BYTES,
     ),
     Route.DELETE_DATA: Operation(
         "data",
         "Deletes a data file by its percent-encoded path.",
-        (Reply(200, "`OK`, which is no JSON whatever the content type says.", schemas.ANY),),
+        (Reply(200, "The text `OK`, which is not valid JSON despite the content type.", schemas.ANY),),
     ),
     Route.RESET_DATA: Operation(
         "data",
-        "Deletes every data file.",
-        (Reply(200, "Done.", _OK),),
+        "Deletes all data files.",
+        (Reply(200, "The operation is complete.", _OK),),
         parameters=(binaries.RESET, binaries.SYNC),
     ),
     Route.HEALTH: Operation(
         "server",
-        "200 when this server can serve; `degraded` says what does not work. Else 500.",
-        (Reply(200, "Well.", ref("Health")),),
+        "Checks the server's health. It returns 200 if the server can handle requests, and 500 "
+        "otherwise. `degraded` lists what is not working.",
+        (Reply(200, "The server can handle requests.", ref("Health")),),
     ),
     Route.STATUSZ: Operation(
         "server",
-        "The operator's own page: `statusz.html` of the server's working directory.",
-        (Reply(200, "HTML.", schemas.TEXT, "text/html"),),
+        "Returns a custom status page, the file `statusz.html` in the server's working directory.",
+        (Reply(200, "An HTML page.", schemas.TEXT, "text/html"),),
     ),
     Route.METRICZ: Operation(
         "server",
-        "Metrics as monitors of existing servers read them.",
-        (Reply(200, "JSON, under a text type.", schemas.TEXT, PLAIN),),
+        "Returns metrics in the format that monitoring tools for Spark Job Server expect.",
+        (Reply(200, "The metrics as JSON, with a plain-text content type.", schemas.TEXT, PLAIN),),
     ),
     Route.PROMETHEUS: Operation(
-        "server", "Metrics for Prometheus.", (Reply(200, "Its text format.", schemas.TEXT, PLAIN),)
+        "server",
+        "Returns Prometheus metrics.",
+        (Reply(200, "The metrics in the Prometheus text format.", schemas.TEXT, PLAIN),),
     ),
     Route.CLUSTER: Operation(
         "server",
-        "Servers, leader, and who owns which context.",
-        (Reply(200, "The cluster.", ref("Cluster")),),
+        "Returns the servers, the leader and the owner of each context.",
+        (Reply(200, "The cluster status.", ref("Cluster")),),
     ),
     Route.SWITCHOVER: Operation(
         "server",
-        "Moves a context to another server; answered when it runs there.",
-        (Reply(200, "It has moved.", {"type": "object"}),),
+        "Moves a context to another server (switchover), and responds when the context is running there.",
+        (Reply(200, "The context was moved.", {"type": "object"}),),
         (409,),
         parameters=(cluster.TO, cluster.GRACE, cluster.KEEP_DRIVER),
     ),
     Route.DRAIN: Operation(
         "server",
-        "Moves every context of a server away, and drivers off its machine; it gets no new ones.",
-        (Reply(202, "Begun; `GET /cluster` shows how far it is.", {"type": "object"}),),
+        "Drains a server by moving all contexts to other servers and all drivers off its machine. The "
+        "server accepts no new ones.",
+        (Reply(202, "The drain has started. `GET /cluster` shows its progress.", {"type": "object"}),),
         (409,),
         parameters=(cluster.GRACE, cluster.KEEP_DRIVERS),
     ),
     Route.UNDRAIN: Operation(
         "server",
-        "Lets a drained server own contexts again.",
-        (Reply(200, "It takes contexts again.", {"type": "object"}),),
+        "Allows a drained server to own contexts again.",
+        (Reply(200, "The server accepts contexts again.", {"type": "object"}),),
         (409,),
     ),
     Route.GET_FAULTS: Operation(
         "drills",
-        "What this server can break, whether something is broken, and what it sees of a context. Never forwarded.",
-        (Reply(200, "Its faults.", {"type": "object"}),),
+        "Returns the faults that this server can inject, whether a fault is active, and the server's "
+        "view of a context. This request is never forwarded.",
+        (Reply(200, "The fault status of this server.", {"type": "object"}),),
         (409,),
         parameters=(drills.CONTEXT,),
     ),
     Route.POST_FAULT: Operation(
         "drills",
-        "This server breaks itself, or the driver of a drill. Needs `drills.enabled`. Never forwarded.",
-        (Reply(202, "The fault is in the audit, and begins in a moment.", {"type": "object"}),),
+        "Injects a fault into this server or into the driver of a drill. It requires `drills.enabled`. "
+        "This request is never forwarded.",
+        (Reply(202, "The fault was recorded in the audit log and will start shortly.", {"type": "object"}),),
         (409,),
         parameters=(drills.FAULT, drills.CONTEXT, drills.SECONDS),
     ),
     Route.LIST_SCORECARDS: Operation(
         "drills",
-        "Scorecards of drills, newest first.",
-        (Reply(200, "Scorecards.", array(ref("Scorecard"))),),
+        "Lists drill scorecards, newest first.",
+        (Reply(200, "The scorecards.", array(ref("Scorecard"))),),
         parameters=(drills.LIMIT,),
     ),
-    Route.GET_SCORECARD: Operation("drills", "One scorecard.", (Reply(200, "It.", ref("Scorecard")),)),
+    Route.GET_SCORECARD: Operation(
+        "drills", "Returns a scorecard.", (Reply(200, "The scorecard.", ref("Scorecard")),)
+    ),
     Route.POST_SCORECARD: Operation(
         "drills",
-        "Keeps a scorecard. Needs `drills.enabled`.",
-        (Reply(201, "Stored durably.", _OK),),
+        "Stores a scorecard. It requires `drills.enabled`.",
+        (Reply(201, "The data was stored durably.", _OK),),
         (408, 409, 413),
         body={JSON: ref("Scorecard")},
     ),
     Route.OPENAPI: Operation(
-        "server", "This description.", (Reply(200, "OpenAPI 3.1.", {"type": "object"}),)
+        "server",
+        "Returns this OpenAPI document.",
+        (Reply(200, "The document in OpenAPI 3.1 format.", {"type": "object"}),),
     ),
     Route.PAGE: Operation(
         "server",
-        "The page: queries, jobs and the cluster.",
-        (Reply(200, "HTML.", schemas.TEXT, "text/html"),),
+        "Returns the web UI for queries, jobs and cluster status.",
+        (Reply(200, "An HTML page.", schemas.TEXT, "text/html"),),
     ),
     Route.DOCS: Operation(
         "server",
-        "Leads to the page of this description.",
-        (Reply(302, "Where it is.", headers=("Location",)),),
+        "Redirects to the interactive API documentation.",
+        (Reply(302, "A redirect to the documentation page.", headers=("Location",)),),
     ),
 }
 """All routes, but for the files of pages."""

@@ -61,13 +61,16 @@ _JOB: dict[str, Schema] = {
 
 SCHEMAS: dict[str, Schema] = {
     "Error": {
-        "description": "What went wrong: one sentence, or message, class and stack of an error.",
+        "description": "An error, described either by a message or by an exception with its message, class and stack trace.",
         **record(
             {"status": TEXT, "result": {"anyOf": [TEXT, ref("Exception")]}},
-            jobId={"type": "string", "description": "The job that goes on although the wait is over."},
+            jobId={
+                "type": "string",
+                "description": "ID of the job, which is still running although the request timed out.",
+            },
             detail={
                 "type": "string",
-                "description": "For a class that was not found: what the jars contain.",
+                "description": "Describes the contents of the jars if a class was not found.",
             },
         ),
     },
@@ -81,18 +84,33 @@ SCHEMAS: dict[str, Schema] = {
             "id": TEXT,
             "name": TEXT,
             "startTime": {"type": "string", "format": "date-time"},
-            "endTime": {"type": "string", "description": "`Empty` while the context lives."},
+            "endTime": {
+                "type": "string",
+                "description": "The end time, or `Empty` if the context has not ended.",
+            },
             "state": {"type": "string", "enum": [state.value for state in ContextState]},
         },
         applicationId=TEXT,
         url=TEXT,
-        asleep={"type": "boolean", "description": "It is RUNNING without a driver; a job wakes it."},
-        keptAwakeBy={**array(TEXT), "description": "Why it is awake although its idle-timeout is over."},
+        asleep={
+            "type": "boolean",
+            "description": "Whether the context is asleep: it is RUNNING without a driver, and a job wakes it.",
+        },
+        keptAwakeBy={
+            **array(TEXT),
+            "description": "Reasons why the context is awake although its `idle-timeout` has expired.",
+        },
         epoch=WHOLE,
-        owner={**nullable(TEXT), "description": "Who owns it under this epoch; null while it changes hands."},
+        owner={
+            **nullable(TEXT),
+            "description": "The server that owns the context in this epoch, or null while the owner is changing.",
+        },
         standbys=array({"type": "object"}),
         lastFailover=nullable(record({"at": TEXT, "kind": TEXT, "seconds": NUMBER}, damage=array(TEXT))),
-        trouble={**TEXT, "description": "Only while it has no executors: what to do about it."},
+        trouble={
+            **TEXT,
+            "description": "Troubleshooting advice, present only while the context has no executors.",
+        },
         data=nullable(
             record(
                 {
@@ -108,12 +126,15 @@ SCHEMAS: dict[str, Schema] = {
     "NamedObject": record({"name": TEXT, "kind": TEXT, "version": TEXT}),
     "Job": record(
         _JOB,
-        result={"description": "The value of a finished job, or the error of a failed one."},
-        reused={"const": True, "description": "Spark did not run the query, as its answer was known."},
+        result={"description": "The result of a finished job, or the error of a failed job."},
+        reused={
+            "const": True,
+            "description": "The result came from the result cache, and Spark did not run the query.",
+        },
     ),
     "JobStarted": record(_JOB),
     "JobValue": {
-        "description": "A finished job's value, or status and error of one that failed.",
+        "description": "The result of a finished job, or the status and error of a failed job.",
         **record({"jobId": TEXT}, status=TEXT, result=ANY),
     },
     "Killed": record({"status": {"enum": ["KILLED", "ERROR"]}}, ERROR=ref("Exception")),
@@ -129,7 +150,7 @@ SCHEMAS: dict[str, Schema] = {
         }
     ),
     "JobEvent": {
-        "description": "One server-sent event; `data` is the JSON of a state or of progress.",
+        "description": "A server-sent event. `data` contains a state or a progress report as JSON.",
         **record({"id": TEXT, "event": {"enum": ["state", "progress"]}, "data": TEXT}),
     },
     "Query": record(
@@ -200,7 +221,10 @@ SCHEMAS: dict[str, Schema] = {
         {
             "at": {"type": "string", "format": "date-time"},
             "kind": {"type": "string", "enum": [kind.value for kind in timeline.Kind]},
-            "server": {**TEXT, "description": "The one that came or went, or the new owner of the context."},
+            "server": {
+                **TEXT,
+                "description": "The server that joined or left, or the new owner of the context.",
+            },
         },
         context=TEXT,
         **{"from": nullable(TEXT)},
@@ -224,20 +248,23 @@ SCHEMAS: dict[str, Schema] = {
         {
             "servers": {
                 **array({"type": "object"}),
-                "description": "`state` is `drained` when a draining server owns no context and no driver that it answers for "
-                "is left on its machine. `leaving`: contexts that keep it from that; `kept_drivers`: those whose drivers "
-                "stay there because the drain was asked to keep them. `unreachable`: the servers and drivers that it "
-                "cannot connect to, each with `kind`, `name`, `address`, `why`, `via`, and all of it as `text`.",
+                "description": "The servers of the cluster. `state` is `drained` when a draining server owns no context and "
+                "none of the drivers that it is responsible for remain on its machine. `leaving` lists the "
+                "contexts that the drain is still waiting for. `kept_drivers` lists the contexts whose drivers "
+                "remain because the drain request specified to keep them. `unreachable` lists the servers and "
+                "drivers that the server cannot connect to, each with `kind`, `name`, `address`, `why`, `via` "
+                "and a summary in `text`.",
             },
             "leader": nullable(TEXT),
             "gone": {
                 **array(record({"id": TEXT, "url": TEXT, "state": TEXT, "since": TEXT})),
-                "description": "Servers that were `stopped` or `lost` in the last three days, and are not back.",
+                "description": "Servers that were `stopped` or `lost` in the last three days and have not rejoined.",
             },
             "contexts": {
                 **array({"type": "object"}),
-                "description": "`owner` is who owns a context under the `epoch` beside it; null while it changes hands. "
-                "`trouble` is a sentence while it has no executors.",
+                "description": "The contexts of the cluster. `owner` is the server that owns a context in the given `epoch`, "
+                "or null while the owner is changing. `trouble` contains a message while the context has no "
+                "executors.",
             },
         }
     ),
@@ -248,7 +275,7 @@ def posted(schema: Schema) -> dict[str, Schema]:
     """A request body, by content type: JSON, or the same in HOCON."""
     return {
         JSON: schema,
-        PLAIN_TEXT.partition(";")[0]: {"type": "string", "description": "The same in HOCON."},
+        PLAIN_TEXT.partition(";")[0]: {"type": "string", "description": "The same content in HOCON format."},
     }
 
 
@@ -259,29 +286,29 @@ def _described(parameter: Parameter) -> Schema:
 _OF_JOBS: dict[str, Parameter] = {**NUMBERS, **FLAGS, **CHOICES}
 _ALL_JOBS: dict[str, Schema] = {
     "jobserver": {
-        "description": "Settings of the job; parameters of the query win.",
+        "description": "Execution options of the job. Query parameters take precedence.",
         **record({}, **{key: _described(parameter) for key, parameter in _OF_JOBS.items()}),
     },
     "spark": ref("SparkBlock"),
 }
 BODIES: dict[str, Schema] = {
     "JobConfiguration": {
-        "description": "The configuration that the job gets.",
+        "description": "The configuration that is passed to the job.",
         "anyOf": [ref("CodeConfiguration"), ref("SqlConfiguration")],
     },
     "CodeConfiguration": {
-        "description": "Of a job from uploaded code. `cp` and `mainClass` may stand in the query instead.",
+        "description": "Configuration of a job that runs uploaded code. `cp` and `mainClass` can also be query parameters.",
         **record(
             {},
             cp=NAMES,
             mainClass=_described(MAIN_CLASS),
-            arguments={"description": "Of a script: its arguments, a list of texts."},
+            arguments={"description": "Arguments of a script, as a list of strings."},
             **{"dependent-jar-uris": NAMES},
             **_ALL_JOBS,
         ),
     },
     "SqlConfiguration": {
-        "description": "Of a job that is one SQL statement.",
+        "description": "Configuration of a job that runs a single SQL statement.",
         **record(
             {"sql": _described(SQL)},
             args=ARGS,
@@ -291,7 +318,7 @@ BODIES: dict[str, Schema] = {
         ),
     },
     "ContextConfiguration": {
-        "description": "Settings of the context, here or in `spark.context-settings`, which wins.",
+        "description": "Context settings, either at the top level or in `spark.context-settings`, which takes precedence.",
         **record({}, spark=ref("SparkBlock")),
     },
     "Verdict": {"type": "string", "enum": [verdict.value for verdict in Verdict]},
@@ -318,14 +345,17 @@ BODIES: dict[str, Schema] = {
         {},
         **{
             "context-settings": {
-                "description": "Settings of a new context: of the one that is created, or that a job gets of its own.",
+                "description": "Settings for the context that the request creates, either explicitly or for a single job.",
                 **record({}, **contexts.SETTINGS),
             }
         },
     ),
     "QueryToSave": record(
         {"sql": _described(SQL)},
-        args={**BY_NAME, "description": "Values for those that a submission does not give."},
-        context={**nullable({"type": "string"}), "description": "Where it runs unless a submission says."},
+        args={**BY_NAME, "description": "Default values for the parameters that a submission omits."},
+        context={
+            **nullable({"type": "string"}),
+            "description": "The context in which the query runs, unless the submission specifies one.",
+        },
     ),
 }

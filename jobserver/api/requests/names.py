@@ -76,7 +76,7 @@ def _printable(text: str) -> bool:
 
 NAMES: Final[dict[str, Any]] = {
     "anyOf": [{"type": "array", "items": {"type": "string"}}, {"type": "string"}],
-    "description": "Uploads or addresses: a list, or a text in which commas separate them.",
+    "description": "Binary names or URLs, as a list or a comma-separated string.",
 }
 """How OpenAPI describes what `name_list` takes."""
 OF_CONTEXTS: Final = ("cp", "dependent-jar-uris")

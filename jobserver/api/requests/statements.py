@@ -21,12 +21,14 @@ SQL_CLASS = "sql"
 """The main class that an SQL job shows."""
 SQL = Word(
     "sql",
-    "One SQL statement to run instead of code, over tables and named objects. In the body: `sql`, with `args`.",
+    "A single SQL statement to run instead of code. It can refer to tables and named objects. In "
+    "the body, use `sql` and `args`.",
 )
-QUERY = Word("query", "Name of a saved query to run; `args` of the body win over its own.")
+QUERY = Word("query", "Name of a saved query to run. `args` in the body override the saved arguments.")
 LIMIT = Most(
     "limit",
-    "Rows that an SQL job answers at most, or `all`. If absent: 10,000 in JSON, all in Arrow and Parquet.",
+    "Maximum number of rows that a SQL job returns, or `all`. Defaults to 10,000 for JSON, and to "
+    "all rows for Arrow and Parquet.",
     100_000_000,
 )
 _CODE = ("appName", "classPath", "cp", "mainClass")
