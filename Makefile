@@ -106,9 +106,10 @@ lock: setup
 	$(BIN)/uv pip compile pyproject.toml --universal --python-version 3.11 --all-extras --upgrade \
 	  --no-header --no-emit-index-url --quiet --output-file requirements.lock
 
-# config/ is made from jobserver/settings/model.py.
+# Generates config/ from jobserver/settings/model.py, and the CLI and metrics references from the code.
 settings: setup
 	$(BIN)/python -m jobserver.settings.document config
+	$(BIN)/python -m scripts.reference docs
 
 pictures: setup
 	PAGE_PICTURES=build/pictures $(PYTEST) tests/integration/test_page
