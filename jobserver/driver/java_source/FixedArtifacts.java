@@ -8,18 +8,23 @@ import java.util.function.Consumer;
 import org.apache.spark.sql.artifact.ArtifactManager;
 import org.apache.spark.sql.classic.SparkSession;
 import org.apache.spark.sql.internal.SessionState;
+import scala.Option;
 
 public final class FixedArtifacts extends ArtifactManager implements Consumer {
-    /** `session`: one without artifact isolation. */
+    private final Option template;
+
+    /** `session`: a new one without artifact isolation, which no job uses. */
     public FixedArtifacts(Object session) {
         super((SparkSession) session);
-    }
-
-    /** Makes this the artifact manager of a new session. */
-    public void accept(Object session) {
         SessionState state = ((SparkSession) session).sessionState();
         state.artifactManager(); // evaluates the lazy value, so that it cannot replace ours later
         ScopedSerializers.setField(state, "artifactManager", this);
+        this.template = Option.apply(state);
+    }
+
+    /** Makes this the artifact manager of a new session, whose state will be a clone of the template when it is first used. */
+    public void accept(Object session) {
+        ScopedSerializers.setField(session, "parentSessionState", this.template);
     }
 
     /** Spark clones a session for each cached DataFrame and each streaming query. */

@@ -14,21 +14,15 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
-import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Future;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import org.apache.spark.SparkContext;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.internal.SharedState;
-import org.apache.spark.util.ThreadUtils;
-import scala.runtime.AbstractFunction0;
 
-public final class JvmJobs implements Callable {
+public final class JvmJobs {
     private final SparkSession root;
     private final SparkContext context;
     private final ClassLoader shared;
@@ -37,8 +31,6 @@ public final class JvmJobs implements Callable {
     private final File folder;
     private final Map scopes = new HashMap();
     private final Map calls = new ConcurrentHashMap();
-    private final AtomicReference spare = new AtomicReference();
-    private final ExecutorService background = ThreadUtils.newDaemonSingleThreadExecutor("jvm-job-sessions");
     private List libraries = new ArrayList();
     private Object api;
 
@@ -53,8 +45,8 @@ public final class JvmJobs implements Callable {
         SharedState state = this.root.sharedState();
         ScopedSerializers.setField(
                 state, "globalTempViewManager", this.tables.globalsForJobs(state.globalTempViewManager()));
+        ScopedSerializers.setField(state, "externalCatalog", this.tables.tablesForJobs(state.externalCatalog()));
         ScopeHooks.install(this.context, this.shared);
-        this.prepareSession(); // also starts the thread, which must not inherit anything from a job
     }
 
     /** Loads the `spark.jobserver` API from its jars, and returns its ApiRuntime. Call it once. */
@@ -91,7 +83,7 @@ public final class JvmJobs implements Callable {
             JarScope scope, Object session, String id, String group, String pool, String main, String config, int limit)
             throws Exception {
         scope = scope.current();
-        Call call = new Call(scope, session == null ? this.takeSession() : (SparkSession) session);
+        Call call = new Call(scope, session == null ? this.newSession() : (SparkSession) session);
         this.context.setLocalProperties(new Properties());
         this.context.setJobGroup(group, "job " + id, true);
         this.context.setLocalProperty("spark.scheduler.pool", pool);
@@ -143,30 +135,9 @@ public final class JvmJobs implements Callable {
         SparkSession.clearActiveSession();
     }
 
-    /** Lets the JVM jobs that use a session read named DataFrames as tables. May be repeated. */
+    /** Lets JVM jobs read named DataFrames as tables in a session that may be older than this object. May be repeated. */
     public void showTables(SparkSession session) throws Exception {
         this.tables.attachForJobs(((SessionState) session.sessionState()).catalog());
-    }
-
-    /** Makes a session for one job. */
-    public Object call() throws Exception {
-        SparkSession session = this.root.newSession();
-        if (this.artifacts != null) {
-            this.replaceArtifactBuilder(session);
-            this.artifacts.accept(session);
-        }
-        this.showTables(session);
-        return session;
-    }
-
-    /** Spark would create an artifact manager with a folder for each session, and later start an `rm` process to delete it. */
-    private void replaceArtifactBuilder(SparkSession session) {
-        final Object fixed = this.artifacts;
-        ScopedSerializers.setField(session.sessionState(), "artifactManagerBuilder", new AbstractFunction0() {
-            public Object apply() {
-                return fixed;
-            }
-        });
     }
 
     private JarScope newScope(List jars, boolean withApi, boolean compiles) throws IOException {
@@ -184,20 +155,16 @@ public final class JvmJobs implements Callable {
             }
         } finally {
             this.leave();
-            this.prepareSession();
         }
     }
 
-    private SparkSession takeSession() throws Exception {
-        Future ready = (Future) this.spare.getAndSet(null);
-        return (SparkSession) (ready == null ? this.call() : ready.get());
-    }
-
-    /** A new session takes longer than a small query, so the next job's is made in advance. */
-    private void prepareSession() {
-        if (this.spare.get() == null) {
-            this.spare.set(this.background.submit((Callable) this));
+    /** Its state, which takes longer to build than a small query takes to run, is built only if the job uses it. */
+    private SparkSession newSession() {
+        SparkSession session = this.root.newSession();
+        if (this.artifacts != null) {
+            this.artifacts.accept(session);
         }
+        return session;
     }
 
     private static List files(String paths) {

@@ -44,7 +44,7 @@ public final class NamedTables {
 
     /** Shows the names to a session with this catalog. `key` stands for the session in questions. */
     public synchronized void attach(Object session, SessionCatalog catalog, String key) throws Exception {
-        if (catalog.externalCatalog() instanceof Tables) {
+        if (catalog.externalCatalog() instanceof Tables && ((Tables) catalog.externalCatalog()).key != null) {
             return;
         }
         for (Iterator all = this.attached.values().iterator(); all.hasNext();) {
@@ -63,13 +63,15 @@ public final class NamedTables {
      * Global views that they create stay ordinary ones.
      */
     public synchronized void attachForJobs(SessionCatalog catalog) throws Exception {
-        if (!(catalog.externalCatalog() instanceof Tables)) {
-            replace(catalog, "externalCatalog", new Tables(this, null, catalog.externalCatalog()));
-            replace(catalog, "globalTempViewManager", this.globalsForJobs(catalog.globalTempViewManager()));
-        }
+        replace(catalog, "externalCatalog", this.tablesForJobs(catalog.externalCatalog()));
+        replace(catalog, "globalTempViewManager", this.globalsForJobs(catalog.globalTempViewManager()));
     }
 
-    /** The same for global views alone, which sessions that such a job creates or clones have, too. */
+    /** The two parts of that, for the state that all later sessions share. Other threads see what is below. */
+    public ExternalCatalog tablesForJobs(ExternalCatalog below) {
+        return below instanceof Tables ? below : new Tables(this, null, below);
+    }
+
     public GlobalTempViewManager globalsForJobs(GlobalTempViewManager below) {
         return below instanceof Globals ? below : new Globals(this, null, null, below);
     }
@@ -190,12 +192,18 @@ public final class NamedTables {
     /** A session's tables. A named DataFrame hides a table of the same name, as it does in jobs. */
     public static final class Tables extends ExternalCatalogWithListener {
         private final NamedTables names;
-        private final String key;
+        final String key;
 
         Tables(NamedTables names, String key, ExternalCatalog below) {
             super(below);
             this.names = names;
             this.key = key;
+        }
+
+        /** Hive's parts of Spark cast this to their own catalog. */
+        public ExternalCatalog unwrapped() {
+            ExternalCatalog below = super.unwrapped();
+            return below instanceof ExternalCatalogWithListener ? ((ExternalCatalogWithListener) below).unwrapped() : below;
         }
 
         public boolean tableExists(String schema, String name) {

@@ -117,7 +117,23 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     root = SparkSession.builder.config(map=others).getOrCreate()
     share_artifacts(root._jsparkSession)
     context = root.sparkContext
+    _skip_hidden_log_messages(context._jvm)
     return Spark(root, context, JavaClasses.look_up(context), executors=executors_of(context))
+
+
+def _skip_hidden_log_messages(jvm: Any) -> None:
+    """Spark's shell mode formats every INFO message and then hides it, which slows down small queries.
+
+    A logging configuration that also writes elsewhere than to the console stays as it is.
+    """
+    threshold = getattr(
+        getattr(jvm, "org.apache.spark.internal.Logging$"), "MODULE$"
+    ).sparkShellThresholdLevel()
+    appenders = jvm.org.apache.logging.log4j.LogManager.getRootLogger().getAppenders().values()
+    if threshold is not None and all(
+        one.getClass().getSimpleName() == "ConsoleAppender" for one in appenders
+    ):
+        jvm.org.apache.spark.util.Utils.setLogLevel(threshold)
 
 
 def is_local(master: str) -> bool:
