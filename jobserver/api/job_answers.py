@@ -86,7 +86,7 @@ def submitted(outcome: Submitted, *, sync: bool, zone: tzinfo | None = None) -> 
 
 
 def _class_not_found(name: str, error: ErrorInfo) -> Answer:
-    """Existing clients match the text of `result`, so what a JVM job's jars contain is told beside it."""
+    """Existing clients match the text of `result`, so the explanation for a JVM job goes into `detail`."""
     detail = {"detail": error.message} if error.error_class == "java.lang.ClassNotFoundException" else {}
     return json_answer({"status": "ERROR", "result": f"classPath {name} not found", **detail}, 404)
 

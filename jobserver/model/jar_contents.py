@@ -42,6 +42,7 @@ _STATIC = 0x0008
 _JAVA_OFFSET = 44
 """The major version of a class file, less this, is the Java release that it needs."""
 _UNREADABLE = (zipfile.BadZipFile, zlib.error, NotImplementedError, RuntimeError, EOFError, OSError)
+"""What `zipfile` raises for a bad archive; the third is for an unknown compression, the fourth for encryption."""
 
 
 class EntryKind(Enum):

@@ -49,7 +49,7 @@ class OperationJob:
 
 
 class Endpoints:
-    """Thread-safe. `new_names` is called once, for the first client."""
+    """Thread-safe. `new_names` is called once, for the first client or JVM job."""
 
     def __init__(self, spark: Spark, new_names: Callable[[], Names]) -> None:
         self._spark = spark

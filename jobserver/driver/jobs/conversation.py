@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from typing import Any
 
 from jobserver.driver.job_process.channel import Channel, Message
@@ -14,21 +15,20 @@ class BuildFailed(Exception):
         return str(self)
 
 
-class Conversation:
+class Conversation(ABC):
     """The request `name` is served by the method `_name` of a subclass, which returns the fields of the response."""
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
 
+    @abstractmethod
     def _answer(self, message: Message) -> None:
         """Serves one request."""
-        raise NotImplementedError
 
     def _respond(self, request: str, fields: Message) -> None:
         try:
             answer = getattr(self, f"_{request}")(**fields)
-        except Exception as error:  # noqa: BLE001
-            # Spark's failures and the checks of arguments have no common class: the job gets all of them
+        except Exception as error:  # noqa: BLE001 - Spark's errors have no common class; the job gets them all
             own = isinstance(error, BuildFailed)
             self._channel.send(
                 {"t": "error", "class": type(error).__name__, "message": str(error), "own": own}
