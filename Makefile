@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
 
-.PHONY: setup demo drill fences test scala spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences test scala same-as-spark spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -31,9 +31,14 @@ SCALA_TESTS := tests/integration/test_scala
 scala: setup
 	$(PYTEST) $(SCALA_TESTS) $(PART)
 
+# Comparisons with plain Spark. CI runs them after `make test`.
+SAME_AS_SPARK := tests/integration/test_same_as_spark
+same-as-spark: setup
+	$(PYTEST) $(SAME_AS_SPARK) $(PART)
+
 # All other tests. Two processes share the files, in the order of tests/conftest.py. The code is compiled first: where PYTHONDONTWRITEBYTECODE is
 # set, each of the hundreds of processes that tests start would compile it anew.
-TESTS ?= $(wildcard tests/unit tests/contract tests/sim tests/integration) --ignore=$(SCALA_TESTS)
+TESTS ?= $(wildcard tests/unit tests/contract tests/sim tests/integration) --ignore=$(SCALA_TESTS) --ignore=$(SAME_AS_SPARK)
 PROCESSES ?= 2
 test: setup
 	@$(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
@@ -41,7 +46,7 @@ test: setup
 
 # What touches Spark, with Spark 3.5 in an environment of its own. Java 17 is needed.
 SPARK35 := 3.5.9
-ON_SPARK := cells_on_spark.py driver driver_rehearsals.py executors_elsewhere.py job_kinds scala main_job.py failover object_strategies.py hdfs_cluster.py
+ON_SPARK := cells_on_spark.py driver driver_rehearsals.py executors_elsewhere.py job_kinds scala same_as_spark main_job.py failover object_strategies.py hdfs_cluster.py
 spark35:
 	@$(MAKE) --no-print-directory test VENV=.venv-spark35 SPARK=$(SPARK35) \
 	  TESTS="$(ON_SPARK:%=tests/integration/test_%)"
