@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
 
-.PHONY: setup demo drill fences test scala same-as-spark spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences test scala parity spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -33,7 +33,7 @@ scala: setup
 
 # Comparisons with plain Spark. CI runs them after `make test`.
 SAME_AS_SPARK := tests/integration/test_same_as_spark
-same-as-spark: setup
+parity: setup
 	$(PYTEST) $(SAME_AS_SPARK) $(PART)
 
 # All other tests. Two processes share the files, in the order of tests/conftest.py. The code is compiled first: where PYTHONDONTWRITEBYTECODE is
