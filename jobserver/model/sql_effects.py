@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from enum import StrEnum
-from itertools import islice
+from itertools import chain, dropwhile, islice, pairwise
 
 
 class Effect(StrEnum):
@@ -20,12 +20,16 @@ class Effect(StrEnum):
 
 
 _TOKEN = re.compile(
-    r"""--(?:\\\n|[^\r\n])*+|/\*|[rR]'[^']*+'?|[rR]"[^"]*+"?|'(?:[^'\\]|\\.)*+'?|"(?:[^"\\]|\\.)*+"?|`[^`]*+`?|\w+""",
+    r"""--(?:\\\n|[^\r\n])*+|/\*|[rR]'[^']*+'?|[rR]"[^"]*+"?|'(?:[^'\\]|\\.)*+'?|"(?:[^"\\]|\\.)*+"?|`[^`]*+`?|\w+|\$\{|[(),]""",
     re.DOTALL,
 )
 _BRACKET = re.compile(r"/\*(?!\+)|\*/")
 _QUERIES = frozenset({"select", "values", "table", "show", "desc", "describe", "explain", "list"})
-_WRITING = frozenset({"insert", "update", "delete", "merge"})
+_QUERY_CLAUSES = frozenset({"from", "union", "except", "minus", "intersect", "order", "sort", "limit", ")"})
+_INSERTS = frozenset({("insert", "into"), ("insert", "overwrite"), ("insert", "with")})
+_WITHIN_CTES = frozenset({",", "(", "as", "max"})
+"""What can follow a parenthesis before the statement that a WITH clause belongs to."""
+_SUBSTITUTION = "${"
 _STATE = re.compile(
     r"(set|reset|use|declare|add|cache|uncache|clear cache|(create( or replace)?|drop) temp(orary)?)\b"
 )
@@ -33,15 +37,42 @@ _STATE = re.compile(
 
 def effect_of(sql: str) -> Effect:
     """What the statement changes. DROP VIEW and its like are writes: only Spark knows whether the view is a temporary one."""
-    words = _words(sql)
+    words = dropwhile("(".__eq__, _words(sql))
     head = list(islice(words, 4))
     first = head[0] if head else ""
     if first in ("with", "from"):
-        return Effect.QUERY if _WRITING.isdisjoint([*head, *words]) else Effect.WRITE
-    shows_settings = first == "set" and "=" not in sql and len(sql.split(maxsplit=2)) <= 2
-    if first in _QUERIES or shows_settings:
+        return Effect.QUERY if _only_reads(_outermost(chain(head, words))) else Effect.WRITE
+    if first == "explain" and ("execute", "immediate") in pairwise(head):  # the analyzer runs it
+        return Effect.WRITE
+    if first in _QUERIES or (first == "set" and _shows_settings(without_comments(sql))):
         return Effect.QUERY
     return Effect.STATE if _STATE.match(" ".join(head)) else Effect.WRITE
+
+
+def _shows_settings(sql: str) -> bool:
+    return "=" not in sql and _SUBSTITUTION not in sql and len(sql.split(maxsplit=2)) <= 2
+
+
+def _only_reads(words: list[str]) -> bool:
+    """For a statement that begins with WITH or FROM. Columns and tables may have names such as `update` and `merge`."""
+    if _SUBSTITUTION in words or not _INSERTS.isdisjoint(pairwise(words)):
+        return False
+    if words[0] == "from":
+        return True
+    following = (word for before, word in pairwise(words) if before == ")" and word not in _WITHIN_CTES)
+    # a query in parentheses is followed by nothing, or by a clause of its own
+    return next(following, "select") in _QUERIES | _QUERY_CLAUSES
+
+
+def _outermost(words: Iterator[str]) -> list[str]:
+    """The words without those inside parentheses, where Spark's grammar allows no write."""
+    found, depth = [], 0
+    for word in words:
+        depth -= word == ")"
+        if depth <= 0:
+            found.append(word)
+        depth += word == "("
+    return found
 
 
 def without_comments(sql: str) -> str:
@@ -56,7 +87,7 @@ def without_comments(sql: str) -> str:
 
 
 def _words(sql: str) -> Iterator[str]:
-    """The words in lower case, without comments. What is quoted is one word, with its quotes."""
+    """The words in lower case, parentheses, commas and `${`, without comments. What is quoted is one word, with its quotes."""
     at = 0
     while found := _TOKEN.search(sql, at):
         at = found.end()
