@@ -6,6 +6,7 @@ value, and no write can be among what is repeated. It is JSON:
 * ``version`` counts the changes. ``settings``: those that differ from a new session's. ``schema``: the parts of the current one.
 * ``views``: temporary views with their texts. ``variables``: the default, type and value of each.
 * ``made``: pairs of what cannot be read back (jars, functions, views of files) and the statement that made it, in their order.
+* ``made_under``: for each of those, the ``settings`` and ``schema`` that its statement ran with. Older states lack this.
 """
 
 from __future__ import annotations
@@ -39,6 +40,8 @@ class JdbcSession:
         self._lock = threading.Lock()
         self._defaults = json.loads(catalog.held())[0]
         self._made: dict[str, str | None] = {}
+        self._made_under: dict[str, State] = {}
+        self._last = threading.local()  # `under`: the settings and schema of this thread's last statement
         self._identities: dict[str, int] = {}
         self.state: State = {}
 
@@ -46,12 +49,21 @@ class JdbcSession:
         """The Java DataFrame of a statement; a command has been carried out."""
         added = paths_in(text)
         self._spark.added.check(added)
+        self._last.under = self._in_force() if effect_of(text) is Effect.STATE else {}
         frame = self.java.sql(text)
         self._spark.added.note(added)
         if added:
             with self._lock:
-                self._made[f"file {', '.join(added)}"] = text
+                self._record(f"file {', '.join(added)}", text)
         return frame
+
+    def _in_force(self) -> State:
+        settings, schema, *_ = json.loads(self.catalog.held())
+        return {"settings": dict(settings.items() - self._defaults.items()), "schema": schema}
+
+    def _record(self, what: str, text: str | None) -> None:
+        self._made[what] = text
+        self._made_under[what] = self._last.under if text else {}
 
     @contextlib.contextmanager
     def using(self, settings: Mapping[str, str]) -> Iterator[None]:
@@ -89,7 +101,7 @@ class JdbcSession:
         for key, value in state.get("settings", {}).items():
             yield f"setting {key}", partial(self.java.conf().set, key, value)
         if schema := state.get("schema"):
-            yield f"schema {schema[-1]}", partial(self.sql, f"USE {'.'.join(map(_quoted, schema))}")
+            yield f"schema {schema[-1]}", partial(self._use, schema)
         for name, (columns, text, properties) in state.get("views", {}).items():
             yield (
                 f"view {name}",
@@ -98,13 +110,38 @@ class JdbcSession:
         for name, parts in state.get("variables", {}).items():
             yield f"variable {name}", partial(self._declare, name, *parts)
         for what, text in state.get("made", []):
-            yield what, partial(self._repeat, text)
+            yield what, partial(self._repeat, text, state.get("made_under", {}).get(what))
 
-    def _repeat(self, text: str | None) -> None:
+    def _use(self, schema: list[str]) -> None:
+        self.java.sql(f"USE {'.'.join(map(_quoted, schema))}")
+
+    def _repeat(self, text: str | None, under: State | None) -> None:
         if text is None:
             raise ValueError("it was made by a statement that may not run twice")
-        self.sql(text)
+        now = self._in_force()
+        then = under or now
+        try:
+            self._switch(now, then)
+            self.sql(text)
+        finally:
+            self._switch(self._in_force(), now)
+        self._last.under = then
         self._read(text)
+
+    def _switch(self, old: State, new: State) -> None:
+        """Replace the session's settings and schema."""
+        conf = self.java.conf()
+        for key in old["settings"].keys() - new["settings"].keys():
+            if key in self._defaults:
+                conf.set(key, self._defaults[key])
+            else:
+                conf.unset(key)
+        for key, value in new["settings"].items() - old["settings"].items():
+            conf.set(key, value)
+        if new["schema"] != old["schema"]:
+            # the schema may have been dropped since, which matters only to a statement that reads from it
+            with contextlib.suppress(*SPARK_ERRORS):
+                self._use(new["schema"])
 
     def _declare(self, name: str, default: str, kind: str, value: str) -> None:
         """The default is not computed again: what it reads may be gone."""
@@ -120,8 +157,9 @@ class JdbcSession:
         identities = {f"view {name}": view for name, view in views.items() if isinstance(view, int)}
         identities |= {f"function {name}": identity for name, identity in functions.items()}
         for what in self._identities.keys() - identities.keys():
-            del self._made[what]
-        self._made |= {what: maker for what, _ in identities.items() - self._identities.items()}
+            del self._made[what], self._made_under[what]
+        for what, _ in identities.items() - self._identities.items():
+            self._record(what, maker)
         self._identities = identities
         return {
             "settings": dict(settings.items() - self._defaults.items()),
@@ -129,6 +167,7 @@ class JdbcSession:
             "views": {name: view for name, view in views.items() if not isinstance(view, int)},
             "variables": dict(self._variables()) if MAJOR >= 4 else {},
             "made": [[what, text] for what, text in self._made.items()],
+            "made_under": dict(self._made_under),
         }
 
     def _variables(self) -> Iterator[tuple[str, list[str]]]:
