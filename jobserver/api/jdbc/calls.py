@@ -9,6 +9,7 @@ import contextlib
 import re
 import secrets
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import cache
 from importlib import metadata
 
@@ -48,6 +49,7 @@ _LISTINGS = {
 _REQUIRED: dict[str, Struct] = {"OpenSession": {2: _V6}, "GetInfo": {2: {1: ""}}}
 """Fields without which a client cannot even read an error."""
 _SQLALCHEMY_TABLES = re.compile(r"SHOW TABLES(?: IN `([^`]+)`)?")
+_SUPERSET_VIEWS = re.compile(r"SHOW VIEWS(?: IN `[^`]+`)?")
 
 
 async def post_call(call: Call) -> Answer:
@@ -149,6 +151,10 @@ async def _execute(connection: Connection, message: Message) -> Struct:
         entry = await connection.look_up("ShowTables", {"schema": found[1]})
     else:
         entry = await connection.execute(text, fields.texts(3), fields.of(5, int))
+    if pyhive and _SUPERSET_VIEWS.fullmatch(text):  # Superset does the same with views
+        entry = await connection.call.service.sessions.change_entry(
+            entry, lambda old: replace(old, document={**old.document, "column": 1})
+        )
     return await _handle(connection, entry, 0, wait=not fields.of(4, bool))
 
 
@@ -196,8 +202,14 @@ async def _status(connection: Connection, message: Message) -> Struct:
 
 
 async def _schema(connection: Connection, message: Message) -> Struct:
-    result = await connection.result(await connection.operation(_in_handle(message, 1)))
-    return {2: columns.table_schema(result.head["schema"])}
+    entry = await connection.operation(_in_handle(message, 1))
+    return {2: columns.table_schema((await connection.result(entry)).head["schema"][_shown(entry)])}
+
+
+def _shown(entry: Entry) -> slice:
+    """The columns that the client gets: all, unless the operation names one."""
+    column = entry.document.get("column")
+    return columns.ALL if column is None else slice(column, column + 1)
 
 
 async def _fetch(connection: Connection, message: Message) -> Struct:
@@ -209,7 +221,10 @@ async def _fetch(connection: Connection, message: Message) -> Struct:
     entry = await connection.operation(_in_handle(message, 1))
     result = await connection.result(entry)
     page = await connection.fetch(entry, result, most, from_start=direction == _FETCH_FIRST)
-    return {2: page.more, 3: columns.row_set(result.head["schema"], page.lines, page.first_row)}
+    return {
+        2: page.more,
+        3: columns.row_set(result.head["schema"], page.lines, page.first_row, _shown(entry)),
+    }
 
 
 async def _cancel(connection: Connection, message: Message) -> Struct:

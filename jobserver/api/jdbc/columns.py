@@ -14,6 +14,7 @@ from jobserver.model.jdbc import column_type
 Schema = Sequence[Mapping[str, Any]]
 NO_COLUMNS: Schema = [{"name": "Result", "type": "string"}]
 """What clients are shown of a command that returns nothing: they cannot read a result without columns."""
+ALL = slice(None)
 
 _Form = tuple[int, int, Any, Callable[[Any], Any]]
 """The field of TColumn, the type of its values, what stands in the place of a null, and how a value of JSON becomes one."""
@@ -53,12 +54,12 @@ def _type(name: str) -> Struct:
     return {1: kind.thrift, 2: {1: thrift.map_of(thrift.STRUCT, digits)}}
 
 
-def row_set(schema: Schema, lines: Sequence[bytes], first_row: int) -> Struct:
-    """A TRowSet."""
+def row_set(schema: Schema, lines: Sequence[bytes], first_row: int, wanted: slice = ALL) -> Struct:
+    """A TRowSet of the `wanted` columns."""
     rows, shown = json.loads(b"[%b]" % b"".join(lines).removesuffix(b",")), schema or NO_COLUMNS
     values = list(zip(*rows, strict=True)) or [()] * len(shown)
     columns = [_column(column["type"], some) for column, some in zip(shown, values, strict=True)]
-    return {1: thrift.long(first_row), 2: [], 3: columns}
+    return {1: thrift.long(first_row), 2: [], 3: columns[wanted]}
 
 
 def _column(type_name: str, values: Sequence[Any]) -> Struct:
