@@ -2,13 +2,18 @@
 
 import datetime
 import json
-from collections import namedtuple
+import math
+from array import array
+from collections import deque, namedtuple
 from decimal import Decimal
 from enum import Enum
+from itertools import groupby
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from pyspark.resultiterable import ResultIterable
+from pyspark.sql.types import Row, StructType, UserDefinedType
 
 from jobserver.driver.job_process.results import (
     MAX_DEPTH,
@@ -122,3 +127,50 @@ def test_iterators_keep_their_items_beside_values_that_need_a_second_pass():
 def test_an_iterator_that_fails_midway_fails_the_result():
     with pytest.raises(UnusableResult, match="could not convert string to float"):
         to_json(map(float, ["1", "one", "3"]))
+
+
+def test_iterators_whose_items_expire_and_other_collections_become_arrays():
+    assert to_json(groupby("aab")) == '[["a",["a","a"]],["b",["b"]]]'
+    assert to_json([range(2), deque([1]), array("d", [0.5]), ResultIterable([1])]) == "[[0,1],[1],[0.5],[1]]"
+    assert to_json([{"a": iter([1])}.values(), {iter([2])}, math.nan]) == "[[[1]],[[2]],null]"
+
+
+@pytest.mark.parametrize(
+    ("key", "expected"),
+    [
+        (b"ab", "YWI="),
+        (Row(a=1, b=b"ab"), '{"a":1,"b":"YWI="}'),
+        (Row("a", "a")(1, 2), "[1,2]"),
+        (Point(1, "é"), '{"x":1,"y":"é"}'),
+        ((datetime.date(2026, 1, 2), 1), '["2026-01-02",1]'),
+        (frozenset([1]), "[1]"),
+        (datetime.date(2026, 1, 2), "2026-01-02"),
+        (Decimal("1.50"), "1.50"),
+    ],
+)
+def test_a_key_is_data_that_other_languages_can_read(key, expected):
+    assert json.loads(to_json({key: 1})) == {expected: 1}
+
+
+@pytest.mark.parametrize(
+    "keys", [(1, "1"), (None, "null"), ("true", True), (-1e-7, "-1e-07"), (b"ab", "YWI="), (Decimal(1), "1")]
+)
+def test_keys_with_the_same_text_are_refused(keys):
+    with pytest.raises(UnusableResult, match="use distinct keys"):
+        to_json([dict.fromkeys(keys)])
+    assert len(json.loads(to_json([{key: 1} for key in keys]))) == 2
+
+
+def test_a_user_defined_type_without_a_text_is_what_spark_stores():
+    class Stored(UserDefinedType):
+        @classmethod
+        def sqlType(cls):
+            return StructType().add("values", "string")
+
+        def serialize(self, obj):
+            return ([1 / 3],)
+
+    matrix = type("DenseMatrix", (), {"__UDT__": Stored(), "__str__": lambda self: "0.33"})
+    vector = type("DenseVector", (), {"__UDT__": Stored(), "__str__": lambda self: "[1.0]"})
+    own = type("Own", (), {"__UDT__": Stored()})
+    assert json.loads(to_json([matrix(), own(), vector()])) == [*[{"values": [1 / 3]}] * 2, "[1.0]"]

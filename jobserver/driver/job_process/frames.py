@@ -18,10 +18,9 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from jobserver.driver.job_process import times
 from jobserver.driver.job_process.partitions import all_rows
-from jobserver.driver.job_process.results import UnusableResult, to_json
-from jobserver.driver.job_process.spelling import fetchable
+from jobserver.driver.job_process.results import UnusableResult, rows_to_json, to_json
+from jobserver.driver.job_process.spelling import fetchable, first_rows
 from jobserver.model import ResultFormat
 
 CHUNK = 10_000
@@ -56,23 +55,19 @@ def rows_of(frame: Any, form: ResultFormat, result_limit: int, most: int | None 
     if form is not ResultFormat.JSON:
         return _columns(frame, form, most)
     head = f'{{"schema":{to_json(_schema(frame))},"rows":['
-    frame = fetchable(frame)
-    shown = times.shown(frame)
     if most is not None and most <= CHUNK:
-        rows = shown(frame.take(most + 1))
-        texts = to_json(rows[:most], result_limit)[1:-1]
+        rows = first_rows(frame, most + 1)
+        texts = rows_to_json(rows[:most], result_limit)[1:-1]
         return f"{head}{texts}{_tail(len(rows) > most)}"
-    return _texts(frame, head, result_limit, most, shown)
+    return _texts(fetchable(frame), head, result_limit, most)
 
 
-def _texts(
-    frame: Any, head: str, result_limit: int, most: int | None, shown: Callable[[list[Any]], list[Any]]
-) -> Iterator[str]:
+def _texts(frame: Any, head: str, result_limit: int, most: int | None) -> Iterator[str]:
     yield head
     count = 0
     rows = all_rows(_limited(frame, most))
     while chunk := list(islice(rows, CHUNK if most is None else min(CHUNK, most - count))):
-        text = to_json(shown(chunk), result_limit)[1:-1]
+        text = rows_to_json(chunk, result_limit)[1:-1]
         yield text if count == 0 else "," + text
         count += len(chunk)
     yield _tail(count == most and next(rows, None) is not None)

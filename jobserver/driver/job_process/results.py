@@ -1,11 +1,13 @@
 """Turns a job's result into JSON text. Pure.
 
 numbers, texts, booleans, None    as they are; NaN and infinities become null, as JSON has neither
-list, tuple, Row                  array; so are sets, views and iterators
-dict and other maps               object; None and booleans as keys are written as by `json`, all others but texts by str()
+list, tuple, Row                  array; so are sets, views, ranges, deques and iterators
+dict and other maps               object; see `key_text`. Two keys with the same text are refused
 numpy scalars and arrays          number, array
-pandas frames and series          array of objects, array
+pandas frames and series          array of objects, array; NA and NaT become null
 bytes                             text in base64
+geometry, geography               object with `srid`, and `wkb` in base64
+Spark's matrices                  object with the fields that Spark stores; so are user-defined types without a str()
 a DataFrame, RDD or Column        refused: it is a plan, not a value (but see `frames.py`: a DataFrame can be the whole result)
 anything else                     its str()
 """
@@ -15,6 +17,9 @@ from __future__ import annotations
 import base64
 import json
 import math
+import re
+from array import array
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping, MappingView, Set
 from functools import partial
 from itertools import islice
@@ -29,6 +34,10 @@ MAX_ITEMS = 10_000_000
 _LAZY = frozenset(
     {"DataFrame", "RDD", "PipelinedRDD", "Column", "GroupedData", "SparkSession", "SparkContext"}
 )
+
+_SCALARS = frozenset({str, int, float, bool, type(None)})
+_CONVERTED_KEY = re.compile(r'"(-?[0-9][0-9.e+-]*+|true|false|null)":')
+"""What `json` makes of a key that is not a string."""
 
 _Taken = dict[int, tuple[Iterator[Any], list[Any]]]
 """The iterators of a result with their items, by id: an iterator can be read only once, but a result may need two passes."""
@@ -48,7 +57,28 @@ class ResultTooDeep(UnusableResult):
 
 def to_json(value: Any, limit: int = MAX_BYTES) -> str:
     """The JSON text of a result. `limit`: in bytes. Raises UnusableResult."""
-    text = _dumped(value)
+    text = _within(limit, _dumped(value))
+    # the C encoder writes both of {1: …, "1": …}, and clients would keep one
+    keys = _CONVERTED_KEY.findall(text) if "{" in text else []
+    if len(set(keys)) < len(keys):
+        json.loads(text, object_pairs_hook=lambda pairs: _check_keys([key for key, _ in pairs]))
+    return text
+
+
+def rows_to_json(rows: list[Any], limit: int) -> str:
+    """The same for rows of a DataFrame, but faster: the keys of each map have one type, so their texts differ."""
+    return _within(limit, _dumped(rows))
+
+
+def _check_keys(keys: list[str]) -> None:
+    if len(set(keys)) < len(keys):
+        ((key, _),) = Counter(keys).most_common(1)
+        raise UnusableResult(
+            f"several keys in the result become {key[:100]!r} in JSON: use distinct keys, or return a list of pairs"
+        )
+
+
+def _within(limit: int, text: str) -> str:
     if len(text) > limit:
         raise ResultTooLarge(
             f"the result has {len(text)} bytes of JSON, the limit is {limit}: write it to a file and return its name"
@@ -93,17 +123,31 @@ def _plain(value: Any, depth: int, parents: tuple[int, ...], taken: _Taken) -> A
 
 def _plain_container(value: Any, depth: int, parents: tuple[int, ...], taken: _Taken) -> Any:
     if isinstance(value, dict):
-        return {key_text(key): _plain(item, depth, parents, taken) for key, item in value.items()}
+        plain = {key_text(key): _plain(item, depth, parents, taken) for key, item in value.items()}
+        if len(plain) < len(value):
+            _check_keys([key_text(key) for key in value])
+        return plain
     return [_plain(item, depth, parents, taken) for item in value]
 
 
 def key_text(key: Any) -> str:
-    """The key of a map as that of a JSON object."""
+    """The key of a map as that of a JSON object: the text that it has as a value, or else its JSON.
+
+    Rows and named tuples are objects, as over JDBC. Numbers, and plain tuples of numbers and strings, are written by str().
+    """
     if isinstance(key, str):
         return key
     if key is None or isinstance(key, bool):
         return json.dumps(key)
-    return _text(key)
+    is_number = isinstance(key, (int, float)) or type(key).__module__ == "numpy"
+    if is_number or (type(key) is tuple and _SCALARS.issuperset(map(type, key))):
+        return _text(key)
+    names = getattr(key, "__fields__", None) or getattr(key, "_fields", None)
+    is_record = isinstance(key, tuple) and names and len(set(names)) == len(key)
+    plain = _plain(dict(zip(names or (), key, strict=True)) if is_record else key, 0, (), {})
+    if plain is None:  # a missing value of pandas
+        return _text(key)
+    return plain if isinstance(plain, str) else json.dumps(plain, ensure_ascii=False, separators=(",", ":"))
 
 
 def _plain_leaf(value: Any, taken: _Taken) -> Any:
@@ -111,29 +155,68 @@ def _plain_leaf(value: Any, taken: _Taken) -> Any:
     kind = type(value)
     if isinstance(value, (bytes, bytearray, memoryview)):
         return base64.b64encode(value).decode("ascii")
-    if kind.__module__.startswith("pyspark.") and kind.__name__ in _LAZY:
-        raise UnusableResult(
-            f"a job cannot return a {kind.__name__}: return its rows, for example with collect()"
-        )
+    if kind.__module__ in ("datetime", "decimal"):  # by far the most frequent
+        return str(value)
+    if kind.__module__.startswith("pyspark.") or hasattr(kind, "__UDT__"):
+        return _plain_of_spark(value, taken)
     if kind.__module__.partition(".")[0] == "numpy" and hasattr(value, "tolist"):
         listed = value.tolist()  # a number for a scalar, nested lists for an array
         return listed if not isinstance(listed, float) or math.isfinite(listed) else None
-    if kind.__module__.partition(".")[0] == "pandas" and hasattr(value, "isna"):
-        return value.to_dict("records") if kind.__name__ == "DataFrame" else value.tolist()
+    if kind.__module__.partition(".")[0] == "pandas":
+        return _plain_of_pandas(value, taken)
+    return _plain_other(value, taken)
+
+
+def _plain_of_spark(value: Any, taken: _Taken) -> Any:
+    kind = type(value)
+    if kind.__name__ in _LAZY:
+        raise UnusableResult(
+            f"a job cannot return a {kind.__name__}: return its rows, for example with collect()"
+        )
+    if kind.__name__ in ("Geometry", "Geography"):
+        return {"srid": value.getSrid(), "wkb": value.getBytes()}
+    if kind.__name__ == "ResultIterable":  # the values of groupByKey
+        return list(value)
+    # the text of a matrix is rounded and cut short, while that of a vector is complete
+    if hasattr(kind, "__UDT__") and (kind.__name__.endswith("Matrix") or not _has_text(kind)):
+        stored, names = kind.__UDT__.serialize(value), getattr(kind.__UDT__.sqlType(), "names", None)
+        return dict(zip(names, stored, strict=True)) if names and not isinstance(stored, dict) else stored
+    return _plain_other(value, taken)
+
+
+def _has_text(kind: type) -> bool:
+    return any("__str__" in vars(one) or "__repr__" in vars(one) for one in kind.__mro__[:-1])
+
+
+def _plain_of_pandas(value: Any, taken: _Taken) -> Any:
+    name = type(value).__name__
+    if name == "DataFrame":
+        _check_keys([key_text(column) for column in value.columns])
+        return value.to_dict("records")
+    if name in ("NAType", "NaTType"):
+        return None
+    return value.tolist() if hasattr(value, "isna") else _plain_other(value, taken)
+
+
+def _plain_other(value: Any, taken: _Taken) -> Any:
     if isinstance(value, Mapping):
         return dict(value)
     if isinstance(value, Iterator):
         if id(value) not in taken:
-            taken[id(value)] = (value, _items(value))
+            taken[id(value)] = (value, _items(value, taken))
         return taken[id(value)][1]
-    if isinstance(value, (Set, MappingView)):
-        return _items(iter(value))  # type: ignore[arg-type]  # all views can be iterated
+    if isinstance(value, (Set, MappingView, range, deque, array)):
+        return _items(iter(value), taken)  # type: ignore[arg-type]  # all views can be iterated
     return _text(value)
 
 
-def _items(values: Iterator[Any]) -> list[Any]:
+def _items(values: Iterator[Any], taken: _Taken) -> list[Any]:
+    """Each item is converted before the next is taken, which may change it: the groups of `groupby` become empty."""
     try:
-        items = list(islice(values, MAX_ITEMS + 1))
+        items = [
+            item if type(item) in _SCALARS else _plain(item, 0, (), taken)
+            for item in islice(values, MAX_ITEMS + 1)
+        ]
     except (ValueError, TypeError, RecursionError) as error:  # these would pass for errors of the encoder
         raise UnusableResult(f"an iterator in the result raised {error!r}") from error
     if len(items) > MAX_ITEMS:

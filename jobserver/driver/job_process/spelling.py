@@ -1,51 +1,101 @@
-"""Has Spark turn into text what PySpark cannot fetch: intervals with months, and keys of maps that no dict can have."""
+"""Has Spark convert to text the values that PySpark would change or cannot fetch.
+
+* Timestamps: PySpark converts them to the time zone of its process, by Python's rules and only for the years 1 to 9999.
+* Intervals with months.
+* Map keys that are bytes, arrays or structs.
+"""
 
 from __future__ import annotations
 
+import re
+import time
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import pyspark
-from pyspark.sql.types import ArrayType, DataType, MapType, StructType, TimestampType
+from pyspark.sql.types import ArrayType, BinaryType, DataType, MapType, StructField, StructType, TimestampType
 
 _WITH_MONTHS = (
     () if pyspark.__version__.startswith("3.") else ("YearMonthIntervalType", "CalendarIntervalType")
 )
 """PySpark 3.5 fetches the first as a number of months, which its clients know, and lacks the second."""
+_COMPOUND_KEYS = (BinaryType, ArrayType, StructType)
+_SIMPLE_NAME = re.compile(r"[\w ()*,+-]+", re.ASCII)
+_ISO = r"yyyy-MM-dd\'T\'HH:mm:ss.SSSSSS"
+_KEY_AS_JSON = f"to_json(k, map('timestampFormat', '{_ISO}XXX', 'timestampNTZFormat', '{_ISO}'))"
+"""The default formats drop microseconds."""
+_SAME_KEYS = "raise_error('two keys of a map have the same text in JSON: select map_entries() of the map')"
+
+
+def first_rows(frame: Any, count: int) -> list[Any]:
+    """The first rows of `fetchable(frame)`. Saves the time to plan that frame if only timestamps in UTC would need it."""
+    special = [one for one in _types_in(frame.schema) if _is_special(one)]
+    if special and all(isinstance(one, TimestampType) for one in special) and _is_all_utc(frame):
+        with suppress(ValueError, OverflowError):  # a year that Python does not have
+            return list(frame.take(count))
+    return list(fetchable(frame).take(count))
+
+
+def _is_all_utc(frame: Any) -> bool:
+    """Whether both this process and the frame's session use UTC."""
+    zone = frame.sparkSession.conf.get("spark.sql.session.timeZone")
+    return time.tzname == ("UTC", "UTC") and zone in ("UTC", "Etc/UTC", "GMT", "Z")
 
 
 def fetchable(frame: Any) -> Any:
-    """A frame with the same rows, which PySpark can fetch. Its columns may have other names and types."""
-    if not _needs_text(frame.schema):
+    """A frame with the same rows, which PySpark fetches unchanged. Its columns may have other names and types."""
+    schema = frame.schema
+    if not _needs_text(schema):
         return frame
-    kinds = {f"c{at}": field.dataType for at, field in enumerate(frame.schema.fields)}  # names may repeat
-    return frame.toDF(*kinds).selectExpr(*(_spelled(name, kind) for name, kind in kinds.items()))
+    if not _has_simple_names(schema):
+        schema = _numbered(schema)
+        frame = frame.toDF(*schema.names)
+        frame = frame.select(*(frame[one.name].cast(one.dataType).alias(one.name) for one in schema.fields))
+    return frame.selectExpr(*(_spelled(f"`{one.name}`", one.dataType) for one in schema.fields))
 
 
-def types_in(kind: DataType) -> Iterator[DataType]:
+def _types_in(kind: DataType) -> Iterator[DataType]:
     """The type, and all that are nested in it."""
     yield kind
     if isinstance(kind, StructType):
         for field in kind.fields:
-            yield from types_in(field.dataType)
+            yield from _types_in(field.dataType)
     elif isinstance(kind, ArrayType):
-        yield from types_in(kind.elementType)
+        yield from _types_in(kind.elementType)
     elif isinstance(kind, MapType):
-        yield from types_in(kind.keyType)
-        yield from types_in(kind.valueType)
+        yield from _types_in(kind.keyType)
+        yield from _types_in(kind.valueType)
 
 
 def _needs_text(kind: DataType) -> bool:
-    return any(type(one).__name__ in _WITH_MONTHS or _has_lists_as_keys(one) for one in types_in(kind))
+    return any(map(_is_special, _types_in(kind)))
 
 
-def _has_lists_as_keys(kind: DataType) -> bool:
-    """Arrays arrive as lists, and `times.py` makes lists of structs with timestamps."""
-    return (
-        isinstance(kind, MapType)
-        and isinstance(kind.keyType, (ArrayType, StructType))
-        and any(isinstance(one, (ArrayType, TimestampType)) for one in types_in(kind.keyType))
+def _is_special(kind: DataType) -> bool:
+    if isinstance(kind, MapType):
+        return isinstance(kind.keyType, _COMPOUND_KEYS)
+    return isinstance(kind, TimestampType) or type(kind).__name__ in _WITH_MONTHS
+
+
+def _has_simple_names(kind: DataType) -> bool:
+    """Whether SQL can refer to every field by its name. Names may repeat, and the parser substitutes `${…}`."""
+    return all(
+        len({name.lower() for name in one.names if _SIMPLE_NAME.fullmatch(name)}) == len(one.names)
+        for one in _types_in(kind)
+        if isinstance(one, StructType)
     )
+
+
+def _numbered(kind: Any) -> Any:
+    """The type with fields named by their position. Fields in map keys keep their names, which the result shows."""
+    if isinstance(kind, StructType):
+        return StructType([StructField(f"c{at}", _numbered(one.dataType)) for at, one in enumerate(kind)])
+    if isinstance(kind, ArrayType):
+        return ArrayType(_numbered(kind.elementType))
+    if isinstance(kind, MapType):
+        return MapType(kind.keyType, _numbered(kind.valueType))
+    return kind
 
 
 def _spelled(value: str, kind: DataType) -> str:
@@ -53,13 +103,31 @@ def _spelled(value: str, kind: DataType) -> str:
     if not _needs_text(kind):
         return value
     if isinstance(kind, StructType):
-        parts = (_spelled(f"{value}.`{one.name.replace('`', '``')}`", one.dataType) for one in kind.fields)
+        parts = (_spelled(f"{value}.`{one.name}`", one.dataType) for one in kind.fields)
         return f"if({value} is null, null, struct({', '.join(parts)}))"
     if isinstance(kind, ArrayType):
         return f"transform({value}, v -> {_spelled('v', kind.elementType)})"
     if isinstance(kind, MapType):
-        # a cast would give ["a, b"] and ["a", "b"] the same text
-        key = "to_json(k)" if _has_lists_as_keys(kind) else _spelled("k", kind.keyType)
-        with_keys = f"transform_keys({value}, (k, v) -> {key})"
-        return f"transform_values({with_keys}, (k, v) -> {_spelled('v', kind.valueType)})"
+        return (
+            f"transform_values({_with_keys(value, kind.keyType)}, (k, v) -> {_spelled('v', kind.valueType)})"
+        )
+    if isinstance(kind, TimestampType):
+        # a fraction has six digits, as in Python; date_format would depend on spark.sql.legacy.timeParserPolicy
+        padded = f"regexp_replace(cast({value} as string), '([.].*)', '$100000')"
+        return f"regexp_extract({padded}, '[^.]*([.].{{6}})?', 0)"
     return f"cast({value} as string)"
+
+
+def _with_keys(value: str, kind: DataType) -> str:
+    """SQL for a map with its keys as text. It checks for equal texts, because the policy LAST_WIN would drop entries."""
+    if isinstance(kind, BinaryType):
+        return f"transform_keys({value}, (k, v) -> translate(base64(k), chr(13) || chr(10), ''))"
+    if isinstance(kind, _COMPOUND_KEYS):  # a cast would give ["a, b"] and ["a", "b"] the same text
+        key, otherwise = _KEY_AS_JSON, _SAME_KEYS
+    elif isinstance(kind, TimestampType):  # an hour repeats when daylight saving time ends
+        key = _spelled("k", kind)
+        otherwise = f"transform_keys({value}, (k, v) -> {key} || date_format(k, 'XXX'))"
+    else:
+        return f"transform_keys({value}, (k, v) -> {_spelled('k', kind)})" if _needs_text(kind) else value
+    collide = f"size(array_distinct(transform(map_keys({value}), k -> {key}))) < size({value})"
+    return f"if({collide}, {otherwise}, transform_keys({value}, (k, v) -> {key}))"

@@ -8,7 +8,6 @@ import sys
 from itertools import islice
 from typing import Any
 
-from jobserver.driver.job_process import times
 from jobserver.driver.job_process.cells.interpreter import too_large
 from jobserver.driver.job_process.frames import CHUNK
 from jobserver.driver.job_process.partitions import all_rows
@@ -18,11 +17,10 @@ from jobserver.driver.job_process.spelling import fetchable
 
 def answer_of(frame: Any, limit: int) -> str:
     """The answer as JSON. No row is left out: over `limit` bytes it raises ResultTooLarge."""
-    schema, frame = frame.schema.json(), fetchable(frame)
-    rows = iter(frame.collect()) if frame.isLocal() else all_rows(frame)
-    shown, texts, size = times.shown(frame), [], 0
+    schema, texts, size = frame.schema.json(), [], 0
+    rows = iter(fetchable(frame).collect()) if frame.isLocal() else all_rows(fetchable(frame))
     while chunk := list(islice(rows, CHUNK)):
-        texts.append(_text(shown(chunk))[1:-1])
+        texts.append(_text(chunk)[1:-1])
         size += len(texts[-1])
         if size > limit:
             raise too_large(limit)
