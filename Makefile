@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
 
-.PHONY: setup demo drill fences test scala parity spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences test scala parity differential spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -31,10 +31,18 @@ SCALA_TESTS := tests/integration/test_scala
 scala: setup
 	$(PYTEST) $(SCALA_TESTS) $(PART)
 
-# Comparisons with plain Spark. CI runs them after `make test`.
+# Comparisons with plain Spark: the tests, and a fixed sample of the differential suite. CI runs them after `make test`.
 SAME_AS_SPARK := tests/integration/test_same_as_spark
 parity: setup
 	$(PYTEST) $(SAME_AS_SPARK) $(PART)
+	@$(MAKE) --no-print-directory differential SEED=1 FUNCTIONS=100 DOCTESTS=20 EXAMPLES=5 SEQUENCES=1
+
+# The same programs on plain Spark and through each way in; see docs/differences.md. FUNCTIONS, DOCTESTS, EXAMPLES and SEQUENCES
+# set the size of each part. Some parts: ONLY="doctests examples"
+SEED ?= 1
+differential: setup
+	$(BIN)/python -m tests.differential --seed $(SEED) $(if $(ONLY),--only $(ONLY)) $(FUNCTIONS:%=--functions %) \
+	  $(DOCTESTS:%=--doctests %) $(EXAMPLES:%=--examples %) $(SEQUENCES:%=--sequences %)
 
 # All other tests. Two processes share the files, in the order of tests/conftest.py. The code is compiled first: where PYTHONDONTWRITEBYTECODE is
 # set, each of the hundreds of processes that tests start would compile it anew.

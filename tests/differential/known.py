@@ -1,0 +1,12 @@
+"""The differences from plain Spark that the suite accepts. Each value is the title of an entry in docs/differences.md."""
+
+import enum
+
+
+class Known(enum.Enum):
+    """The code that returns one of these must also check that the service did what the entry says."""
+
+    NOT_FINITE = "NaN and infinity in REST results"
+    JDBC_NESTED = "Nested values over JDBC"
+    JDBC_INTERVALS = "Intervals over JDBC"
+    DROP_NAMED = "Dropping a named DataFrame"
