@@ -152,19 +152,8 @@ def test_what_an_object_was_built_from_keeps_its_files_as_long_as_that_object_re
     assert old not in data_of(context, "a")
 
 
-class Unwritable:
-    """A DataFrame whose write fails in Spark."""
-
-    write = property(lambda self: self)
-
-    def mode(self, _: str) -> Unwritable:
-        return self
-
-    def option(self, _: str, __: str) -> Unwritable:
-        return self
-
-    def parquet(self, _: str) -> None:
-        raise RuntimeError("200 lines of Java")
+def fail_in_spark() -> None:
+    raise RuntimeError("200 lines of Java")
 
 
 @pytest.mark.parametrize(
@@ -184,7 +173,7 @@ def test_a_write_of_sparks_that_fails_says_so_in_the_stores_words_if_that_is_in_
     if fault is not None:
         files.inject(fault, "write_new", "ctx/probe")
     with pytest.raises(error, match=words) as caught:
-        shelf.write_frame(Unwritable(), "progress/job/1-1")
+        shelf.by_spark(fail_in_spark)
     assert "200 lines of Java" in str(caught.value.__context__ or caught.value)
     assert files.content == {}
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from jobserver.driver.objects.options import STRATEGIES, choose
-from jobserver.driver.objects.origins import Origin, Recipe, Source, Upload, origin_of
+from jobserver.driver.objects.origins import Origin, Recipe, Source, Upload, origin_for, origin_of
 from jobserver.model import BinaryType
 
 texts = st.text(max_size=8)
@@ -38,17 +38,22 @@ def test_a_newer_release_may_say_more():
 
 
 @pytest.mark.parametrize(
-    ("source", "chosen"),
+    ("source", "remembered"),
     [
-        (None, "materialize"),
-        (SHARED, "source"),
-        (Source("csv", ("s3a://bucket/a", "s3a://bucket/b")), "source"),
-        (Source("csv", ("file:/data/a.csv",)), "materialize"),
-        (Source("csv", ("s3a://bucket/a", "/data/b.csv")), "materialize"),
+        (None, False),
+        (SHARED, True),
+        (
+            Source("csv", ("s3a://bucket/a", "s3a://bucket/b"), settings={"spark.sql.ansi.enabled": None}),
+            True,
+        ),
+        (Source("csv", ("file:/data/a.csv",)), False),
+        (Source("csv", ("s3a://bucket/a", "/data/b.csv")), False),
     ],
 )
-def test_auto_reads_shared_files_again_and_writes_everything_else(source, chosen):
-    assert choose("auto", source) == chosen
+def test_auto_writes_everything_and_remembers_shared_files_for_a_refresh(source, remembered):
+    assert choose("auto", source) == "materialize"
+    text = origin_for("materialize", None, source, rebuilt=False).text()
+    assert origin_of(text).source == (source if remembered else None)
 
 
 @pytest.mark.parametrize("strategy", [each for each in STRATEGIES if each != "auto"])

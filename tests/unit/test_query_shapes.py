@@ -12,7 +12,7 @@ from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import FileEntry
 from jobserver.driver.code.uploads import Source
 from jobserver.driver.objects.journal import ContextFolder
-from jobserver.driver.objects.shelf import SAMPLE, sample_of
+from jobserver.driver.objects.records import SAMPLE, sample_of
 from jobserver.driver.standby import query_shapes
 from jobserver.driver.standby.query_shapes import (
     MOST,

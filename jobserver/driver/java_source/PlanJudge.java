@@ -29,9 +29,10 @@ import org.apache.spark.sql.catalyst.expressions.objects.StaticInvoke;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.View;
 import org.apache.spark.sql.catalyst.trees.TreeNode;
+import org.apache.spark.sql.connector.catalog.Table;
 import org.apache.spark.sql.execution.QueryExecution;
-import org.apache.spark.sql.execution.datasources.HadoopFsRelation;
 import org.apache.spark.sql.execution.datasources.LogicalRelation;
+import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
 import org.apache.spark.sql.types.DataType;
 import scala.Product;
 import scala.collection.Iterator;
@@ -174,8 +175,8 @@ public final class PlanJudge {
                 new Analyzed(this.judge, this.folder, true).walkAll(((Seq) ((LogicalPlan) view).children()).iterator());
                 return false;
             }
-            if (node instanceof LogicalRelation) {
-                require(this.named && this.isOfCheckpoint((LogicalRelation) node), "files or tables that can change");
+            if (node instanceof LogicalRelation || node instanceof DataSourceV2Relation) {
+                require(this.named && this.isOfCheckpoint(node), "files or tables that can change");
                 return false;
             }
             if (this.named && FIXED_ROWS.contains(shortName(node.getClass().getName()))) {
@@ -192,13 +193,13 @@ public final class PlanJudge {
             return true;
         }
 
-        /** Whether it reads files of named objects only, which never change. */
-        private boolean isOfCheckpoint(LogicalRelation read) {
-            if (this.folder == null || !(read.relation() instanceof HadoopFsRelation)) {
+        /** Whether it reads files of named objects only (StoredRows.java), which never change. */
+        private boolean isOfCheckpoint(Object read) {
+            if (this.folder == null || !(read instanceof DataSourceV2Relation)) {
                 return false;
             }
-            Seq roots = ((HadoopFsRelation) read.relation()).location().rootPaths();
-            return roots.length() == 1 && roots.apply(0).toString().startsWith(this.folder);
+            Table table = ((DataSourceV2Relation) read).table();
+            return table.getClass().getName().equals("jobserver.StoredRows$Rows") && table.toString().startsWith(this.folder);
         }
     }
 

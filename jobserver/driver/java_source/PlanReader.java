@@ -109,11 +109,23 @@ public final class PlanReader {
 
         private static Object node(Object[] parts) throws Exception {
             Object node = made((Class) parts[0], (Object[]) parts[1]);
+            if (node instanceof LogicalRelation) {
+                node = storedRows(node);
+            }
             tags().set(node, parts[2]);
             if (((Boolean) parts[3]).booleanValue()) {
                 call(node, "setAnalyzed");
             }
             return node;
+        }
+
+        /** See `StoredRows.restored`. Without a parent loader that has that class, the read stays a plain read of files. */
+        private static Object storedRows(Object read) throws Exception {
+            try {
+                return MethodUtils.invokeStaticMethod(Class.forName("jobserver.StoredRows"), "restored", new Object[] {read});
+            } catch (ClassNotFoundException absent) {
+                return read;
+            }
         }
 
         private static Object map(Object[] pairs) throws Exception {

@@ -14,6 +14,7 @@ import java.io.*;
 import java.lang.reflect.*;
 import java.util.*;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Supplier;
 import org.apache.commons.lang3.ClassUtils;
 import org.apache.commons.lang3.reflect.*;
 import org.apache.spark.SparkContext;
@@ -28,6 +29,7 @@ import org.apache.spark.sql.catalyst.trees.TreeNode;
 import org.apache.spark.sql.connector.catalog.Table;
 import org.apache.spark.sql.execution.SparkPlan;
 import org.apache.spark.sql.execution.datasources.*;
+import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
 import org.apache.spark.sql.sources.BaseRelation;
 import org.apache.spark.util.*;
 import scala.Option;
@@ -164,6 +166,10 @@ public final class PlanWriter {
             } else if (node instanceof Command || plan && ((LogicalPlan) node).isStreaming()) {
                 throw new IOException("it is a stream or a command");
             }
+            if (node instanceof DataSourceV2Relation
+                    && ((DataSourceV2Relation) node).table().getClass().getName().equals("jobserver.StoredRows$Rows")) {
+                return node(plainRead((DataSourceV2Relation) node));
+            }
             List given = list(((Product) node).productIterator());
             given.addAll(list(call(node, "otherCopyArgs")));
             if (constructor(node.getClass(), given.toArray()) == null) {
@@ -172,6 +178,21 @@ public final class PlanWriter {
             Object tags = tags().get(node);
             Boolean analyzed = Boolean.valueOf(plan && ((LogicalPlan) node).analyzed());
             return new StandIn("node", new Object[] {node.getClass(), given.toArray(), tags, analyzed});
+        }
+
+        /** Stored rows are saved as a read of their files, which earlier releases can restore, too. */
+        private static Object plainRead(DataSourceV2Relation stored) throws Exception {
+            Object files = ((Supplier) stored.table()).get();
+            Object[] given = {files, stored.output(), Option.empty(), Boolean.FALSE, Option.empty()};
+            if (constructor(LogicalRelation.class, given) == null) { // Spark 3.5
+                given = Arrays.asList(given).subList(0, 4).toArray();
+            }
+            Object read = constructor(LogicalRelation.class, given).newInstance(given);
+            tags().set(read, tags().get(stored));
+            if (((LogicalPlan) stored).analyzed()) {
+                call(read, "setAnalyzed");
+            }
+            return read;
         }
 
         private static Object function(SimplePythonFunction function) throws Exception {

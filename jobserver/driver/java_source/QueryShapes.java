@@ -37,8 +37,8 @@ import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.OneRowRelation;
 import org.apache.spark.sql.catalyst.plans.logical.SubqueryAlias;
 import org.apache.spark.sql.catalyst.plans.logical.SubqueryAlias$;
-import org.apache.spark.sql.execution.datasources.HadoopFsRelation;
-import org.apache.spark.sql.execution.datasources.LogicalRelation;
+import org.apache.spark.sql.connector.catalog.Table;
+import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
 import org.apache.spark.sql.execution.ui.SparkListenerSQLExecutionEnd;
 import org.apache.spark.sql.types.DataType;
 import org.apache.spark.sql.types.ObjectType;
@@ -171,8 +171,8 @@ public final class QueryShapes extends SparkListener {
 
     /** Appends a plan's description without its literals. Returns false if the plan must not be noted. */
     private boolean describe(LogicalPlan plan, StringBuilder key) {
-        if (plan instanceof LogicalRelation) {
-            String object = this.object((LogicalRelation) plan);
+        if (plan instanceof DataSourceV2Relation) {
+            String object = this.object((DataSourceV2Relation) plan);
             key.append(object);
             return object != null;
         }
@@ -260,12 +260,9 @@ public final class QueryShapes extends SparkListener {
     }
 
     /** The folder of the named object that a relation reads; null if it reads other files. */
-    private String object(LogicalRelation relation) {
-        if (!(relation.relation() instanceof HadoopFsRelation)) {
-            return null;
-        }
-        Seq roots = ((HadoopFsRelation) relation.relation()).location().rootPaths();
-        String root = roots.length() == 1 ? roots.apply(0).toString() : "";
+    private String object(DataSourceV2Relation relation) {
+        Table table = relation.table();
+        String root = table.getClass().getName().equals("jobserver.StoredRows$Rows") ? table.toString() : "";
         int end = root.lastIndexOf('/');
         return root.startsWith(this.folder) && end > this.folder.length() ? root.substring(this.folder.length(), end) : null;
     }
@@ -303,8 +300,8 @@ public final class QueryShapes extends SparkListener {
 
     /** The plan with a placeholder for each relation. Adds the relations' objects and columns to the lists. */
     private LogicalPlan bare(LogicalPlan plan, List objects, List outputs) {
-        if (plan instanceof LogicalRelation) {
-            objects.add(this.object((LogicalRelation) plan));
+        if (plan instanceof DataSourceV2Relation) {
+            objects.add(this.object((DataSourceV2Relation) plan));
             outputs.add(attributes(plan.output()));
             return SubqueryAlias$.MODULE$.apply(LEAF + (objects.size() - 1), new OneRowRelation());
         }
@@ -337,7 +334,7 @@ public final class QueryShapes extends SparkListener {
     private static LogicalPlan filled(LogicalPlan plan, List relations, Object[] outputs) throws Exception {
         if (plan instanceof SubqueryAlias && ((SubqueryAlias) plan).alias().startsWith(LEAF)) {
             int at = Integer.parseInt(((SubqueryAlias) plan).alias().substring(LEAF.length()));
-            return named((LogicalRelation) relations.get(at), (Object[]) outputs[at]);
+            return named((DataSourceV2Relation) relations.get(at), (Object[]) outputs[at]);
         }
         VectorBuilder children = new VectorBuilder();
         for (int i = 0; i < plan.children().length(); i++) {
@@ -347,7 +344,7 @@ public final class QueryShapes extends SparkListener {
     }
 
     /** The relation with the column ids that the rest of the plan uses. */
-    private static LogicalPlan named(LogicalRelation relation, Object[] known) throws Exception {
+    private static LogicalPlan named(DataSourceV2Relation relation, Object[] known) throws Exception {
         VectorBuilder output = new VectorBuilder();
         int found = 0;
         for (int i = 0; i < relation.output().length(); i++) {
@@ -370,7 +367,7 @@ public final class QueryShapes extends SparkListener {
             parts[i] = relation.productElement(i);
         }
         parts[1] = output.result();
-        Method[] all = LogicalRelation.class.getMethods();
+        Method[] all = DataSourceV2Relation.class.getMethods();
         for (int i = 0; i < all.length; i++) { // found by its name, because it has more parameters in Spark 4
             if (all[i].getName().equals("copy") && all[i].getParameterTypes().length == parts.length) {
                 return (LogicalPlan) all[i].invoke(relation, parts);

@@ -33,7 +33,7 @@ def fill_aside(spark: Spark, frame: DataFrame, level: Any, busy: Callable[[], bo
     # a job has cached it: a second cache would hold all rows twice
     if frame.storageLevel != StorageLevel.NONE:
         return int(frame.count())
-    jvm, session = spark.context._jvm, spark.root._jsparkSession
+    jvm, session = spark.context._jvm, frame._jdf.sparkSession()
     manager = jvm.org.apache.spark.sql.execution.CacheManager()
     manager.cacheQuery(frame._jdf, jvm.scala.Option.empty(), spark.context._getJavaStorageLevel(level))
     cache = java_classes.new(spark.context, _compiled_class(spark), manager)

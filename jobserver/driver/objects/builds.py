@@ -15,7 +15,7 @@ from checkpoint.manifest import Kind, NamedObject, Progress
 from jobserver.driver.objects.held import Held, Making, Shelf
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.options import ObjectOptions
-from jobserver.driver.objects.origins import Recipe
+from jobserver.driver.objects.origins import Recipe, origin_of
 from jobserver.driver.objects.seals import Seals
 from jobserver.driver.objects.versions import BuildLock, Versions
 from jobserver.driver.threads.jobthreads import being_killed
@@ -41,6 +41,7 @@ class Builds:
         self._background = background
         self._most = most
         self._counter = 0
+        versions.renew_source = partial(self.reread, rebuilt=True)
 
     def build(
         self,
@@ -91,11 +92,18 @@ class Builds:
             held.record = record
             self._seals.show_rebuilt(held)
 
-    def reread(self, record: NamedObject) -> None:
-        """Read the files of a source again, as a new version, in the thread that holds the build lock."""
+    def reread(self, record: NamedObject, *, rebuilt: bool = False) -> Held:
+        """Read the files of a source again, as a new version, in the thread that holds the build lock.
+
+        `rebuilt`: nobody asked for new rows, so the version is marked as differing from what was acknowledged.
+        """
         with self._next_version() as version:
             held = self._shelf.reread(record, version)
+        if rebuilt and held.record is not None:
+            held.origin, held.rebuilt = replace(origin_of(held.origin), rebuilt=True).text(), True
+            held.record = replace(held.record, origin=held.origin)
         self._seals.seal_rebuilt(held, lambda: self.abandon([held], {}))
+        return held
 
     def _made_and_sealed(
         self,

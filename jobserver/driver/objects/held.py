@@ -14,6 +14,18 @@ from jobserver.driver.objects.origins import Recipe
 from jobserver.model import AttemptRef
 
 
+@dataclass(frozen=True, slots=True)
+class Computation:
+    """How a DataFrame that does not read checkpoint files is computed.
+
+    `frame`: its plan in a session with the settings of the job that built it. `eager`: it must be cached before anyone reads
+    it, because a reader's query would compute other values.
+    """
+
+    frame: Any
+    eager: bool
+
+
 @dataclass(slots=True, eq=False)
 class Held:
     """One version of an object in memory. `record` is None until it is written; with strategy `none` it stays None.
@@ -45,6 +57,7 @@ class Held:
     users: set[AttemptRef] = field(default_factory=set)
     reads: frozenset[str] = frozenset()
     not_durable: str | None = None
+    computation: Computation | None = None
     serial: int = field(default_factory=itertools.count().__next__, init=False)
 
 
@@ -61,6 +74,10 @@ class Making:
     rebuilt: bool = False
 
 
+class SourceChanged(Exception):
+    """The files of an object with the strategy `source` are no longer those of its version."""
+
+
 class Shelf(Protocol):
     """Makes, keeps and hands out the objects' values: the part that knows Spark."""
 
@@ -74,7 +91,7 @@ class Shelf(Protocol):
         """Write an object that is only in memory. Runs in a background thread."""
 
     def restore(self, record: NamedObject) -> Held:
-        """Bring a sealed object back into memory, without its cache. Raises ObjectDamaged."""
+        """Bring a sealed object back into memory, without its cache. Raises ObjectDamaged, SourceChanged."""
 
     def reread(self, record: NamedObject, version: str) -> Held:
         """Read the files of a source again, as the given new version. Raises ObjectDamaged."""

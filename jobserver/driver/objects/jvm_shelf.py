@@ -24,7 +24,8 @@ from jobserver.driver.job_process.loading import LoadRefused
 from jobserver.driver.objects.held import Held, Making
 from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.origins import JVM_FORMAT, JvmOrigin, Origin, Upload, origin_of
-from jobserver.driver.objects.shelf import SparkShelf, record_of
+from jobserver.driver.objects.records import record_of
+from jobserver.driver.objects.shelf import SparkShelf
 from jobserver.driver.threads.jobthreads import current
 
 log = logging.getLogger(__name__)

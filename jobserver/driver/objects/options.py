@@ -50,16 +50,13 @@ class ObjectOptions:
 
 
 def choose(strategy: str, source: Source | None) -> str:
-    """Replace `auto` by the strategy that it means for a value. Raises ValueError if `source` is asked for and cannot work.
+    """Replace `auto` by the strategy that it means. Raises ValueError if `source` is asked for and cannot work.
 
-    `auto` means `source` for a plain read of files that all machines share, since these files are durable already. All else is
-    written. `auto` never relies on a recipe, which may give other data, nor on files of one machine.
+    `auto` always writes the data: files can change and a recipe can give other rows, but a version must keep its rows.
     """
     if strategy == "source" and source is None:
         raise ValueError(
             "strategy 'source' needs a plain read of files (parquet, orc, json, csv, text) without any change to what"
             " was read; use 'materialize' or 'recipe' for others"
         )
-    if strategy != "auto":
-        return strategy
-    return "source" if source is not None and not source.local else "materialize"
+    return "materialize" if strategy == "auto" else strategy

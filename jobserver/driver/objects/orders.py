@@ -7,6 +7,7 @@ from typing import Any
 
 from checkpoint.errors import CheckpointError
 from checkpoint.manifest import NamedObject
+from jobserver.driver.objects.held import SourceChanged
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.origins import origin_of
 from jobserver.model import ObjectDeed, ObjectOrder
@@ -87,7 +88,7 @@ def _check_refreshable(registry: Registry, name: str, shown: dict[str, Any]) -> 
         raise ObjectOrderRefused(
             Refused.CANNOT, f"named object {name!r} is in memory only: nothing tells how it was made"
         )
-    if record.strategy in ("recipe", "source"):
+    if record.strategy in ("recipe", "source") or origin_of(record.origin).source is not None:
         return
     if shown["state"] != "damaged":
         text = (
@@ -109,7 +110,7 @@ def _revert(registry: Registry, order: ObjectOrder, older: OlderVersions) -> dic
         raise ObjectOrderRefused(Refused.CANNOT, text)
     try:
         registry.put_back(record)
-    except (ObjectDamaged, CheckpointError, TimeoutError) as error:
+    except (ObjectDamaged, SourceChanged, CheckpointError, TimeoutError) as error:
         text = f"named object {order.name!r} was not set back to version {order.version}: {error}"
         raise ObjectOrderRefused(Refused.CANNOT, text) from error
     return registry.show(order.name)

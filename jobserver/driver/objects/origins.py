@@ -41,12 +41,16 @@ class Recipe:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A plain read of files. Its schema is in the object's record. `listing`: digest of the files' names, sizes and times."""
+    """A plain read of files. Its schema is in the object's record.
+
+    `listing`: digest of the files' names, sizes and times. `settings`: those of the reading job (`build_settings.for_source`).
+    """
 
     format: str
     paths: tuple[str, ...]
     options: Mapping[str, str] = field(default_factory=dict)
     listing: str = ""
+    settings: Mapping[str, str | None] = field(default_factory=dict)
 
     @property
     def local(self) -> bool:
@@ -89,12 +93,33 @@ class Origin:
                 "options": dict(self.source.options),
                 "listing": self.source.listing,
             }
+            if self.source.settings:
+                plain["source"]["settings"] = dict(self.source.settings)
         if self.jvm is not None:
             jars = [[one.name, one.digest] for one in self.jvm.jars]
             plain["jvm"] = {"format": self.jvm.format, "class": self.jvm.wrapper, "jars": jars}
         if self.rebuilt:
             plain["rebuilt"] = True
         return json.dumps(plain, separators=(",", ":"), sort_keys=True) if plain else None
+
+
+def origin_for(strategy: str, recipe: Recipe | None, source: Source | None, rebuilt: bool) -> Origin:
+    """What the manifest remembers of how an object was made. Raises ValueError for a recipe that cannot be kept."""
+    if strategy == "source":
+        return Origin(source=source, rebuilt=rebuilt)
+    if strategy != "recipe":
+        short = recipe is not None and len(Origin(recipe).text() or "") <= REMEMBERED_BESIDE
+        shared = source if source is not None and not source.local else None  # so that it can be refreshed
+        return Origin(recipe if short and strategy == "materialize" else None, shared, rebuilt)
+    if recipe is None:
+        raise ValueError("strategy 'recipe' needs an object that a job of uploaded Python code makes")
+    size = len(Origin(recipe).text() or "")
+    if size > RECIPE_LIMIT:
+        raise ValueError(
+            f"strategy 'recipe' remembers the job's configuration, which may have {RECIPE_LIMIT} characters at most,"
+            f" not {size}; use 'materialize'"
+        )
+    return Origin(recipe, rebuilt=rebuilt)
 
 
 def origin_of(text: str | None) -> Origin:
@@ -125,4 +150,5 @@ def _jvm(plain: Mapping[str, Any]) -> JvmOrigin:
 
 
 def _source(plain: Mapping[str, Any]) -> Source:
-    return Source(plain["format"], tuple(plain["paths"]), dict(plain["options"]), plain["listing"])
+    settings = dict(plain.get("settings", {}))
+    return Source(plain["format"], tuple(plain["paths"]), dict(plain["options"]), plain["listing"], settings)

@@ -10,7 +10,7 @@ import threading
 from functools import partial
 
 from checkpoint.manifest import Kind, NamedObject
-from jobserver.driver.objects.held import Held, Shelf
+from jobserver.driver.objects.held import Held, Shelf, SourceChanged
 from jobserver.driver.objects.versions import Versions
 from jobserver.driver.objects.warming import Pace, Warming, uses_of, warm_order
 from jobserver.driver.threads.jobthreads import current
@@ -59,7 +59,7 @@ class Restoration:
 
     def _brought_in(self, name: str, record: NamedObject, *, used: bool) -> Held:
         try:
-            held = self._shelf.restore(record)
+            held = self._restored_or_renewed(record)
         except ObjectDamaged as damage:
             self._report_damage(name, damage)
             raise
@@ -70,6 +70,13 @@ class Restoration:
             self._versions.bring_in(held)
             self._versions.sound(name)
         return held
+
+    def _restored_or_renewed(self, record: NamedObject) -> Held:
+        try:
+            return self._shelf.restore(record)
+        except SourceChanged as change:
+            log.warning("%s; they are read as a new version", change)
+            return self._versions.renew_source(record)
 
     def warm_later(self, held: Held) -> None:
         """Cache a restored object a little later, after the first answers. Plain values and broadcasts have no cache."""

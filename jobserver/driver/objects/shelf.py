@@ -7,45 +7,33 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import IO, Any, TypeVar
 
-import pyspark
 from pyspark.errors import AnalysisException
 from pyspark.sql import DataFrame
-from pyspark.sql.functions import lit
 
 from checkpoint import layout
 from checkpoint.data import check_data, seal_data
 from checkpoint.errors import AlreadyExists, Corrupt, Damaged, Missing
 from checkpoint.files import digest_of
 from checkpoint.manifest import INLINE_LIMIT, FileEntry, Kind, NamedObject
-from jobserver.driver.objects import sources
-from jobserver.driver.objects.aside_cache import fill_aside
+from jobserver.driver.objects import build_settings, caching, columns, frames, sources
 from jobserver.driver.objects.exchange import Exchange, JavaRdd, ValueFile
-from jobserver.driver.objects.held import Held, Making
+from jobserver.driver.objects.held import Held, Making, SourceChanged
 from jobserver.driver.objects.journal import ContextFolder
-from jobserver.driver.objects.options import ObjectOptions, choose
-from jobserver.driver.objects.origins import (
-    RECIPE_LIMIT,
-    REMEMBERED_BESIDE,
-    Origin,
-    Recipe,
-    Source,
-    origin_of,
-)
-from jobserver.driver.objects.sources import source_of
+from jobserver.driver.objects.options import choose
+from jobserver.driver.objects.origins import Origin, Source, origin_for, origin_of
+from jobserver.driver.objects.records import damaged, held_of, record_of, sample_of
 from jobserver.driver.progress import SavedFrame
 from jobserver.driver.spark.root import Spark
-from jobserver.driver.spark.sessions import plan_of
+from jobserver.driver.spark.stored_rows import read_rows, write_rows
 from jobserver.driver.threads.jobthreads import current
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from sparkjobserver.api import ObjectDamaged
 
-log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 VALUE_FILE = "value.pickle"
@@ -67,7 +55,7 @@ class SparkShelf:
         """See `held.Shelf`. The strategy decides what is cached: the written data, a source's files, or what the job built."""
         kind, options = kind_of(making.value), making.options
         looked_for = kind is Kind.DATAFRAME and options.strategy in ("auto", "source")
-        source = source_of(making.value) if looked_for else None
+        source = sources.source_of(self.spark, making.value) if looked_for else None
         strategy = choose(options.strategy, source)
         origin = origin_for(strategy, making.recipe, source, making.rebuilt)
         held = Held(
@@ -75,35 +63,41 @@ class SparkShelf:
             strategy=strategy, origin=origin.text(), rebuilt=making.rebuilt,
         )  # fmt: skip
         if kind is Kind.DATAFRAME:
-            held.schema = (
-                making.value._jdf.schema().json()
-            )  # asked in Java: PySpark would import users' own types
-        if making.write and kind is Kind.DATAFRAME and strategy == "materialize":
-            held.record, held.value = self._written_rows(held)
-        else:
-            held.record = self.write(held) if making.write else None
-            held.value = self._lasting(held, origin)
+            self._make_frame(held, origin.source, write=making.write)
+        elif making.write:
+            held.record = self.write(held)
+            if kind is Kind.RDD and strategy == "materialize":
+                held.value = replace(self._read(held.record), count=held.value.count)
         self._cache(held, options.force_computation)
         if isinstance(held.value, JavaRdd):
             held.value = replace(held.value, count=None)
         return held
 
-    def _written_rows(self, held: Held) -> tuple[NamedObject, DataFrame]:
-        """Write a DataFrame; return its record and the written rows. The store makes the files durable while Spark opens them."""
+    def _make_frame(self, held: Held, source: Source | None, *, write: bool) -> None:
+        """Replace the DataFrame that the job built by the one that readers get. `write`: also give it its record."""
+        schema = held.value._jdf.schema()  # asked in Java: PySpark would import users' own types
+        held.schema = schema.json()
+        if not columns.is_cacheable(held.schema):
+            held.options = replace(held.options, storage_level="NONE", force_computation=False)
+        if held.strategy == "materialize" and self.folder is not None:
+            frames.check_storable(self.spark, held.value)
+        if held.strategy == "materialize" and write:
+            self._store(held)
+            return
+        if held.strategy == "source" and source is not None:
+            java_frame = sources.read(self.spark, source, held.schema, held.version)
+            frames.hold(self.spark, held, java_frame, source.settings)
+        else:
+            settings = build_settings.changed_in(self.spark, held.value._jdf.sparkSession())
+            frames.detach(self.spark, held, settings)
+        held.record = record_of(held) if write else None
+
+    def _store(self, held: Held) -> None:
+        """Write a DataFrame and replace it by the written rows. The store makes the files durable while Spark lists them."""
         self._write_rows(held)
         durable = self.sealers.submit(lambda: self._record(held))
-        frame = sources.read_rows(self.spark.root, held.value._jdf.schema(), self._url(held))
-        return durable.result(), frame
-
-    def _lasting(self, held: Held, origin: Origin) -> Any:
-        """What readers get: the written data, a source's files, or what the job built, detached from the job's session."""
-        if isinstance(held.value, ValueFile):
-            return held.value
-        if held.strategy == "materialize" and held.record is not None:
-            return replace(self._read(held.record), count=held.value.count)
-        if held.strategy == "source" and origin.source is not None:
-            return sources.read(self.spark.root, origin.source, held.schema or "", held.version)
-        return self._of_root(held) if held.kind == Kind.DATAFRAME else held.value
+        frame = read_rows(self.spark.root, held.value._jdf.schema(), self._url(held))
+        held.record, held.value, held.computation = durable.result(), frame, None
 
     def write(self, held: Held) -> NamedObject:
         """Write an object's files, replacing those of an earlier try. Raises what Spark or the store raises."""
@@ -122,46 +116,51 @@ class SparkShelf:
 
     def _write_rows(self, held: Held) -> None:
         self.in_background()
-        self.by_spark(lambda: sources.write_rows(held.value, self._new_url(held)))
+        self.by_spark(lambda: write_rows(frames.computed_frame(held), self._new_url(held)))
 
     def restore(self, record: NamedObject) -> Held:
         """See `held.Shelf`. Checks the files now; rows are read when they are used."""
-        options = ObjectOptions(record.storage_level or "NONE", False, record.durability, record.strategy)
-        origin = origin_of(record.origin)
-        value, rebuilt = self._sought(record, origin)
-        return Held(
-            record.name, record.kind.value, record.version, value, options, record,
-            strategy=record.strategy, origin=record.origin, schema=record.schema, rebuilt=rebuilt,
-        )  # fmt: skip
+        held, origin = held_of(record), origin_of(record.origin)
+        held.rebuilt = origin.rebuilt
+        if record.strategy != "source":
+            self.check(record)
+            held.value = self._read(record)
+            return held
+        source, java_frame = self._source(record)
+        if sources.listing_of(java_frame) != source.listing:
+            raise SourceChanged(
+                f"the files of named object {record.name!r} have changed since version {record.version} was made"
+            )
+        frames.hold(self.spark, held, java_frame, source.settings)
+        if frames.is_eager(held):
+            self._cache(held, force=True)
+        return held
 
     def reread(self, record: NamedObject, version: str) -> Held:
         """See `held.Shelf`."""
-        source = origin_of(record.origin).source
-        if source is None:
-            raise ValueError(f"named object {record.name!r} was not read from files")
-        held = self.restore(replace(record, version=version))
-        fresh = replace(source, listing=sources.listing_of(held.value))
-        held.origin, held.rebuilt = Origin(source=fresh).text(), False
-        held.record = record_of(held)
+        record = replace(record, version=version)
+        held = held_of(record)
+        source, java_frame = self._source(record)
+        held.origin = Origin(source=replace(source, listing=sources.listing_of(java_frame))).text()
+        frames.hold(self.spark, held, java_frame, source.settings)
+        if held.strategy == "source":
+            held.record = record_of(held)
+        else:
+            self._store(held)
         self._cache(held, force=False)
         return held
 
-    def _sought(self, record: NamedObject, origin: Origin) -> tuple[Any, bool]:
-        """The value, and whether it may differ from what was acknowledged."""
-        if record.strategy != "source":
-            self.check(record)
-            return self._read(record), origin.rebuilt
-        if origin.source is None:
-            raise _damaged(record, "its manifest does not say which files it was read from")
+    def _source(self, record: NamedObject) -> tuple[Source, Any]:
+        """The read that made an object, and a Java DataFrame of the files as they are now. Raises ObjectDamaged."""
+        source = origin_of(record.origin).source
+        if source is None:
+            raise damaged(record, "its manifest does not say which files it was read from")
         try:
-            frame = sources.read(self.spark.root, origin.source, record.schema or "", record.version)
+            return source, sources.read(self.spark, source, record.schema or "", record.version)
         except AnalysisException as error:
             if not sources.files_gone(error):
                 raise
-            raise _damaged(record, f"its files are gone: {', '.join(origin.source.paths)}") from error
-        if changed := sources.listing_of(frame) != origin.source.listing:
-            log.warning("the files of named object %r have changed since it was made", record.name)
-        return frame, changed or origin.rebuilt
+            raise damaged(record, f"its files are gone: {', '.join(source.paths)}") from error
 
     def try_out(self, held: Held) -> None:
         """See `held.Shelf`. Spark reads the row from the first file that is not empty."""
@@ -175,7 +174,7 @@ class SparkShelf:
         file = None if record is None or record.kind is not Kind.DATAFRAME else sample_of(record.files)
         if record is None or file is None:
             return None
-        return sources.read_rows(
+        return read_rows(
             self.spark.root, held.value._jdf.schema(), self._files_url(f"{record.path}/{file.name}")
         )
 
@@ -184,10 +183,8 @@ class SparkShelf:
         self.in_background()
         if held.kind != Kind.DATAFRAME or held.options.storage_level == "NONE":
             self._cache(held, force=False)
-            return
-        rows = fill_aside(self.spark, held.value, _level(held), busy)
-        if held.record is not None:
-            held.record = replace(held.record, rows=rows)
+        else:
+            caching.refill(self.spark, held, busy)
 
     def hand_out(self, held: Held) -> Any:
         """Return what to tell a job, so that it gets the object."""
@@ -202,12 +199,12 @@ class SparkShelf:
         (held.value.java if isinstance(held.value, JavaRdd) else held.value).unpersist(False)
 
     def _cache(self, held: Held, force: bool) -> None:
-        if held.kind not in (Kind.DATAFRAME, Kind.RDD) or held.options.storage_level == "NONE":
+        level = held.options.storage_level
+        if frames.is_eager(held):
+            level, force = "DISK_ONLY" if level == "NONE" else level, True
+        if held.kind not in (Kind.DATAFRAME, Kind.RDD) or level == "NONE":
             return
-        if isinstance(held.value, JavaRdd):
-            held.value.java.persist(self.spark.context._getJavaStorageLevel(_level(held)))
-        else:
-            held.value.persist(_level(held))
+        caching.persist(self.spark, held, level)
         if not force:
             return
         try:
@@ -215,15 +212,14 @@ class SparkShelf:
         except BaseException:
             self.sealers.submit(lambda: self.discard(held))
             raise
-        if held.record is not None:
-            held.record = replace(held.record, rows=rows)
+        caching.note_rows(held, rows)
 
     def _count(self, held: Held) -> int:
         """The number of rows, which fills the cache. Elements of an RDD may need the code of the job that made it."""
         if isinstance(held.value, JavaRdd):
             assert held.value.count is not None, "an RDD is counted by the job that made it"
             return held.value.count(self.exchange.share(held.value, key_of(held)))
-        return int(held.value.count())
+        return int(frames.computed_frame(held).count())
 
     def _read(self, record: NamedObject) -> Any:
         if record.kind is Kind.DATAFRAME:
@@ -233,18 +229,8 @@ class SparkShelf:
         return self._read_value(record)
 
     def _written(self, schema: str | None, path: str | None) -> DataFrame:
-        root = self.spark.root
-        return sources.read_rows(root, root._jsparkSession.parseDataType(schema), self._files_url(path))
-
-    def _of_root(self, held: Held) -> DataFrame:
-        """What a job built, as a DataFrame of the root session with a plan that no other version has.
-
-        Spark finds cached rows by their plan, and two versions can have equal plans. A condition that is always true puts the
-        version into the plan: so no version gets another's cached rows, or loses its cache together with another.
-        """
-        root = self.spark.root
-        frame = DataFrame(self.spark.java.rows_of(root._jsparkSession, plan_of(held.value)), root)
-        return frame.where(lit(held.version) == lit(held.version))
+        java_schema = self.spark.context._jvm.org.apache.spark.sql.types.DataType.fromJson(schema)
+        return read_rows(self.spark.root, java_schema, self._files_url(path))
 
     # files
 
@@ -298,7 +284,7 @@ class SparkShelf:
         try:
             return self.exchange.filled(record.kind, fill)
         except (Missing, Corrupt) as error:
-            raise _damaged(record, str(error)) from error
+            raise damaged(record, str(error)) from error
 
     def check(self, record: NamedObject) -> None:
         """Raises ObjectDamaged if a file is not as it was sealed. Trouble of the store is no damage; its own error is raised."""
@@ -308,7 +294,7 @@ class SparkShelf:
         try:
             check_data(folder.files, folder.context_id, record, "")
         except Damaged as damage:
-            raise _damaged(record, damage.why) from damage
+            raise damaged(record, damage.why) from damage
 
     def _fault(self, path: str, files: Sequence[FileEntry]) -> str | None:
         """What is wrong with the first file that is missing or has another size; None if all are right."""
@@ -340,7 +326,8 @@ class SparkShelf:
 
     def write_frame(self, frame: Any, path: str) -> SavedFrame:
         """Write a DataFrame durably below a path of the context's folder."""
-        self.by_spark(lambda: sources.write_rows(frame, self.needed_folder().url_to_write(path)))
+        frames.check_storable(self.spark, frame)
+        self.by_spark(lambda: write_rows(frame, self.needed_folder().url_to_write(path)))
         folder = self.needed_folder()
         sizes = folder.files.seal_tree(folder.path(path))
         return SavedFrame(
@@ -375,62 +362,3 @@ def kind_of(value: Any) -> Kind:
 def key_of(held: Held) -> str:
     """The key by which jobs get this version from the JVM."""
     return f"{held.name}/{held.version}"
-
-
-def origin_for(strategy: str, recipe: Recipe | None, source: Source | None, rebuilt: bool) -> Origin:
-    """What the manifest remembers of how an object was made. Raises ValueError for a recipe that cannot be kept."""
-    if strategy == "source":
-        return Origin(source=source, rebuilt=rebuilt)
-    if strategy != "recipe":
-        short = recipe is not None and len(Origin(recipe).text() or "") <= REMEMBERED_BESIDE
-        return Origin(recipe if short and strategy == "materialize" else None, rebuilt=rebuilt)
-    if recipe is None:
-        raise ValueError("strategy 'recipe' needs an object that a job of uploaded Python code makes")
-    size = len(Origin(recipe).text() or "")
-    if size > RECIPE_LIMIT:
-        raise ValueError(
-            f"strategy 'recipe' remembers the job's configuration, which may have {RECIPE_LIMIT} characters at most,"
-            f" not {size}; use 'materialize'"
-        )
-    return Origin(recipe, rebuilt=rebuilt)
-
-
-def _level(held: Held) -> pyspark.StorageLevel:
-    """Spark's storage level for the name that was asked for.
-
-    PySpark's levels are meant for RDDs of pickles, so the JVM serializes what it caches. Queries on a DataFrame would have to
-    deserialize all of it each time; a DataFrame gets the level without that.
-    """
-    level = getattr(pyspark.StorageLevel, held.options.storage_level)
-    if held.kind != Kind.DATAFRAME or not level.useMemory or level.useOffHeap:
-        return level
-    return pyspark.StorageLevel(level.useDisk, True, False, True, level.replication)
-
-
-def record_of(held: Held, **fields: Any) -> NamedObject:
-    """The manifest's record of a version, with these further fields."""
-    return NamedObject(
-        name=held.name,
-        kind=Kind(held.kind),
-        version=held.version,
-        strategy=held.strategy,
-        durability=held.options.durability,
-        storage_level=held.options.storage_level,
-        schema=held.schema,
-        origin=held.origin,
-        **fields,
-    )
-
-
-def _damaged(record: NamedObject, why: str) -> ObjectDamaged:
-    return ObjectDamaged(f"named object {record.name!r} (version {record.version}) is damaged: {why}")
-
-
-SAMPLE = 64_000_000
-"""Most bytes of a file that `sample_of` chooses."""
-
-
-def sample_of(files: Sequence[FileEntry]) -> FileEntry | None:
-    """The largest file of at most `SAMPLE` bytes, as a sample of all rows; None if there is none."""
-    fit = [entry for entry in files if 0 < entry.size <= SAMPLE and entry.name.endswith(".parquet")]
-    return max(fit, key=lambda entry: entry.size, default=None)

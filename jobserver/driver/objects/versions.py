@@ -28,6 +28,7 @@ class Versions:
     * `stored`: the record of each name's sealed version.
     * `prepared`: objects that a standby has restored ahead; used if their version is still the sealed one.
     * `discard` frees the cache of a version that nobody uses, and returns at once.
+    * `renew_source` makes a new version of a source whose files have changed. `Builds` sets it. Call it without `lock`.
     """
 
     def __init__(
@@ -37,6 +38,7 @@ class Versions:
         self.changed = threading.Condition(self.lock)
         self.build_locks = BuildLocks(self.changed)
         self.stored = stored
+        self.renew_source: Callable[[NamedObject], Held]
         self._discard = discard
         self._held: dict[str, Held] = {
             name: held

@@ -30,7 +30,7 @@ from jobserver.driver.code.uploads import Source
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import Held
 from jobserver.driver.objects.journal import ContextFolder
-from jobserver.driver.objects.shelf import SAMPLE
+from jobserver.driver.objects.records import SAMPLE
 from jobserver.driver.reuse.repeats import Repeats
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of

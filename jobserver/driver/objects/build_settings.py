@@ -1,0 +1,74 @@
+"""Preserves the session settings under which a job built a DataFrame.
+
+A named DataFrame that is not read from checkpoint files can be computed after its job has ended and the job's session has been
+reset. It therefore gets a session of its own with a copy of those settings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from jobserver.driver.spark.root import Spark
+
+Settings = Mapping[str, str | None]
+"""Differences from the context's settings. None: the job has unset the key."""
+
+_NO_EFFECT_ON_ROWS = ("spark.sql.limit.initialNumPartitions", "spark.sql.warehouse.dir")
+"""The driver itself sets these in the sessions of jobs."""
+_READ_DURING_QUERIES = (
+    "spark.sql.ansi.",
+    "spark.sql.execution.pandas.",
+    "spark.sql.execution.pythonUDF.",
+    "spark.sql.legacy.",
+    "spark.sql.mapKeyDedupPolicy",
+)
+"""Prefixes of settings that affect values, and that Spark takes from the session of the running query instead of the plan."""
+_ZONE = "spark.sql.session.timeZone"
+
+
+def changed_in(spark: Spark, java_session: Any) -> Settings:
+    """The settings in which a job's session differs from the context."""
+    own, context = _all(java_session), _all(spark.root._jsparkSession)
+    keys = (own.keys() | context.keys()).difference(_NO_EFFECT_ON_ROWS)
+    return {key: own.get(key) for key in keys if own.get(key) != context.get(key)}
+
+
+def for_source(spark: Spark, java_session: Any) -> Settings:
+    """The settings to store with a read of files. Those of catalogs and file systems are left out: they may be secrets.
+
+    The time zone and the parallelism, which determines the order of rows, are included because their defaults vary by machine.
+    """
+    changed = {
+        key: value
+        for key, value in changed_in(spark, java_session).items()
+        if key.startswith("spark.sql.") and not key.startswith("spark.sql.catalog.")
+    }
+    tasks = "spark.sql.files.minPartitionNum"
+    count = java_session.conf().get(tasks, None) or str(java_session.leafNodeDefaultParallelism())
+    return {**changed, _ZONE: java_session.conf().get(_ZONE), tasks: count}
+
+
+def session_with(spark: Spark, settings: Settings) -> Any:
+    """A Java session with these settings, which no job can change."""
+    if not settings:
+        return spark.root._jsparkSession
+    session = spark.new_session()
+    conf = session.sessionState().conf()
+    for key, value in settings.items():
+        if value is None:
+            conf.unsetConf(key)
+        else:
+            conf.setConfString(key, value)
+    return session
+
+
+def needs_own_computation(settings: Settings) -> bool:
+    """Whether the rows could differ if a query of a session with the context's settings computed them."""
+    return any(key.startswith(_READ_DURING_QUERIES) for key in settings)
+
+
+def _all(java_session: Any) -> dict[str, str]:
+    """Fetches all settings as one string, because a call for each would take milliseconds."""
+    pairs = (entry.partition(" -> ") for entry in java_session.conf().getAll().mkString("\0").split("\0"))
+    return {key: value for key, _, value in pairs}

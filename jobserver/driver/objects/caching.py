@@ -1,0 +1,47 @@
+"""Caches named DataFrames and RDDs at their storage levels."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from pyspark import StorageLevel
+
+from checkpoint.manifest import Kind
+from jobserver.driver.objects.aside_cache import fill_aside
+from jobserver.driver.objects.exchange import JavaRdd
+from jobserver.driver.objects.frames import computed_frame
+from jobserver.driver.objects.held import Held
+from jobserver.driver.spark.root import Spark
+
+
+def persist(spark: Spark, held: Held, level: str) -> None:
+    """Mark a DataFrame or an RDD for caching. Computes nothing."""
+    if isinstance(held.value, JavaRdd):
+        held.value.java.persist(spark.context._getJavaStorageLevel(_level(held, level)))
+    else:
+        computed_frame(held).persist(_level(held, level))
+
+
+def refill(spark: Spark, held: Held, busy: Callable[[], bool] | None) -> None:
+    """Cache a restored DataFrame without making queries wait for it."""
+    level = _level(held, held.options.storage_level)
+    note_rows(held, fill_aside(spark, computed_frame(held), level, busy))
+
+
+def note_rows(held: Held, rows: int) -> None:
+    """Put the number of rows into a version's record."""
+    if held.record is not None:
+        held.record = replace(held.record, rows=rows)
+
+
+def _level(held: Held, name: str) -> StorageLevel:
+    """Spark's storage level of that name.
+
+    PySpark's levels are meant for RDDs of pickles, so the JVM serializes what it caches. Queries on a DataFrame would have to
+    deserialize all of it each time; a DataFrame gets the level without that.
+    """
+    level = getattr(StorageLevel, name)
+    if held.kind != Kind.DATAFRAME or not level.useMemory or level.useOffHeap:
+        return level
+    return StorageLevel(level.useDisk, True, False, True, level.replication)

@@ -1,0 +1,57 @@
+"""Decides from a DataFrame's schema, given as Spark's JSON, whether it can be written as Parquet and cached. Pure."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+_NOT_CACHED = ("time(", "geometry", "geography")
+"""Prefixes of the types that Spark's cache rejects."""
+
+
+def check_storable(schema: str, *, case_sensitive: bool) -> None:
+    """Raises ValueError, with a message that starts with the remedy, for names or empty structs that Parquet cannot store."""
+    for path, kind in _types(json.loads(schema)):
+        if not isinstance(kind, dict) or kind["type"] != "struct":
+            continue
+        names = [field["name"] for field in kind["fields"]]
+        if not names:
+            remedy = f"Drop `{path}` or give it a field" if path else "Select at least one column"
+            raise ValueError(f"{remedy}: the DataFrame is stored as Parquet, which has no empty structs.")
+        keys = names if case_sensitive else [name.lower() for name in names]
+        counts = Counter(keys)
+        if same := [f"`{name}`" for name, key in zip(names, keys, strict=True) if counts[key] > 1]:
+            what = f"fields {', '.join(same)} of `{path}`" if path else f"columns {', '.join(same)}"
+            rule = "unique names" if case_sensitive else "names that differ in more than case"
+            raise ValueError(
+                f"Rename or drop the {what}: the DataFrame is stored as Parquet, which needs {rule}."
+            )
+
+
+def unsupported_type(column: str, type_name: str) -> ValueError:
+    """The error for a column whose type Spark cannot write as Parquet."""
+    return ValueError(
+        f"Cast the column `{column}` to another type, such as string, or drop it: the DataFrame is stored as Parquet,"
+        f" and this version of Spark cannot write the type {type_name}."
+    )
+
+
+def is_cacheable(schema: str) -> bool:
+    """Whether Spark's cache accepts the types of all columns."""
+    return not any(
+        isinstance(kind, str) and kind.startswith(_NOT_CACHED) for _, kind in _types(json.loads(schema))
+    )
+
+
+def _types(kind: Any, path: str = "") -> Iterator[tuple[str, Any]]:
+    """A type and all types nested in it, each with the dotted name of its field."""
+    yield path, kind
+    if not isinstance(kind, dict):
+        return
+    for field in kind.get("fields", ()):
+        yield from _types(field["type"], f"{path}.{field['name']}" if path else field["name"])
+    for key in ("elementType", "keyType", "valueType", "sqlType"):
+        if key in kind:
+            yield from _types(kind[key], path)

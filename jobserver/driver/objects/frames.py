@@ -1,0 +1,53 @@
+"""Checks the DataFrames that jobs want to store, and detaches those that stay unwritten from their job's session."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pyspark.sql import DataFrame
+from pyspark.sql.functions import lit
+
+from jobserver.driver.objects import columns
+from jobserver.driver.objects.build_settings import Settings, needs_own_computation, session_with
+from jobserver.driver.objects.held import Computation, Held
+from jobserver.driver.spark.root import Spark
+from jobserver.driver.spark.sessions import plan_of
+
+
+def check_storable(spark: Spark, frame: DataFrame) -> None:
+    """Raises ValueError, with a message that starts with the remedy, if the DataFrame cannot be stored as Parquet."""
+    schema = frame._jdf.schema()
+    sessions = (spark.root._jsparkSession, frame._jdf.sparkSession())
+    sensitive = all(session.sessionState().conf().caseSensitiveAnalysis() for session in sessions)
+    columns.check_storable(schema.json(), case_sensitive=sensitive)
+    parquet = spark.context._jvm.org.apache.spark.sql.execution.datasources.parquet.ParquetFileFormat()
+    if not parquet.supportDataType(schema):
+        field = next(field for field in schema.fields() if not parquet.supportDataType(field.dataType()))
+        raise columns.unsupported_type(field.name(), field.dataType().catalogString())
+
+
+def detach(spark: Spark, held: Held, settings: Settings) -> None:
+    """Replace the DataFrame that a job built by one that is computed under `settings` and outlives the job's session."""
+    java_frame = spark.java.rows_of(session_with(spark, settings), plan_of(held.value))
+    hold(spark, held, java_frame, settings)
+
+
+def hold(spark: Spark, held: Held, java_frame: Any, settings: Settings) -> None:
+    """Make a frame of a session with `settings` the value of a version.
+
+    The plan gets a filter that is always true and contains the version. Spark finds cached rows by their plan, so no version
+    gets or frees the cache of another. Spark also refuses to write through a filter, so the files of a source stay unchanged.
+    """
+    own = DataFrame(java_frame, spark.root).where(lit(held.version) == lit(held.version))
+    held.computation = Computation(own, needs_own_computation(settings))
+    held.value = DataFrame(spark.java.rows_of(spark.root._jsparkSession, plan_of(own)), spark.root)
+
+
+def computed_frame(held: Held) -> DataFrame:
+    """The DataFrame through which a version is cached or written."""
+    return held.value if held.computation is None else held.computation.frame
+
+
+def is_eager(held: Held) -> bool:
+    """Whether a version must be cached before anyone reads it, whatever its options say. See `Computation`."""
+    return held.computation is not None and held.computation.eager and columns.is_cacheable(held.schema or "")

@@ -1,0 +1,50 @@
+"""Converts between versions in memory and their records in the manifest. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from checkpoint.manifest import FileEntry, Kind, NamedObject
+from jobserver.driver.objects.held import Held
+from jobserver.driver.objects.options import ObjectOptions
+from sparkjobserver.api import ObjectDamaged
+
+
+def held_of(record: NamedObject) -> Held:
+    """A sealed version without its value."""
+    options = ObjectOptions(record.storage_level or "NONE", False, record.durability, record.strategy)
+    return Held(
+        record.name, record.kind.value, record.version, None, options, record,
+        strategy=record.strategy, origin=record.origin, schema=record.schema,
+    )  # fmt: skip
+
+
+def record_of(held: Held, **fields: Any) -> NamedObject:
+    """The manifest's record of a version, with these further fields."""
+    return NamedObject(
+        name=held.name,
+        kind=Kind(held.kind),
+        version=held.version,
+        strategy=held.strategy,
+        durability=held.options.durability,
+        storage_level=held.options.storage_level,
+        schema=held.schema,
+        origin=held.origin,
+        **fields,
+    )
+
+
+def damaged(record: NamedObject, why: str) -> ObjectDamaged:
+    """The error for a version whose data cannot be read."""
+    return ObjectDamaged(f"named object {record.name!r} (version {record.version}) is damaged: {why}")
+
+
+SAMPLE = 64_000_000
+"""Most bytes of a file that `sample_of` chooses."""
+
+
+def sample_of(files: Sequence[FileEntry]) -> FileEntry | None:
+    """The largest file of at most `SAMPLE` bytes, as a sample of all rows; None if there is none."""
+    fit = [entry for entry in files if 0 < entry.size <= SAMPLE and entry.name.endswith(".parquet")]
+    return max(fit, key=lambda entry: entry.size, default=None)

@@ -1,0 +1,75 @@
+"""Writes a DataFrame as Parquet files and reads it back with the same schema, rows and order, whatever the session settings.
+
+The DataFrame that is read back cannot be written to (`java_source/StoredRows.java`).
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import Any
+
+from pyspark.sql import DataFrame
+
+from jobserver.driver.jvm import java_classes
+
+ROW_GROUP = 32 * 2**20
+"""Bytes of a Parquet row group. A task that writes or reads a row group has all of it in memory: with Parquet's default of
+128 MB, a heap of 1 GB runs out when several tasks fill caches after a failover."""
+
+_OPTIONS = {
+    "parquet.block.size": str(ROW_GROUP),
+    "maxRecordsPerFile": "0",
+    "spark.sql.variant.inferShreddingSchema": "false",
+}
+_LOSSLESS_TIMES = {
+    "spark.sql.parquet.outputTimestampType": ("TIMESTAMP_MICROS", "INT96"),
+    "spark.sql.parquet.datetimeRebaseModeInWrite": ("CORRECTED",),
+    "spark.sql.parquet.int96RebaseModeInWrite": ("CORRECTED",),
+}
+"""The values under which every date and timestamp is written exactly. These settings have no write option."""
+
+_loading = threading.Lock()
+_loaded: list[Any] = []
+
+
+def write_rows(frame: DataFrame, url: str) -> None:
+    """Compute the rows under the settings of the frame's session, and replace the files at `url`. Raises what Spark raises."""
+    _with_lossless_times(frame._jdf).write().mode("overwrite").options(_OPTIONS).parquet(url)
+
+
+def _with_lossless_times(java_frame: Any) -> Any:
+    """The frame itself, or its plan in a copy of its session: other threads of the job may be using the session."""
+    types = java_frame.schema().json()
+    if '"date"' not in types and '"timestamp' not in types:
+        return java_frame
+    session = java_frame.sparkSession()
+    settings = session.conf()
+    if all(settings.get(key).upper() in values for key, values in _LOSSLESS_TIMES.items()):
+        return java_frame
+    copy = session.cloneSession()
+    for key, values in _LOSSLESS_TIMES.items():
+        copy.conf().set(key, values[0])
+    return java_frame.ofRows(copy, java_frame.queryExecution().analyzed())
+
+
+def read_rows(root: Any, schema: Any, url: str) -> DataFrame:
+    """The DataFrame of the folder or file at `url`, in the driver's root session. `schema` is a Java object."""
+    empty = root._jsparkSession.emptyDataFrame()
+    return DataFrame(empty.ofRows(root._jsparkSession, _java(root).relation(url, schema)), root)
+
+
+def loader_for_saved_plans(root: Any, checkpoint_url: str | None) -> Any:
+    """The parent class loader for SavedPlans, with which restored plans read a context's checkpoint as `read_rows` does."""
+    java = _java(root)
+    if checkpoint_url is not None:
+        java.setCheckpoint(checkpoint_url)
+    return java.getClass().getClassLoader()
+
+
+def _java(root: Any) -> Any:
+    with _loading:
+        if not _loaded:
+            context, session = root.sparkContext, root._jsparkSession
+            compiled = java_classes.compiled(context, "StoredRows", session.sharedState().jarClassLoader())
+            _loaded.append(java_classes.new(context, compiled, session))
+        return _loaded[0]
