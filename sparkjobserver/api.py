@@ -62,8 +62,7 @@ class NamedObjects(ABC):
 
         `strategy`: "materialize" writes the data. "recipe" remembers this job and runs it again when the object is needed
         after the loss of the driver; the new object may differ. "source" remembers which files were read and reads them
-        again. "none" keeps nothing. "auto" means "source" if the object is just a read of files that all machines share, else
-        "materialize".
+        again, as a new version if they have changed. "none" keeps nothing. "auto" means "materialize".
         """
 
     @abstractmethod

@@ -18,7 +18,8 @@ SETTINGS = {
 }
 
 def rows(frame):
-    casts = [f"unix_micros({name})" if kind == "timestamp" else f"string({name})" for name, kind in frame.dtypes]
+    numbers = {"timestamp": "unix_micros", "date": "unix_date"}  # as text, these would depend on the reader's settings
+    casts = [f"{numbers.get(kind, 'string')}({name})" for name, kind in frame.dtypes]
     return [list(row) for row in frame.selectExpr(*casts).collect()]
 
 def make(spark, env, config):
@@ -74,7 +75,7 @@ def test_named_rows_stay_as_built_and_cannot_be_written(live: Live, context: str
         Path(path).write_text("2026-07-01 12:00:00,1/2/2026\n")
     built = live.value(code, "naming:make", context, paths)
     names = {"names": list(built)}
-    assert built["naming_source"] == [[1782874800_000000, "2026-01-02"]]
+    assert built["naming_source"] == [[1782874800_000000, 20455]]
     assert live.value(code, "naming:write", context, names) == []
     assert live.value(code, "naming:read", context, names) == built
 
