@@ -22,6 +22,7 @@ from jobserver.daemon.timeline import TimelineWriter
 from jobserver.model import BinaryRef, ContextRecord
 from jobserver.model.errors import JobServerError
 from jobserver.model.ids import new_id
+from jobserver.model.sessions import Dialect
 from jobserver.owner.answers import Answers
 from jobserver.owner.fail_points import Reach, nowhere
 from jobserver.owner.parts import KeeperParts, KeeperTimes, Run, TakeoverParts, new_token
@@ -194,12 +195,14 @@ def _service(
     jobs = _jobs(settings, ports, owners, contexts, binaries)
     watch = JobWatch(store, files, owners)
     sessions = Sessions(store, files, contexts, jobs, most=settings.api.max_sessions, new_id=ports.new_id)
+    endpoints = Endpoints(store, owners, jobs, ports.connect, patience=settings.ha.takeover_timeout)
+    sessions.on_end(Dialect.JDBC, endpoints.close_jdbc)
     return Service(
         jobs=jobs,
         watch=watch,
         contexts=contexts,
         objects=Objects(store, owners, patience=settings.contexts.sync_timeout),
-        endpoints=Endpoints(store, owners, jobs, ports.connect, patience=settings.ha.takeover_timeout),
+        endpoints=endpoints,
         binaries=binaries,
         data=DataFiles(files, store.now),
         scorecards=Scorecards(files),

@@ -12,8 +12,17 @@ from typing import Any
 
 from ha.clock import now, seconds_left
 from jobserver.model import ContextRecord, DriverRecord, ErrorInfo, JobRecord
-from jobserver.model.errors import BadRequest, NotFound, OwnerUnavailable, StoreUnavailable, Superseded
+from jobserver.model.errors import (
+    BadRequest,
+    NotFound,
+    OwnerUnavailable,
+    StoreUnavailable,
+    Superseded,
+    TimedOut,
+)
+from jobserver.model.operations import JDBC
 from jobserver.model.protocol import Message, Refused, Request
+from jobserver.model.sessions import Session
 from jobserver.peers.questions import ListObjects, Until
 from jobserver.service.jobs import LOOK_AGAIN, Jobs
 from jobserver.service.owners import Owners
@@ -137,6 +146,24 @@ class Endpoints:
             await way.request(Request.END_OPERATION, job_id=job.id, error=told)
             job = await self._jobs.follow(job, Until.ENDED, now() + WATCH)
         return job
+
+    async def close_jdbc(self, session: Session) -> None:
+        """Lets the context's driver release what an ended JDBC connection holds. Raises TimedOut, OwnerUnavailable.
+
+        A sleeping context is not woken. The client does not wait through a failover: the leader repeats a cleanup that fails.
+        """
+        context = await self._store.context(session.context_id)
+        if context is None or context.state.final or context.driver is None:
+            return
+        try:
+            with contextlib.suppress(
+                BadRequest, NotFound
+            ):  # a driver of an earlier release; an ended context
+                async with asyncio.timeout(CONNECT_TIMEOUT):
+                    way = await self.reach(context.id, JDBC)
+                    await way.ask(do="close", session=session.id)
+        except TimeoutError as error:
+            raise TimedOut(f"the driver of context {context.name} does not answer") from error
 
     async def close(self) -> None:
         """Ends all ways."""

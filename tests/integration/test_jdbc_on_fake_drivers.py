@@ -28,6 +28,9 @@ CANCELED, FAILED, PENDING, TIMED_OUT = 3, 5, 7, 8
 class Answering(FakeDriver):
     """Answers ROWS, but not to the first attempt of a text with `slowly`. A `set` is the connection's next state."""
 
+    def _on_endpoint(self, message, writer):
+        return {"secret": self.record.driver_id, "answer": None}
+
     def _on_run(self, message, writer):
         answer, operation = super()._on_run(message, writer), operation_of(message["config"])
         self.state, head = operation.details["state"], {"schema": SCHEMA}

@@ -119,6 +119,7 @@ def test_a_session_that_something_may_still_use_is_not_given_back(jvm):
 def test_a_driver_that_has_waited_gives_its_first_jobs_sessions_that_stay(monkeypatch):
     """Who takes none of those that were there before gets one."""
     monkeypatch.setattr(session_pool, "java_classes", MagicMock())
+    monkeypatch.setattr(session_pool, "session_upkeep", MagicMock())
     pool = SessionPool(MagicMock(), 2)
     assert pool.take().reusable is None
     pool.prepare()
@@ -130,6 +131,7 @@ def test_a_driver_that_has_waited_gives_its_first_jobs_sessions_that_stay(monkey
 def test_more_jobs_at_once_than_sessions_are_ready_get_such_that_stay_too(monkeypatch):
     """Else each of 64 clients would wait for a new session nearly every time, and for the slow first query in it."""
     monkeypatch.setattr(session_pool, "java_classes", MagicMock())
+    monkeypatch.setattr(session_pool, "session_upkeep", MagicMock())
     pool = SessionPool(MagicMock(), 1)
     end = time.monotonic() + 10.0
     while pool._ready.empty():

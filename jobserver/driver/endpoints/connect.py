@@ -9,6 +9,7 @@ from typing import Any
 import pyspark
 
 from jobserver.driver.endpoints.names import Names
+from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import MAJOR, Spark
 from jobserver.model.operations import Operation
 from jobserver.model.sql_effects import Effect
@@ -47,6 +48,7 @@ class ConnectEndpoint:
         jvm, context = spark.context._jvm, spark.java.scala_context
         for key, value in {**SERVER_SETTINGS, "spark.connect.authenticate.token": secret}.items():
             context.conf().set(key, value)
+        self._spark = spark
         self._names = names
         self._none = jvm.scala.Option.empty()
         self._key = getattr(jvm, f"{_PACKAGE}.ExecuteKey")
@@ -70,6 +72,11 @@ class ConnectEndpoint:
             case other:
                 raise ValueError(f"this driver cannot {other} a session of Spark Connect")
 
+    def refresh(self, session: str) -> None:
+        """See `forwarded.Listening`."""
+        for holder in self._clients.get(session, _Client()).holders:
+            session_upkeep.refresh(self._spark, holder.session())
+
     def is_running(self, operation: Operation) -> bool:
         """See `forwarded.Listening`. A query counts only while its client waits; a write is left to end."""
         client, operation_id = self._clients.get(operation.session, _Client()), operation.details["id"]
@@ -92,10 +99,12 @@ class ConnectEndpoint:
         for key, value in {**SESSION_SETTINGS, "spark.scheduler.pool": pool}.items():
             holder.session().conf().set(key, value)
         self._names.attach(holder.session(), session)
+        self.refresh(session)
 
     def _close(self, session: str) -> None:
         for holder in self._clients.pop(session, _Client()).holders:
             self._service.sessionManager().closeSession(holder.key(), False)
+            session_upkeep.release(self._spark, holder.session(), frames=True)
 
     def _cancel(self, session: str, operation_id: str) -> None:
         for holder in self._clients.get(session, _Client()).holders:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from jobserver.driver.endpoints.connect import ConnectEndpoint
-from jobserver.driver.endpoints.forwarded import Forwarded, Listening
+from jobserver.driver.endpoints.forwarded import Endpoint, Forwarded, Listening
 from jobserver.driver.endpoints.jdbc import JdbcEndpoint
 from jobserver.driver.endpoints.names import Names
 from jobserver.driver.jobs.orders import RunOrder
@@ -59,8 +59,14 @@ class Endpoints:
         self.secret = secrets.token_hex(32)
         self.forwarded = Forwarded()
 
-    def listening(self, name: str) -> Listening:
-        """The endpoint of that name, which has a port. Raises EndpointRefused."""
+    def listening(self, name: str) -> Endpoint:
+        """The endpoint of that name. Raises EndpointRefused."""
+        return self._jdbc() if name == JDBC else self._with_port(name)
+
+    def _jdbc(self) -> JdbcEndpoint:
+        return self._once(JDBC, lambda: JdbcEndpoint(self._spark, self.names()))
+
+    def _with_port(self, name: str) -> Listening:
         if name not in LISTENING:
             raise EndpointRefused(f"this driver has no endpoint {name}")
         try:
@@ -77,9 +83,12 @@ class Endpoints:
         operation, names = operation_of(order.config), self.names()
         with names.used_by(attempt, operation.session):
             if order.main_class == JDBC:
-                yield from self._once(JDBC, lambda: JdbcEndpoint(self._spark, names)).run(attempt, operation)
+                yield from self._jdbc().run(attempt, operation)
             else:
-                self.forwarded.run(self.listening(order.main_class), attempt, operation)
+                endpoint = self._with_port(order.main_class)
+                endpoint.refresh(operation.session)
+                self.forwarded.run(endpoint, attempt, operation)
+                endpoint.refresh(operation.session)  # requests for a schema come without a job
                 yield "null"
         if operation.details.get("effect") == Effect.WRITE:
             names.save_tables()

@@ -24,13 +24,22 @@ ABANDONED = 30.0
 """Seconds for which the job waits for a server while its operation does not run in Spark."""
 
 
-class Listening(Protocol):
-    """An endpoint with a port on loopback. Any thread may call it."""
+class Endpoint(Protocol):
+    """What servers use directly. Any thread may call it."""
 
-    port: int
+    @property
+    def port(self) -> int:
+        """Its port on loopback. Raises ValueError if it has none."""
 
     def answer(self, question: dict[str, Any]) -> Any:
         """Answer a server's `Way.ask`."""
+
+
+class Listening(Endpoint, Protocol):
+    """An endpoint to whose port servers forward operations."""
+
+    def refresh(self, session: str) -> None:
+        """Let the session see all writes up to now."""
 
     def is_running(self, operation: Operation) -> bool:
         """Whether Spark works on the operation, or its client still reads the rows."""

@@ -6,18 +6,20 @@ brings the state of its connection, so the sessions here are only a cache.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import threading
-from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Any
 
 from jobserver.driver.endpoints.jdbc_listings import listing
 from jobserver.driver.endpoints.jdbc_session import SPARK_ERRORS, JdbcSession, message_of
+from jobserver.driver.endpoints.kept_sessions import KeptSessions
 from jobserver.driver.endpoints.names import Names
 from jobserver.driver.job_process.loading import MESSAGE_LIMIT, error_info
 from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.jvm import java_classes
+from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt, set_entered
 from jobserver.model import ErrorInfo
@@ -40,17 +42,30 @@ class JdbcEndpoint:
         self._rows = java_classes.compiled(spark.context, "JdbcRows")
         self._catalog = java_classes.compiled(spark.context, "JdbcCatalog", names.class_loader)
         self._user = spark.context._jvm.org.apache.spark.sql.catalyst.CurrentUserContext.CURRENT_USER()
-        self._lock = threading.Lock()
-        self._sessions: OrderedDict[str, JdbcSession] = OrderedDict()
+        self._sessions: KeptSessions[JdbcSession] = KeptSessions(
+            KEPT_SESSIONS, lambda session: session_upkeep.release(spark, session.java)
+        )
+
+    @property
+    def port(self) -> int:
+        """See `forwarded.Endpoint`."""
+        raise ValueError("the JDBC endpoint has no port")
+
+    def answer(self, question: dict[str, Any]) -> None:
+        """See `forwarded.Endpoint`."""
+        if question["do"] != "close":
+            raise ValueError(f"this driver cannot {question['do']} a JDBC connection")
+        self._sessions.drop(question["session"])
 
     def run(self, attempt: RunningAttempt, operation: Operation) -> Iterator[str]:
         """The pieces of the operation's result. Raises JobFailed."""
         try:
-            session = self._session(attempt, operation)
-            self._user.set(operation.details["user"])
-            yield from (self._listing if "patterns" in operation.details else self._statement)(
-                session, operation
-            )
+            with contextlib.ExitStack() as uses:
+                session = self._session(attempt, operation, uses)
+                self._user.set(operation.details["user"])
+                yield from (self._listing if "patterns" in operation.details else self._statement)(
+                    session, operation
+                )
             yield LAST_LINE
         except SPARK_ERRORS as error:
             info = error_info(error)
@@ -81,29 +96,25 @@ class JdbcEndpoint:
         if state["version"] == operation.details["state"]["version"]:
             return {}
         if len(json.dumps(state)) > LARGEST_STATE:
-            with self._lock:
-                self._sessions.pop(operation.session, None)
+            self._sessions.drop(operation.session)
             text = f"The views and settings of this connection would take over {LARGEST_STATE} characters: drop some first"
             raise JobFailed(ErrorInfo(text, "jobserver.StateTooLarge"))
         return {"state": state}
 
-    def _session(self, attempt: RunningAttempt, operation: Operation) -> JdbcSession:
-        """The connection's session, for which the calling thread is prepared."""
+    def _session(
+        self, attempt: RunningAttempt, operation: Operation, uses: contextlib.ExitStack
+    ) -> JdbcSession:
+        """The connection's session, for which the calling thread is prepared. It is not released before `uses` is closed."""
         state = operation.details["state"]
-        with self._lock:
-            if session := self._sessions.get(operation.session):
-                self._sessions.move_to_end(operation.session)
+        session = uses.enter_context(self._sessions.using(operation.session))
         if session is not None and session.state["version"] >= state["version"]:
             self._enter(attempt, session)
             return session
-        session = self._new_session(operation.session)
+        session = uses.enter_context(self._sessions.using_new(self._new_session(operation.session)))
         self._enter(attempt, session)
         lost = session.restore(state)
         if not attempt.killing:  # a kill makes steps fail that the next statement can do
-            with self._lock:
-                self._sessions[operation.session] = session
-                if len(self._sessions) > KEPT_SESSIONS:
-                    self._sessions.popitem(last=False)
+            self._sessions.keep(operation.session, session)
         if lost:
             text = f"The statement did not run, because the connection lacks what could not be set up: {'; '.join(lost)}"
             raise JobFailed(ErrorInfo(text, "jobserver.StateLost"))
@@ -122,3 +133,4 @@ class JdbcEndpoint:
     def _enter(self, attempt: RunningAttempt, session: JdbcSession) -> None:
         prepare_thread(self._spark, attempt, threading.get_ident(), session.java, None)
         set_entered(attempt)
+        session_upkeep.refresh(self._spark, session.java)

@@ -42,11 +42,11 @@ def _schemas(catalog: Any, patterns: Patterns) -> Iterator[Row]:
         yield {"TABLE_SCHEM": schema, "TABLE_CATALOG": ""}
 
 
-def _tables(catalog: Any, patterns: Patterns) -> Iterator[Row]:
+def _tables(catalog: Any, patterns: Patterns, *, with_columns: bool = False) -> Iterator[Row]:
     temporary = [""] if matches("", patterns["schema"]) else []
     for schema in temporary + _matching(catalog.schemas(), patterns["schema"]):
         for name in _matching(catalog.names(schema), patterns["name"]):
-            if table := json.loads(catalog.table(schema, name)):
+            if table := json.loads(catalog.table(schema, name, with_columns)):
                 kind, comment, columns = table
                 kind = "VIEW" if kind == "VIEW" else "TABLE"
                 if not patterns["types"] or kind in patterns["types"]:
@@ -60,7 +60,7 @@ def _table_names(catalog: Any, patterns: Patterns) -> Iterator[Row]:
 
 
 def _columns(catalog: Any, patterns: Patterns) -> Iterator[Row]:
-    for table in _tables(catalog, patterns):
+    for table in _tables(catalog, patterns, with_columns=True):
         for position, column in enumerate(table["columns"], 1):
             if matches(column["name"], patterns["column"]):
                 kind, (outer, bracket, inner) = column_type(column["type"]), column["type"].partition("<")

@@ -11,6 +11,8 @@ import org.apache.spark.sql.catalyst.expressions.GenericInternalRow;
 import org.apache.spark.sql.catalyst.expressions.Literal;
 import org.apache.spark.sql.catalyst.expressions.UnsafeProjection;
 import org.apache.spark.sql.catalyst.expressions.UnsafeRow;
+import org.apache.spark.sql.connector.catalog.CatalogExtension;
+import org.apache.spark.sql.connector.catalog.Identifier;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.*;
 import scala.Option;
@@ -101,17 +103,36 @@ public final class JdbcCatalog {
         return NamedTables.json(list(this.catalog.externalCatalog().listTables(schema)));
     }
 
-    /** Its type, its comment and its columns; null if it is gone. */
-    public String table(String schema, String name) {
+    /** Its type, its comment and, if wanted, its columns; null if it is gone. */
+    public String table(String schema, String name, boolean withColumns) {
         TableIdentifier which = new TableIdentifier(name, Option.apply(schema.isEmpty() ? null : schema));
         try {
             CatalogTable table = this.catalog.getTempViewOrPermanentTableMetadata(which);
-            return NamedTables.json(new Object[] {table.tableType().name(), orNull(table.comment()), described(table.schema())});
+            List columns = withColumns ? described(this.schemaOf(table)) : null;
+            return NamedTables.json(new Object[] {table.tableType().name(), orNull(table.comment()), columns});
         } catch (Exception error) {
             if (error instanceof org.apache.spark.sql.catalyst.analysis.NoSuchTableException) {
                 return "null";
             }
             throw new IllegalStateException(error.getMessage(), error);
+        }
+    }
+
+    /** Formats such as Delta keep the schema with the data, where only their replacement of the session catalog finds it. */
+    private StructType schemaOf(CatalogTable table) {
+        Object current = this.state.catalogManager().catalog("spark_catalog");
+        if (!(current instanceof CatalogExtension) || table.tableType().equals(CatalogTableType.VIEW())) {
+            return table.schema();
+        }
+        try {
+            // Janino cannot call a static method of an interface
+            Object[] parts = {new String[] {table.database()}, table.identifier().table()};
+            Identifier name = (Identifier) Identifier.class.getMethod("of", new Class[] {String[].class, String.class}).invoke(null, parts);
+            return ((CatalogExtension) current).loadTable(name).schema();
+        } catch (Exception error) {
+            // one table whose files are gone must not fail the listing of all others
+            org.slf4j.LoggerFactory.getLogger("jobserver.JdbcCatalog").warn("cannot load " + table.identifier(), error);
+            return table.schema();
         }
     }
 

@@ -153,6 +153,14 @@ public final class JobPlaces {
         public void enter(String jobs, String description, String pool) throws Exception {
             this.setProperties(jobs, description, pool);
             SparkSession.setActiveSession(this.session());
+            SessionRelease.noteOwners(this.places.root.sharedState());
+        }
+
+        /** A statement of a Livy session begins. */
+        public synchronized void refresh() throws Exception {
+            for (Object made : this.sessions) {
+                SessionRefresh.refresh((SparkSession) made);
+            }
         }
 
         /** The session of the process's next job. One that no job has changed serves again. */
@@ -224,6 +232,9 @@ public final class JobPlaces {
         public synchronized void give(String key, Object data) {
             this.lasting = true;
             this.cached.remove(data);
+            if (data instanceof Dataset) {
+                SessionRelease.keepUsable((Dataset) data);
+            }
             this.places.share(key, data);
         }
 
@@ -235,8 +246,8 @@ public final class JobPlaces {
             this.cached.add(data);
         }
 
-        /** Frees what one job leaves behind: streams, caches, listeners that call Python. Whether its session serves again: not if
-         * it has changed, or if the job may have left what cannot be found. */
+        /** Frees what one job leaves behind: streams, caches, catalogs, listeners that call Python. Whether its session serves
+         * again: not if it has changed, or if the job may have left what cannot be found. */
         public synchronized boolean leave(boolean found) throws Exception {
             for (Iterator i = this.sessions.iterator(); i.hasNext();) {
                 SparkSession made = (SparkSession) i.next();
@@ -244,7 +255,6 @@ public final class JobPlaces {
                     made.listenerManager().clear();
                 }
             }
-            this.sessions.clear();
             this.stopStreams();
             for (Iterator i = this.cached.iterator(); i.hasNext();) {
                 Object data = i.next();
@@ -257,12 +267,21 @@ public final class JobPlaces {
             this.cached.clear();
             this.removeListeners();
             this.updates.take();
+            boolean joined = this.state == null && this.session != null;
             boolean again = found && this.state != null && this.state.left(this.shown()).equals("");
             this.views.clear();
             if (this.state != null && !again) {
                 this.session = null;
+                this.state = null;
             }
-            return again || this.state == null;
+            for (Iterator i = this.sessions.iterator(); i.hasNext();) {
+                SparkSession made = (SparkSession) i.next();
+                if (made != this.session) {
+                    i.remove();
+                    SessionRelease.release(made, false);
+                }
+            }
+            return again || joined;
         }
 
         /** Removes a view that `show` has made, because there is no such named object any more. */

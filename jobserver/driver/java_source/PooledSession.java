@@ -4,35 +4,42 @@
  */
 package jobserver;
 
+import java.lang.reflect.Field;
 import java.lang.reflect.Method;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import org.apache.spark.SparkContext;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.catalyst.FunctionIdentifier;
 import org.apache.spark.sql.catalyst.catalog.SessionCatalog;
 import org.apache.spark.sql.internal.SessionState;
 
 public final class PooledSession {
-    private final Object session;
+    private final SparkSession session;
     private final SessionState state;
     private final SparkContext context;
     private final Method activate;
     private final Map settings;
     private final String database;
-    private final String catalog;
+    private final List position;
+    private final Map injected;
     private final int listeners;
     private final int functions;
 
     /** Remembers the state of a new session. */
-    public PooledSession(Object session, Object state, Object context) {
-        this.session = session;
+    public PooledSession(Object session, Object state, Object context) throws Exception {
+        this.session = (SparkSession) session;
         this.state = (SessionState) state;
         this.context = (SparkContext) context;
         this.activate = setActiveSession(session);
+        this.state.analyzer(); // extensions such as Delta change settings when the analyzer is built
         this.settings = new HashMap(this.state.conf().settings());
         this.database = this.state.catalog().getCurrentDatabase();
-        this.catalog = this.state.catalogManager().currentCatalog().name();
+        this.position = this.position();
+        this.injected = this.temporaryFunctions();
         this.listeners = this.state.listenerManager().listListeners().length;
         this.functions = this.countFunctions();
     }
@@ -43,6 +50,7 @@ public final class PooledSession {
         this.context.setJobGroup(group, description, true);
         this.context.setLocalProperty("spark.scheduler.pool", pool);
         this.activate.invoke(null, new Object[] {this.session});
+        SessionRelease.noteOwners(this.session.sharedState());
     }
 
     /** Finds the method by its name, because Spark 3 has the class of sessions in another package. */
@@ -63,27 +71,25 @@ public final class PooledSession {
         return found.isDefined() ? found.get() : null;
     }
 
-    /** Drops the views of these names, and says what else the job has changed; empty if nothing. */
-    public String left(List views) {
+    /** Drops the views of these names, and says what else the job has changed. If nothing, the session is ready for the next. */
+    public String left(List views) throws Exception {
         SessionCatalog names = this.state.catalog();
         for (int i = 0; i < views.size(); i++) {
             names.dropTempView((String) views.get(i));
         }
-        names.invalidateAllCachedTables(); // a session remembers a table's files, and would miss what other jobs write
         if (!names.listLocalTempViews("*").isEmpty()) {
             return "temporary views";
         }
         if (!this.settings.equals(this.state.conf().settings())) {
             return "settings";
         }
-        if (!names.listTemporaryFunctions().isEmpty()) {
+        if (!this.injected.equals(this.temporaryFunctions())) {
             return "temporary functions";
         }
         if (this.countFunctions() != this.functions) {
             return "copies of the catalog's functions"; // other jobs may replace or drop these
         }
-        if (!this.database.equals(names.getCurrentDatabase())
-                || !this.catalog.equals(this.state.catalogManager().currentCatalog().name())) {
+        if (!this.database.equals(names.getCurrentDatabase()) || !this.position.equals(this.position())) {
             return "another database";
         }
         if (this.hasVariables()) {
@@ -96,7 +102,30 @@ public final class PooledSession {
                 || !this.state.experimentalMethods().extraOptimizations().isEmpty()) {
             return "rules of its own";
         }
+        SessionRelease.recycle(this.session);
         return "";
+    }
+
+    /** What USE and SET PATH have set. Asking for the current catalog would load it with the settings of the calling thread. */
+    private List position() throws Exception {
+        List position = new ArrayList();
+        for (Field field : this.state.catalogManager().getClass().getDeclaredFields()) {
+            if (field.getType() == scala.Option.class) {
+                field.setAccessible(true);
+                position.add(field.get(this.state.catalogManager()));
+            }
+        }
+        return position;
+    }
+
+    /** Their descriptions by name. Spark counts the functions that extensions inject as temporary. */
+    private Map temporaryFunctions() {
+        Map functions = new HashMap();
+        for (Object one : SessionParts.list(this.state.catalog().listTemporaryFunctions())) {
+            FunctionIdentifier name = (FunctionIdentifier) one;
+            functions.put(name, this.state.functionRegistry().lookupFunction(name));
+        }
+        return functions;
     }
 
     private int countFunctions() {

@@ -17,12 +17,13 @@ from pathlib import Path
 
 from jobserver.driver.jvm.yielding import Optimizer
 
-START_LIMIT = 120.0
-"""Seconds that the JVM has to open its Py4J gateway."""
+ORPHAN_LIMIT = 120.0
+"""Seconds that a starting JVM is waited for once the server has died. A living server enforces `driver.start_timeout`."""
 
 HEAP_FULL = 52
 """The exit code with which Spark ends a JVM that is out of memory (its SparkExitCode.OOM)."""
 
+_PARENT = os.getppid()
 _POLL = 0.005
 """Seconds between two looks whether the gateway is open."""
 _LOOK = 0.05
@@ -46,7 +47,7 @@ class Jvm:
 
     def gateway(self) -> tuple[int, str]:
         """Wait until the Py4J gateway is open, and return its port and secret. Raises JvmFailed."""
-        limit = time.monotonic() + START_LIMIT
+        limit = time.monotonic() + ORPHAN_LIMIT
         look = 0.0
         while not self.info_file.exists():
             if time.monotonic() >= look:
@@ -54,8 +55,10 @@ class Jvm:
                 look = time.monotonic() + _LOOK
             if self.process.poll() is not None:
                 raise JvmFailed(f"the JVM ended with {self.process.returncode}: {_end_of(self.log)}")
-            if time.monotonic() > limit:
-                raise JvmFailed(f"the JVM opened no gateway within {START_LIMIT:g} s: {_end_of(self.log)}")
+            if os.getppid() == _PARENT:
+                limit = time.monotonic() + ORPHAN_LIMIT
+            elif time.monotonic() > limit:
+                raise JvmFailed(f"the JVM opened no gateway within {ORPHAN_LIMIT:g} s: {_end_of(self.log)}")
             time.sleep(_POLL)
         data = self.info_file.read_bytes()  # SparkSubmit moves it here when it is complete
         self.info_file.unlink()

@@ -2,7 +2,7 @@
 
 A new session takes some milliseconds to make, and its first query takes half as long again as later ones. After a job, the
 pool's own thread looks for anything the job has left: settings, views, functions, variables and so on
-(`java_source/PooledSession.java`). A session that has changed is not used again.
+(`java_source/PooledSession.java`). A session that has changed is released (`session_upkeep.py`) and not used again.
 
 A starting driver has no time to compile that Java class. So sessions made before the first job has ended serve one job only,
 unless the driver waits for a context and `prepare` is called.
@@ -22,6 +22,7 @@ from py4j.protocol import Py4JError
 
 from jobserver.driver.job_process.partitions import MOST_AT_ONCE
 from jobserver.driver.jvm import java_classes
+from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import Spark
 
 log = logging.getLogger(__name__)
@@ -49,6 +50,7 @@ class _Returned:
 
     session: PooledSession
     views: tuple[str, ...]
+    again: bool
 
 
 class _Prepare:
@@ -59,6 +61,7 @@ class SessionPool:
     """Keeps `size` sessions ready. Thread-safe."""
 
     def __init__(self, spark: Spark, size: int) -> None:
+        session_upkeep.install(spark)
         self._spark = spark
         self._size = size
         self._ready: SimpleQueue[PooledSession] = SimpleQueue()
@@ -78,9 +81,9 @@ class SessionPool:
         self._work.put(None)
         return session
 
-    def give_back(self, session: PooledSession, views: Iterable[str]) -> None:
-        """Give a session back after its job has ended. Returns at once."""
-        self._work.put(_Returned(session, tuple(views)))
+    def give_back(self, session: PooledSession, views: Iterable[str] = (), *, again: bool = True) -> None:
+        """Give a session back after its job has ended. `again`: it may serve another job. Returns at once."""
+        self._work.put(_Returned(session, tuple(views), again))
 
     def prepare(self) -> None:
         """Make the ready sessions ones that serve many jobs and have planned a query already. Returns at once."""
@@ -106,22 +109,27 @@ class SessionPool:
         for _ in range(self._ready.qsize()):
             stays = self._made_to_stay()
             with suppress(Empty):  # taken meanwhile
-                self._ready.get_nowait()
+                session_upkeep.release(self._spark, self._ready.get_nowait().java)
             self._ready.put(stays)
 
     def _look_at(self, returned: _Returned) -> None:
         self._reuse = True
+        if self._is_recycled(returned):
+            self._ready.put(returned.session)
+        else:
+            session_upkeep.release(self._spark, returned.session.java)
+
+    def _is_recycled(self, returned: _Returned) -> bool:
         reusable = returned.session.reusable
-        if reusable is None or self._ready.qsize() >= MOST:
-            return
+        if reusable is None or not returned.again or self._ready.qsize() >= MOST:
+            return False
         views = self._spark.java.array_list()
         for view in returned.views:
             views.add(view)
         left = reusable.left(views)
         if left:
             log.debug("a job left %s in its session: it is not used again", left)
-        else:
-            self._ready.put(returned.session)
+        return not left
 
     def _made(self) -> PooledSession:
         session = self._spark.new_session()

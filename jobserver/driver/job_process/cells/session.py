@@ -68,6 +68,7 @@ class Session:
         self, control: Channel, spark: SparkObjects, frames: NamedFrames, driver: Driver, opening: Message
     ) -> None:
         self._control = control
+        self._place = spark.place
         self._pid = os.getpid()
         self._limit: int = opening["result_limit"]
         self._running = False
@@ -85,6 +86,7 @@ class Session:
 
     def restore(self, saved: Saved, parts: dict[str, bytes]) -> None:
         """Bring back what can be, and tell the log of all that cannot."""
+        self._place.refresh()
         steps = self._surroundings.steps
         lost = self._losses.untold = [
             *saved.lost,
@@ -133,6 +135,7 @@ class Session:
 
     def _answer(self, order: Message) -> str:
         self._losses.check_any()
+        self._place.refresh()
         if order["language"] == Language.SCALA:
             return self._scala.run(order["code"])
         if order["language"] == Language.SQL:

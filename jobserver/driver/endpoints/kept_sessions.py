@@ -1,0 +1,70 @@
+"""The most recently used sessions, each of which is released once it is neither kept nor in use."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterator
+from typing import Generic, TypeVar
+
+S = TypeVar("S")
+
+
+class KeptSessions(Generic[S]):
+    """Keeps at most `limit` sessions by key, and calls `release` exactly once for each session. Thread-safe."""
+
+    def __init__(self, limit: int, release: Callable[[S], None]) -> None:
+        self._limit = limit
+        self._release = release
+        self._lock = threading.Lock()
+        self._kept: OrderedDict[str, S] = OrderedDict()
+        self._references: Counter[S] = Counter()
+
+    @contextlib.contextmanager
+    def using(self, key: str) -> Iterator[S | None]:
+        """Yields the session that is kept under the key, if any. It is not released within the block."""
+        with self._lock:
+            if (session := self._kept.get(key)) is not None:
+                self._kept.move_to_end(key)
+                self._references[session] += 1
+        try:
+            yield session
+        finally:
+            self._unreference(session)
+
+    @contextlib.contextmanager
+    def using_new(self, session: S) -> Iterator[S]:
+        """Yields a new session. It is released after the block, unless `keep` was called."""
+        with self._lock:
+            self._references[session] += 1
+        try:
+            yield session
+        finally:
+            self._unreference(session)
+
+    def keep(self, key: str, session: S) -> None:
+        """Keep a session that is in use. It replaces the key's earlier one, or the least recently used."""
+        with self._lock:
+            replaced = self._kept.pop(key, None)
+            self._kept[key] = session
+            self._references[session] += 1
+            if len(self._kept) > self._limit:
+                _, replaced = self._kept.popitem(last=False)
+        self._unreference(replaced)
+
+    def drop(self, key: str) -> None:
+        """Stop keeping the key's session, if there is one."""
+        with self._lock:
+            session = self._kept.pop(key, None)
+        self._unreference(session)
+
+    def _unreference(self, session: S | None) -> None:
+        if session is None:
+            return
+        with self._lock:
+            self._references[session] -= 1
+            if self._references[session]:
+                return
+            del self._references[session]
+        self._release(session)

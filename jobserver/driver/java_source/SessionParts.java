@@ -1,0 +1,128 @@
+/*
+ * Reads the parts of a Spark session that have no public accessor, for SessionRelease.java and SessionRefresh.java. Iceberg is
+ * optional, so its classes are reached by name. Compiled by Janino: no lambdas, no generics.
+ */
+package jobserver;
+
+import java.lang.reflect.Field;
+import java.lang.reflect.Method;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.IdentityHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.connector.catalog.CatalogPlugin;
+import org.apache.spark.sql.connector.catalog.Identifier;
+import org.apache.spark.sql.internal.SessionState;
+import scala.Option;
+import scala.collection.JavaConverters;
+
+public final class SessionParts {
+    /** Spark's own map of the catalogs that a session has loaded, by name. Lock the catalog manager to use it. */
+    public static Map catalogMap(SessionState state) throws Exception {
+        return JavaConverters.mutableMapAsJavaMap(
+                (scala.collection.mutable.Map) get(state.catalogManager(), "catalogs"));
+    }
+
+    /** A copy of that map. */
+    public static Map catalogs(SessionState state) throws Exception {
+        synchronized (state.catalogManager()) {
+            return new HashMap(catalogMap(state));
+        }
+    }
+
+    /** The tables of V2 catalogs that a plan reads, writes or describes: lists of the catalog and the identifier. */
+    public static Set catalogTables(LogicalPlan plan) {
+        Set tables = new HashSet();
+        Map visited = new IdentityHashMap();
+        List pending = new ArrayList();
+        pending.add(plan);
+        while (!pending.isEmpty()) {
+            LogicalPlan node = (LogicalPlan) pending.remove(pending.size() - 1);
+            if (visited.put(node, node) != null) {
+                continue;
+            }
+            pending.addAll(list(node.children()));
+            pending.addAll(list(node.subqueries()));
+            Object[] table = new Object[2];
+            for (int i = 0; i < node.productArity(); i++) {
+                Object part = node.productElement(i);
+                part = part instanceof Option ? orNull(part) : part;
+                if (part instanceof LogicalPlan) { // the target of a write is not a child
+                    pending.add(part);
+                } else if (part instanceof CatalogPlugin) {
+                    table[0] = part;
+                } else if (part instanceof Identifier) {
+                    table[1] = part;
+                }
+            }
+            if (table[0] != null && table[1] != null) {
+                tables.add(Arrays.asList(table));
+            }
+        }
+        return tables;
+    }
+
+    /** Iceberg's own catalog behind a Spark catalog; null if it is not one of Iceberg. */
+    public static Object iceberg(Object catalog) throws Exception {
+        for (Class type = catalog.getClass(); type != null; type = type.getSuperclass()) {
+            if (type.getName().equals("org.apache.iceberg.spark.BaseCatalog")) {
+                return call(catalog, "icebergCatalog", new Object[0]);
+            }
+        }
+        return null;
+    }
+
+    /** Whether an object is the wrapper in which Iceberg caches the tables of a catalog. */
+    public static boolean isIcebergCache(Object iceberg) {
+        return iceberg != null && iceberg.getClass().getName().equals("org.apache.iceberg.CachingCatalog");
+    }
+
+    public static Field field(Object target, String name) throws NoSuchFieldException {
+        for (Class type = target.getClass(); type != null; type = type.getSuperclass()) {
+            for (Field field : type.getDeclaredFields()) {
+                // Scala prefixes a private field with its class if another class uses it
+                if (field.getName().equals(name) || field.getName().endsWith("$$" + name)) {
+                    field.setAccessible(true);
+                    return field;
+                }
+            }
+        }
+        throw new NoSuchFieldException(target.getClass().getName() + "." + name);
+    }
+
+    public static Object get(Object target, String name) throws Exception {
+        return field(target, name).get(target);
+    }
+
+    /** Calls the public method that accepts these arguments. Their classes differ between Spark 3.5 and 4. */
+    public static Object call(Object target, String name, Object[] arguments) throws Exception {
+        for (Method method : target.getClass().getMethods()) {
+            if (method.getName().equals(name) && accepts(method.getParameterTypes(), arguments)) {
+                method.setAccessible(true);
+                return method.invoke(target, arguments);
+            }
+        }
+        throw new NoSuchMethodException(target.getClass().getName() + "." + name);
+    }
+
+    private static boolean accepts(Class[] types, Object[] arguments) {
+        boolean accepts = types.length == arguments.length;
+        for (int i = 0; accepts && i < types.length; i++) {
+            accepts = types[i].isPrimitive() || types[i].isInstance(arguments[i]);
+        }
+        return accepts;
+    }
+
+    public static Object orNull(Object option) {
+        return ((Option) option).isDefined() ? ((Option) option).get() : null;
+    }
+
+    public static List list(Object sequence) {
+        return JavaConverters.seqAsJavaList((scala.collection.Seq) sequence);
+    }
+}
