@@ -11,7 +11,7 @@ import org.apache.spark.sql.Row;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.types.StructField;
 
-/** Runs SQL statements as a JVM job or over JDBC, and returns outcomes as statements.py does. Janino compiles it: no generics. */
+/** Runs SQL as a JVM job or over JDBC, with outcomes as in statements.py. Janino compiles it: no generics. */
 public class Statements {
     public Object runJob(SparkSession spark, Map config) throws Exception {
         return inSession(spark, (String) config.get("statements"));
