@@ -38,7 +38,7 @@ def main() -> None:
 
 
 def compile_java(java: Path) -> None:
-    """Compiles the driver's classes for JVM jobs with Janino, in the driver's order. Raises LocalPartFailed."""
+    """Compiles the driver's catalog and JVM job classes with Janino, in the driver's order. Raises LocalPartFailed."""
     (py4j,) = spark_jars().glob("py4j-*.jar")
     gateway = JavaGateway.launch_gateway(
         jarpath=str(py4j),

@@ -9,7 +9,7 @@ import pytest
 from jobserver.driver.spark import root as spark
 from jobserver.driver.spark import session_pool
 from jobserver.driver.spark.session_pool import PooledSession, SessionPool
-from jobserver.driver.spark.sessions import JobSession, NamesInSql, SharedSession, plan_of
+from jobserver.driver.spark.sessions import JobSession, plan_of
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import AttemptRef
 
@@ -98,7 +98,7 @@ def test_theplan_of_a_shared_frame_is_asked_for_once():
 
 def test_a_session_is_the_jobs_no_more_at_once_and_given_back_when_that_is_called_for(jvm):
     pool = Pool()
-    session = JobSession(jvm, attempt(), pool, NamesInSql())
+    session = JobSession(jvm, attempt(), pool)
     assert session._jsparkSession == "java session"
     give_back = session.leave(again=True)
     assert pool.returned == []
@@ -110,7 +110,7 @@ def test_a_session_is_the_jobs_no_more_at_once_and_given_back_when_that_is_calle
 
 def test_a_session_that_something_may_still_use_is_not_given_back(jvm):
     pool = Pool()
-    session = JobSession(jvm, attempt(), pool, NamesInSql())
+    session = JobSession(jvm, attempt(), pool)
     assert session._jsparkSession == "java session"
     session.leave(again=False)()
     assert pool.returned == []
@@ -142,25 +142,8 @@ def test_more_jobs_at_once_than_sessions_are_ready_get_such_that_stay_too(monkey
     assert all(pool.take().reusable is not None for _ in range(20))
 
 
-def test_a_shared_session_is_no_jobs_own_and_forgets_a_named_object_that_is_gone(jvm):
-    shared, names, pool = SharedSession("shared session"), NamesInSql(), Pool()
-    names.find = lambda word: ("v1", SimpleNamespace()) if word == "events" else None
-    first, second = (JobSession(jvm, attempt(job), pool, names, shared=shared) for job in ("j1", "j2"))
-    dropped = []
-    for session in (first, second):
-        session._adopted = lambda _frame: SimpleNamespace(createOrReplaceTempView=lambda _name: None)
-        session.__dict__["catalog"] = SimpleNamespace(dropTempView=dropped.append)
-    first.mirror({"events", "people"})
-    second.mirror({"events"})
-    names.find = lambda _word: None
-    first.leave(again=True)()
-    second.mirror({"events", "people"})
-    assert dropped == ["events"]
-    names.find = lambda word: ("v2", SimpleNamespace())
-    first.mirror({"events"})
-    shared.view_is_a_jobs("`Events`")  # the next job finds it, though the object of that name is gone again
-    names.find = lambda _word: None
-    first.mirror({"events"})
-    assert dropped == ["events"]
-    assert (first._java_session, second._java_session) == ("shared session", "shared session")
-    assert pool.returned == []
+def test_a_shared_session_is_not_given_to_the_pool(jvm):
+    pool = Pool()
+    session = JobSession(jvm, attempt(), pool, "shared session")
+    session.leave(again=True)()
+    assert (session._java_session, pool.returned) == ("shared session", [])

@@ -52,8 +52,6 @@ class Job:
             AddedFiles(lambda: str(folder)),
             lambda attempt: None,
             lambda source: f"/code/{source.name}",
-            lambda attempt, words: {word: f"key of {word}" for word in words if word == "sales"},
-            lambda name: None,
             lambda attempt, name: f"file:/streams/{name}",
             lambda attempt: "scala api",
         )
@@ -285,9 +283,8 @@ def test_a_file_of_another_content_is_refused_before_it_is_added(begin):
         driver.ask("adding", paths={"x.txt": "/two/x.txt"})
 
 
-def test_what_sql_texts_streams_and_pickles_need_is_answered(begin):
+def test_what_streams_and_pickles_need_is_answered(begin):
     job = begin()
-    assert job.driver.ask("frames", words=["from", "sales"]) == {"frames": {"sales": "key of sales"}}
     assert job.env.streaming_checkpoint("copy") == "file:/streams/copy"
     assert job.driver.ask("code", source=["0123456789abcdef", "Zip", ""]) == {"folder": "/code/c0123456789ab"}
 

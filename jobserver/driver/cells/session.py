@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from checkpoint.errors import CheckpointError
-from jobserver.driver.cells.catalog import Catalog
+from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.cells.store import StateStore
 from jobserver.driver.job_process.cells.saved import NAME, saved_of
 from jobserver.driver.job_process.channel import Ended, Message

@@ -13,7 +13,7 @@ from functools import partial
 from py4j.protocol import Py4JError
 
 from checkpoint.errors import CheckpointError
-from jobserver.driver.cells.catalog import KEY, Catalog
+from jobserver.driver.catalog.saved import KEY, Catalog
 from jobserver.driver.cells.session import CLOSED, LOOK, Session, Shared
 from jobserver.driver.cells.store import StateStore
 from jobserver.driver.config import DriverConfig
@@ -85,13 +85,13 @@ class Sessions:
         except (CheckpointError, JobFailed, Py4JError) as error:
             log.warning("the catalog cannot be restored now: %s", error)
 
-    def saving_catalog(self, job: RunnableJob, order: RunOrder) -> RunnableJob:
-        """The job, which also saves the catalog if it may change one: else a table would come back without its new partitions."""
-        if not self.catalog.store.saved.items or (order.sql and effect_of(order.sql.text) is Effect.QUERY):
-            return job
-        return SavingJob(job, self._save_catalog)
+    def saving_catalog(self, job: RunnableJob, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
+        """The job, which also saves the catalog if it may have changed it."""
+        return SavingJob(job, partial(self._save_catalog, attempt, order))
 
-    def _save_catalog(self) -> None:
+    def _save_catalog(self, attempt: RunningAttempt, order: RunOrder) -> None:
+        if not attempt.uses_catalog or (order.sql and effect_of(order.sql.text) is Effect.QUERY):
+            return
         try:
             self.catalog.save(again=False)  # a job that has changed nothing needs no store
         except CheckpointError as error:
@@ -104,7 +104,7 @@ class Sessions:
         return [name for session in list(self._sessions.values()) for name in session.unsaved()]
 
     def saved_catalog(self) -> set[str]:
-        """Save the catalog if cells have used it. Returns the names in it that the next driver will have."""
+        """Save the catalog if jobs have used it. Returns the names in it that the next driver will have."""
         try:
             self.catalog.save()
         except CheckpointError:
@@ -152,7 +152,6 @@ class Sessions:
         return {
             "paths": self._paths,
             "result_limit": self._config.result_limit,
-            "warehouse": self.catalog.warehouse,
         }
 
     def _cancel(self, attempt: RunningAttempt) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pyspark
 
-from jobserver.driver.endpoints.names import Names
+from jobserver.driver.catalog.names import Names
 from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import MAJOR, Spark
 from jobserver.model.operations import Operation

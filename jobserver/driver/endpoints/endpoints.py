@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from jobserver.driver.catalog.names import Names
 from jobserver.driver.endpoints.connect import ConnectEndpoint
 from jobserver.driver.endpoints.forwarded import Endpoint, Forwarded, Listening
 from jobserver.driver.endpoints.jdbc import JdbcEndpoint
-from jobserver.driver.endpoints.names import Names
 from jobserver.driver.jobs.orders import RunOrder
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.threads.jobthreads import RunningAttempt
@@ -49,11 +49,11 @@ class OperationJob:
 
 
 class Endpoints:
-    """Thread-safe. `new_names` is called once, for the first client or JVM job."""
+    """Thread-safe."""
 
-    def __init__(self, spark: Spark, new_names: Callable[[], Names]) -> None:
+    def __init__(self, spark: Spark, names: Names) -> None:
         self._spark = spark
-        self._new_names = new_names
+        self._names = names
         self._starting = threading.RLock()
         self._started: dict[str, Any] = {}
         self.secret = secrets.token_hex(32)
@@ -70,7 +70,7 @@ class Endpoints:
         if name not in LISTENING:
             raise EndpointRefused(f"this driver has no endpoint {name}")
         try:
-            return self._once(name, lambda: LISTENING[name](self._spark, self.secret, self.names()))
+            return self._once(name, lambda: LISTENING[name](self._spark, self.secret, self._names))
         except Exception as error:  # Spark's failures have no common class
             log.exception("endpoint %s could not start", name)
             raise EndpointRefused(str(error)) from error
@@ -80,7 +80,7 @@ class Endpoints:
         return OperationJob(self._pieces(attempt, order))
 
     def _pieces(self, attempt: RunningAttempt, order: RunOrder) -> Iterator[str]:
-        operation, names = operation_of(order.config), self.names()
+        operation, names = operation_of(order.config), self._names
         with names.used_by(attempt, operation.session):
             if order.main_class == JDBC:
                 yield from self._jdbc().run(attempt, operation)
@@ -92,10 +92,6 @@ class Endpoints:
                 yield "null"
         if operation.details.get("effect") == Effect.WRITE:
             names.save_tables()
-
-    def names(self) -> Names:
-        """The named DataFrames as Spark's catalog sees them."""
-        return self._once("names", self._new_names)
 
     def _once(self, name: str, start: Callable[[], T]) -> T:
         if name not in self._started:

@@ -12,10 +12,10 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
+from jobserver.driver.catalog.names import Names
 from jobserver.driver.endpoints.jdbc_listings import listing
 from jobserver.driver.endpoints.jdbc_session import SPARK_ERRORS, JdbcSession, message_of
 from jobserver.driver.endpoints.kept_sessions import KeptSessions
-from jobserver.driver.endpoints.names import Names
 from jobserver.driver.job_process.loading import MESSAGE_LIMIT, error_info
 from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.jvm import java_classes

@@ -66,7 +66,7 @@ public final class Definitions {
     public synchronized String write(String kind, String name, long limit) throws Exception {
         List parts = (List) this.known.get(pair(kind, name));
         URI location = location(parts.get(0));
-        if (parts.get(0) == null || location != null && ("" + location.getPath()).startsWith(this.folder + "/")) {
+        if (location != null && ("" + location.getPath()).startsWith(this.folder + "/")) {
             return "{\"why\": \"it lies in the folder of the driver\", \"reads\": []}";
         }
         return this.writer().write(parts, limit);
@@ -181,35 +181,34 @@ public final class Definitions {
 
     private Map ofContext() throws Exception {
         Map found = new LinkedHashMap();
-        if (this.plans.state.conf().getConfString("spark.sql.catalogImplementation").equals("in-memory")) {
+        boolean inMemory = this.plans.state.conf().getConfString("spark.sql.catalogImplementation").equals("in-memory");
+        if (inMemory || new java.io.File(this.folder, "metastore_db").exists()) { // a metastore elsewhere outlives the driver
             synchronized (this.catalog()) {
-                this.addCatalog(found, true);
-            }
-        } else if (new java.io.File(this.folder, "metastore_db").exists()) { // a metastore elsewhere outlives the driver
-            synchronized (this.catalog()) {
-                this.addCatalog(found, false);
+                this.addCatalog(found);
             }
         }
         this.addEntries("global view", found);
         return found;
     }
 
-    /** `whole`: false for the names alone, by which users are told what is lost. */
-    private void addCatalog(Map found, boolean whole) throws Exception {
+    private void addCatalog(Map found) throws Exception {
         ExternalCatalog catalog = this.catalog();
         for (Iterator d = SavedPlans.list(catalog.listDatabases()).iterator(); d.hasNext();) {
             String database = (String) d.next();
             if (!database.equals("default")) {
-                found.put(pair("database", database), pair(whole ? catalog.getDatabase(database) : null, null));
+                found.put(pair("database", database), pair(catalog.getDatabase(database), null));
             }
             for (Iterator i = SavedPlans.list(catalog.listTables(database)).iterator(); i.hasNext();) {
                 String name = (String) i.next();
-                Object partitions = whole ? SavedPlans.call(catalog.listPartitions(database, name, Option.empty()), "toList") : null;
-                found.put(pair("table", database + "." + name), pair(whole ? catalog.getTable(database, name) : null, partitions));
+                CatalogTable table = catalog.getTable(database, name);
+                Object partitions = table.tableType().name().equals("VIEW")
+                    ? (Object) scala.collection.immutable.Nil$.MODULE$
+                    : SavedPlans.call(catalog.listPartitions(database, name, Option.empty()), "toList");
+                found.put(pair("table", database + "." + name), pair(table, partitions));
             }
             for (Iterator i = SavedPlans.list(catalog.listFunctions(database, "*")).iterator(); i.hasNext();) {
                 String name = (String) i.next();
-                Object function = whole ? catalog.getFunction(database, name) : null;
+                Object function = catalog.getFunction(database, name);
                 found.put(pair("permanent function", database + "." + name), pair(function, database));
             }
         }

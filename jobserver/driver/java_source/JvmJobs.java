@@ -19,14 +19,11 @@ import java.util.function.Consumer;
 import java.util.function.Function;
 import org.apache.spark.SparkContext;
 import org.apache.spark.sql.SparkSession;
-import org.apache.spark.sql.internal.SessionState;
-import org.apache.spark.sql.internal.SharedState;
 
 public final class JvmJobs {
     private final SparkSession root;
     private final SparkContext context;
     private final ClassLoader shared;
-    private final NamedTables tables;
     private final Consumer artifacts;
     private final File folder;
     private final Map scopes = new HashMap();
@@ -35,17 +32,12 @@ public final class JvmJobs {
     private Object api;
 
     /** `artifacts`: FixedArtifacts; null on Spark 3.5. `folder`: for the files of scopes. */
-    public JvmJobs(Object root, Object tables, Object artifacts, String folder) {
+    public JvmJobs(Object root, Object artifacts, String folder) {
         this.root = (SparkSession) root;
         this.context = this.root.sparkContext();
         this.shared = this.root.sharedState().jarClassLoader();
-        this.tables = (NamedTables) tables;
         this.artifacts = (Consumer) artifacts;
         this.folder = new File(folder);
-        SharedState state = this.root.sharedState();
-        ScopedSerializers.setField(
-                state, "globalTempViewManager", this.tables.globalsForJobs(state.globalTempViewManager()));
-        ScopedSerializers.setField(state, "externalCatalog", this.tables.tablesForJobs(state.externalCatalog()));
         ScopeHooks.install(this.context, this.shared);
     }
 
@@ -133,11 +125,6 @@ public final class JvmJobs {
         ScopeHooks.JOB_THREAD.remove();
         this.context.setLocalProperties(new Properties());
         SparkSession.clearActiveSession();
-    }
-
-    /** Lets JVM jobs read named DataFrames as tables in a session that may be older than this object. May be repeated. */
-    public void showTables(SparkSession session) throws Exception {
-        this.tables.attachForJobs(((SessionState) session.sessionState()).catalog());
     }
 
     private JarScope newScope(List jars, boolean withApi, boolean compiles) throws IOException {

@@ -1,89 +1,106 @@
 /*
- * Lays the named DataFrames over the catalog of a client's session, as `global_temp.NAME` and as a view `default.NAME` of that.
- * Nothing is written to the catalog below, which other sessions or a metastore share. The driver is asked whenever Spark looks
- * for a name (endpoints/names.py), so nothing here can be outdated. Compiled by the compiler that comes with Spark, which knows
- * no lambdas and no generics.
+ * Makes each named DataFrame a view `default.NAME`, and `global_temp.NAME`, in the catalog of every session. Nothing is written
+ * to the catalog below, which a metastore may share. The driver is asked once in each analysis that looks for a name
+ * (catalog/names.py), so nothing here can be outdated.
+ *
+ * Spark's views are either permanent and have a text, or temporary and may have a plan. So the text of `default.NAME` reads a
+ * hidden temporary view, and an analyzer rule replaces that by its plan: Spark allows no permanent view over a temporary one.
+ *
+ * Compiled by Janino: no lambdas, no generics. Drivers of earlier releases compile this file after an upgrade of the package.
+ * They use the constructor, `attach`, `changed`, `question` and `answer`.
  */
 package jobserver;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.lang.ref.WeakReference;
 import java.lang.reflect.Constructor;
-import java.lang.reflect.Field;
 import java.util.*;
 import java.util.concurrent.*;
+import org.apache.spark.SparkContext;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.SparkSessionExtensions;
+import org.apache.spark.sql.catalyst.QueryPlanningTracker;
 import org.apache.spark.sql.catalyst.TableIdentifier;
+import org.apache.spark.sql.catalyst.analysis.UnresolvedRelation;
 import org.apache.spark.sql.catalyst.catalog.*;
 import org.apache.spark.sql.catalyst.expressions.Literal;
-import org.apache.spark.sql.catalyst.plans.logical.Filter;
-import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.*;
+import org.apache.spark.sql.catalyst.rules.Rule;
+import org.apache.spark.sql.catalyst.trees.TreeNode;
 import org.apache.spark.sql.catalyst.util.StringUtils;
+import org.apache.spark.sql.connector.catalog.CatalogManager;
+import org.apache.spark.sql.connector.catalog.Identifier;
+import org.apache.spark.sql.connector.catalog.TableCatalog;
+import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.DataType;
 import org.apache.spark.sql.types.StructType;
+import org.apache.xbean.asm9.ClassWriter;
+import org.apache.xbean.asm9.MethodVisitor;
+import org.apache.xbean.asm9.Opcodes;
+import scala.Function0;
 import scala.Option;
 import scala.collection.JavaConverters;
 import scala.collection.immutable.Seq;
 
 public final class NamedTables {
-    static final String SCHEMA = "default";
-    static final String JOB_KEY = "job ";
+    static final String CATALOG = "spark_catalog", SCHEMA = "default";
+    /** Precedes the name of a hidden global view. */
+    static final String HIDDEN = "named:";
     static final ObjectMapper JSON = new ObjectMapper();
     /** Places among the parameters of CatalogTable's constructor, whose number differs between releases. */
     static final int PROPERTIES = 11, VIEW_TEXT = 13;
 
     final String global;
+    /** By name: whether the catalog below has a table of a named DataFrame's name. A metastore is too slow to ask each time. */
+    final Map taken = new ConcurrentHashMap();
+    /** By name: the plan that a named DataFrame had when a job created a global view of the same name. */
+    final Map covered = new ConcurrentHashMap();
+    /** Null before `install`. */
+    SparkContext context;
     private final BlockingQueue questions = new LinkedBlockingQueue();
     private final Map waiting = new ConcurrentHashMap();
     private final Map attached = new ConcurrentHashMap();
-    private final ThreadLocal analyzed = new ThreadLocal();
+    private final ThreadLocal analysis = new ThreadLocal();
+    private final ThreadLocal announced = new ThreadLocal();
 
     /** `global`: the name of the schema of global views. */
     public NamedTables(String global) {
         this.global = global;
     }
 
-    /** Shows the names to a session with this catalog. `key` stands for the session in questions. */
-    public synchronized void attach(Object session, SessionCatalog catalog, String key) throws Exception {
-        if (catalog.externalCatalog() instanceof Tables && ((Tables) catalog.externalCatalog()).key != null) {
-            return;
-        }
+    /** Shows the names to all sessions that have these extensions. Call it before the first query. */
+    public void install(SparkContext context, SparkSessionExtensions extensions) {
+        this.context = context;
+        final NamedTables names = this;
+        extensions.injectResolutionRule(new scala.runtime.AbstractFunction1() {
+            public Object apply(Object session) {
+                SessionState state = (SessionState) ((SparkSession) session).sessionState();
+                return new ResolveNamed(names.lookupOf(state.catalog()), state);
+            }
+        });
+    }
+
+    /** Makes a session a client's: its global views become named DataFrames. `key` stands for the session in questions. */
+    public synchronized void attach(Object session, SessionCatalog catalog, String key) {
         for (Iterator all = this.attached.values().iterator(); all.hasNext();) {
             if (((WeakReference) all.next()).get() == null) {
                 all.remove();
             }
         }
-        Globals globals = new Globals(this, key, session, catalog.globalTempViewManager());
-        replace(catalog, "externalCatalog", new Tables(this, key, catalog.externalCatalog()));
-        replace(catalog, "globalTempViewManager", globals);
+        this.lookupOf(catalog).key = key;
+        Globals globals = (Globals) catalog.globalTempViewManager();
+        globals.session = session;
         this.attached.put(key, new WeakReference(globals));
     }
 
-    /**
-     * Shows the names to the threads of JVM jobs that use this session. Their job group stands for the session in questions.
-     * Global views that they create stay ordinary ones.
-     */
-    public synchronized void attachForJobs(SessionCatalog catalog) throws Exception {
-        replace(catalog, "externalCatalog", this.tablesForJobs(catalog.externalCatalog()));
-        replace(catalog, "globalTempViewManager", this.globalsForJobs(catalog.globalTempViewManager()));
-    }
-
-    /** The two parts of that, for the state that all later sessions share. Other threads see what is below. */
-    public ExternalCatalog tablesForJobs(ExternalCatalog below) {
-        return below instanceof Tables ? below : new Tables(this, null, below);
-    }
-
-    public GlobalTempViewManager globalsForJobs(GlobalTempViewManager below) {
-        return below instanceof Globals ? below : new Globals(this, null, null, below);
-    }
-
-    /** The global views of a session if it has made or dropped some; else null. */
+    /** The global views of a client's session if it has made or dropped some; else null. */
     public Globals changed(String key) {
         WeakReference known = (WeakReference) this.attached.get(key);
         Globals globals = known == null ? null : (Globals) known.get();
         return globals == null || globals.changes.isEmpty() ? null : globals;
     }
 
-    /** Waits for a question: JSON of its id, the session's key, what is asked, and of which name. */
+    /** Waits for a question: JSON of its id, who asks, what is asked, and of which name. */
     public String question() throws InterruptedException {
         return (String) this.questions.take();
     }
@@ -93,37 +110,31 @@ public final class NamedTables {
         answer.complete(new Object[] {value, error});
     }
 
-    Object ask(String key, String what, String name) {
-        if (key != null) {
-            return this.askDriver(key, what, name);
+    /** Wraps the parts of a session's catalog, once. Those that do not exist yet stay lazy: they may start a metastore. */
+    Lookup lookupOf(SessionCatalog catalog) {
+        synchronized (catalog) {
+            Object views = catalog.tempViews();
+            if (LocalViews.TYPE.isInstance(views)) {
+                return (Lookup) read(views, "lookup");
+            }
+            Lookup lookup = new Lookup(this, catalog);
+            write(catalog, "tempViews", LocalViews.copy(catalog.tempViews(), lookup));
+            for (String part : new String[] {"externalCatalog", "globalTempViewManager"}) {
+                if (read(catalog, part) == null) {
+                    write(catalog, part + "Builder", new LazyPart(lookup, (Function0) read(catalog, part + "Builder")));
+                } else {
+                    write(catalog, part, lookup.wrapped(read(catalog, part)));
+                }
+            }
+            return lookup;
         }
-        org.apache.spark.SparkContext context = org.apache.spark.SparkContext.getOrCreate();
-        if (context.getLocalProperty("jobserver.scope") == null) {
-            return what.equals("names") ? "[]" : null;
-        }
-        String job = JOB_KEY + context.getLocalProperty("jobserver.job");
-        if (!what.equals("plan")) {
-            return this.askDriver(job, what, name);
-        }
-        // one analysis reads one version of a name, and the next analysis the newest
-        Object analysis = org.apache.spark.sql.catalyst.analysis.AnalysisContext.get().relationCache();
-        Object[] last = (Object[]) this.analyzed.get();
-        if (last == null || ((WeakReference) last[0]).get() != analysis || !last[2].equals(job)) {
-            last = new Object[] {new WeakReference(analysis), new HashMap(), job};
-            this.analyzed.set(last);
-        }
-        Map plans = (Map) last[1];
-        if (plans.get(name) == null) {
-            plans.put(name, this.askDriver(job, what, name));
-        }
-        return plans.get(name);
     }
 
-    private Object askDriver(String key, String what, String name) {
-        String id = UUID.randomUUID().toString();
+    Object ask(String asker, String what, String name) {
+        String id = Long.toHexString(ThreadLocalRandom.current().nextLong());
         CompletableFuture answer = new CompletableFuture();
         this.waiting.put(id, answer);
-        this.questions.add(json(new String[] {id, key, what, name}));
+        this.questions.add(json(new String[] {id, asker, what, name}));
         Object[] told;
         try {
             told = (Object[]) answer.get();
@@ -137,12 +148,25 @@ public final class NamedTables {
         return told[0];
     }
 
-    /** The given names, and those of all named DataFrames that match the pattern. */
-    Seq withNamed(scala.collection.Seq others, String key, String pattern) {
-        Set all = new TreeSet((Collection) JavaConverters.seqAsJavaList(others));
-        String[] named = (String[]) JSON.convertValue(parsed((String) this.ask(key, "names", "")), String[].class);
-        all.addAll(JavaConverters.seqAsJavaList(StringUtils.filterPattern(seq(Arrays.asList(named)), pattern)));
-        return seq(all);
+    /** The responses that the calling thread has got in its current analysis, so that this reads one version of a name. */
+    Map responses() {
+        Option tracker = QueryPlanningTracker.get();
+        Object[] last = (Object[]) this.analysis.get();
+        if (tracker.isEmpty()) {
+            return new HashMap();
+        }
+        if (last == null || ((WeakReference) last[0]).get() != tracker.get()) {
+            last = new Object[] {new WeakReference(tracker.get()), new HashMap()};
+            this.analysis.set(last);
+        }
+        return (Map) last[1];
+    }
+
+    /** Whether the calling thread has not yet announced that this job uses the catalog below. */
+    boolean isUnannounced(String asker) {
+        boolean first = !asker.equals(this.announced.get());
+        this.announced.set(asker);
+        return first;
     }
 
     /** `properties`: keys and values in turns. */
@@ -175,29 +199,290 @@ public final class NamedTables {
         return JSON.valueToTree(value).toString();
     }
 
-    private static Object parsed(String text) {
+    static String[] strings(String json) {
         try {
-            return JSON.readTree(text);
+            return (String[]) JSON.readValue(json, String[].class);
         } catch (java.io.IOException error) {
             throw new IllegalStateException(error);
         }
     }
 
-    private static void replace(SessionCatalog catalog, String name, Object value) throws Exception {
-        Field field = SessionCatalog.class.getDeclaredField(name);
-        field.setAccessible(true);
-        field.set(catalog, value);
+    static Object read(Object target, String name) {
+        try {
+            return org.apache.commons.lang3.reflect.FieldUtils.readField(target, name, true);
+        } catch (IllegalAccessException error) {
+            throw new IllegalStateException(error);
+        }
     }
 
-    /** A session's tables. A named DataFrame hides a table of the same name, as it does in jobs. */
-    public static final class Tables extends ExternalCatalogWithListener {
-        private final NamedTables names;
-        final String key;
+    static void write(Object target, String name, Object value) {
+        try {
+            org.apache.commons.lang3.reflect.FieldUtils.writeField(target, name, value, true);
+        } catch (IllegalAccessException error) {
+            throw new IllegalStateException(error);
+        }
+    }
 
-        Tables(NamedTables names, String key, ExternalCatalog below) {
-            super(below);
+    /** The named DataFrames as one session sees them. */
+    static final class Lookup extends scala.runtime.AbstractFunction3 {
+        final NamedTables names;
+        final SessionCatalog catalog;
+        /** Of a client's session; null in those of jobs. */
+        volatile String key;
+
+        Lookup(NamedTables names, SessionCatalog catalog) {
             this.names = names;
-            this.key = key;
+            this.catalog = catalog;
+        }
+
+        /** See LocalViews. If a table of `default` has a DataFrame's name, that counts as a temporary view: both stay readable. */
+        public Object apply(Object method, Object key, Object own) {
+            String name = (String) key;
+            boolean shadows = ((Option) own).isEmpty() && this.catalog.getCurrentDatabase().equals(NamedTables.SCHEMA)
+                && this.exists(name) && ((Tables) this.catalog.externalCatalog()).isTaken(name);
+            if (shadows && method.equals("remove")) {
+                throw this.refusal(name);
+            }
+            return shadows ? Option.apply(new TemporaryViewRelation(this.view(null, name), Option.empty())) : own;
+        }
+
+        Object wrapped(Object part) {
+            if (part instanceof ExternalCatalog) {
+                return new Tables(this, (ExternalCatalog) part);
+            }
+            return new Globals(this, (GlobalTempViewManager) part);
+        }
+
+        boolean exists(String name) {
+            return this.found(name, "columns") != null;
+        }
+
+        /** Null if there is no such DataFrame. It is restored if necessary. */
+        LogicalPlan plan(String name) {
+            return (LogicalPlan) this.found(name, "plan");
+        }
+
+        /** A view whose text reads the DataFrame; null if there is none. Nothing is restored. */
+        CatalogTable view(String schema, String name) {
+            Object found = this.found(name, "columns");
+            if (found == null) {
+                return null;
+            }
+            // with Spark 4, EVOLUTION saves a cast of each column. Only a plan's schema is exact enough for that
+            boolean exact = found instanceof LogicalPlan;
+            String[] properties = {
+                "jobserver.named", "true",
+                "view.schemaMode", exact ? "EVOLUTION" : "BINDING",
+                "view.referredTempViewNames", NamedTables.json(new String[][] {{this.names.global, NamedTables.HIDDEN + name}}),
+                "view.catalogAndNamespace.numParts", "2",
+                "view.catalogAndNamespace.part.0", NamedTables.CATALOG,
+                "view.catalogAndNamespace.part.1", NamedTables.SCHEMA
+            };
+            StructType columns = exact ? ((LogicalPlan) found).schema() : ((StructType) DataType.fromJson((String) found)).asNullable();
+            String text = "TABLE " + this.names.global + ".`" + NamedTables.HIDDEN + name.replace("`", "``") + "`";
+            return NamedTables.view(schema, name, columns, text, properties);
+        }
+
+        /** The given names, and those of all named DataFrames that match the pattern. */
+        Seq withNamed(scala.collection.Seq others, String pattern) {
+            Set all = new TreeSet((Collection) JavaConverters.seqAsJavaList(others));
+            String[] named = NamedTables.strings((String) this.names.ask(this.asker(), "names", ""));
+            all.addAll(JavaConverters.seqAsJavaList(StringUtils.filterPattern(NamedTables.seq(Arrays.asList(named)), pattern)));
+            return NamedTables.seq(all);
+        }
+
+        /** Has the driver save the catalog when the calling job ends. */
+        void announceUse() {
+            if (this.key == null && this.names.isUnannounced(this.asker())) {
+                this.names.ask(this.asker(), "use", "");
+            }
+        }
+
+        /** The same, before something is created. Returns JSON of Spark's warehouse and its replacement, or null. */
+        String announceCreation() {
+            return this.names.context == null ? null : (String) this.names.ask(this.asker(), "create", "");
+        }
+
+        UnsupportedOperationException refusal(String name) {
+            String how = this.key == null
+                ? "update or destroy the named object"
+                : "replace or drop the view " + this.names.global + "." + name;
+            return new UnsupportedOperationException(
+                name + " is a named DataFrame that the whole context shares: to change it for all, " + how);
+        }
+
+        /** The plan. For "columns" that is so only if the DataFrame is in memory; otherwise it is its schema as JSON. */
+        private Object found(String name, String what) {
+            Map responses = this.names.responses();
+            Object known = responses.get(name);
+            if (!responses.containsKey(name) || known instanceof String && what.equals("plan")) {
+                known = this.names.ask(this.asker(), what, name);
+                responses.put(name, known);
+            }
+            return known;
+        }
+
+        /** The client's key; or the properties of the calling thread that may name a job's group, which the job can change. */
+        private String asker() {
+            if (this.key != null) {
+                return this.key;
+            }
+            SparkContext context = this.names.context;
+            return "job " + context.getLocalProperty("jobserver.job") + "," + context.getLocalProperty("spark.job.tags") + ","
+                + context.getLocalProperty("spark.jobGroup.id");
+        }
+    }
+
+    static final class LazyPart extends scala.runtime.AbstractFunction0 {
+        private final Lookup lookup;
+        private final Function0 builder;
+
+        LazyPart(Lookup lookup, Function0 builder) {
+            this.lookup = lookup;
+            this.builder = builder;
+        }
+
+        public Object apply() {
+            return this.lookup.wrapped(this.builder.apply());
+        }
+    }
+
+    /** Replaces a hidden view by its plan. Spark analyzes the text of a view by itself, so the view is at the root. */
+    static final class ResolveNamed extends Rule {
+        private final Lookup lookup;
+        private final SessionState state;
+
+        ResolveNamed(Lookup lookup, SessionState state) {
+            this.lookup = lookup;
+            this.state = state;
+        }
+
+        public TreeNode apply(TreeNode plan) {
+            if (plan instanceof Project && hidden(((Project) plan).child()) != null) {
+                return new Project(((Project) plan).projectList(), hidden(((Project) plan).child()));
+            }
+            if (hidden(plan) != null) {
+                return hidden(plan);
+            }
+            String catalog = this.state.conf().getConfString("spark.sql.defaultCatalog", NamedTables.CATALOG);
+            if (catalog.equalsIgnoreCase(NamedTables.CATALOG) && this.state.conf().defaultDatabase().equals(NamedTables.SCHEMA)) {
+                return plan;
+            }
+            return ((LogicalPlan) plan).resolveOperatorsUp(new Qualify(this.lookup, this.state.catalogManager()));
+        }
+
+        private static LogicalPlan hidden(TreeNode plan) {
+            if (plan instanceof SubqueryAlias && ((SubqueryAlias) plan).child() instanceof View) {
+                View view = (View) ((SubqueryAlias) plan).child();
+                return view.isTempView() && view.desc().identifier().table().startsWith(NamedTables.HIDDEN) ? view.child() : null;
+            }
+            return null;
+        }
+    }
+
+    /** Where sessions do not start in `spark_catalog.default`, an unqualified name that means nothing else is looked for there. */
+    static final class Qualify extends scala.runtime.AbstractPartialFunction {
+        private final Lookup lookup;
+        private final CatalogManager catalogs;
+
+        Qualify(Lookup lookup, CatalogManager catalogs) {
+            this.lookup = lookup;
+            this.catalogs = catalogs;
+        }
+
+        public boolean isDefinedAt(Object plan) {
+            if (!(plan instanceof UnresolvedRelation) || ((UnresolvedRelation) plan).multipartIdentifier().length() != 1) {
+                return false;
+            }
+            String name = (String) ((UnresolvedRelation) plan).multipartIdentifier().apply(0);
+            Object current = this.catalogs.currentCatalog();
+            return this.lookup.exists(name) && this.lookup.catalog.getRawTempView(name).isEmpty()
+                && !(current instanceof TableCatalog
+                    && ((TableCatalog) current).tableExists(this.identifier(name)));
+        }
+
+        /** Janino cannot call a static method of an interface. */
+        private Identifier identifier(String name) {
+            try {
+                return (Identifier) Identifier.class.getMethod("of", new Class[] {String[].class, String.class})
+                    .invoke(null, new Object[] {this.catalogs.currentNamespace(), name});
+            } catch (ReflectiveOperationException error) {
+                throw new IllegalStateException(error);
+            }
+        }
+
+        public Object applyOrElse(Object plan, scala.Function1 otherwise) {
+            if (!this.isDefinedAt(plan)) {
+                return otherwise.apply(plan);
+            }
+            UnresolvedRelation read = (UnresolvedRelation) plan;
+            Object[] parts = {NamedTables.CATALOG, NamedTables.SCHEMA, read.multipartIdentifier().apply(0)};
+            return new UnresolvedRelation(NamedTables.seq(Arrays.asList(parts)), read.options(), read.isStreaming());
+        }
+    }
+
+    /**
+     * Defines a subclass of the map of a session's temporary views, whose `get` and `remove` pass their result through the
+     * session's Lookup. Janino cannot compile a subclass of Scala's HashMap.
+     */
+    static final class LocalViews extends ClassLoader {
+        static final Class TYPE = new LocalViews().defined();
+
+        LocalViews() {
+            super(SessionCatalog.class.getClassLoader());
+        }
+
+        static Object copy(scala.collection.mutable.HashMap views, Lookup lookup) {
+            Object copy;
+            try {
+                copy = TYPE.getConstructors()[0].newInstance(new Object[0]);
+            } catch (ReflectiveOperationException error) {
+                throw new IllegalStateException(error);
+            }
+            NamedTables.write(copy, "lookup", lookup);
+            for (scala.collection.Iterator all = ((scala.collection.Iterable) views).iterator(); all.hasNext();) {
+                scala.Tuple2 view = (scala.Tuple2) all.next();
+                ((scala.collection.mutable.HashMap) copy).update(view._1(), view._2());
+            }
+            return copy;
+        }
+
+        private Class defined() {
+            String name = "jobserver/TemporaryViews", parent = "scala/collection/mutable/HashMap", object = "Ljava/lang/Object;";
+            ClassWriter type = new ClassWriter(ClassWriter.COMPUTE_MAXS);
+            type.visit(Opcodes.V1_8, Opcodes.ACC_PUBLIC, name, null, parent, null);
+            type.visitField(Opcodes.ACC_PUBLIC, "lookup", "Lscala/Function3;", null, null);
+            MethodVisitor code = type.visitMethod(Opcodes.ACC_PUBLIC, "<init>", "()V", null, null);
+            code.visitVarInsn(Opcodes.ALOAD, 0);
+            code.visitMethodInsn(Opcodes.INVOKESPECIAL, parent, "<init>", "()V", false);
+            code.visitInsn(Opcodes.RETURN);
+            code.visitMaxs(0, 0);
+            for (String method : new String[] {"get", "remove"}) { // return lookup.apply(method, key, super.method(key))
+                code = type.visitMethod(Opcodes.ACC_PUBLIC, method, "(" + object + ")Lscala/Option;", null, null);
+                code.visitVarInsn(Opcodes.ALOAD, 0);
+                code.visitFieldInsn(Opcodes.GETFIELD, name, "lookup", "Lscala/Function3;");
+                code.visitLdcInsn(method);
+                code.visitVarInsn(Opcodes.ALOAD, 1);
+                code.visitVarInsn(Opcodes.ALOAD, 0);
+                code.visitVarInsn(Opcodes.ALOAD, 1);
+                code.visitMethodInsn(Opcodes.INVOKESPECIAL, parent, method, "(" + object + ")Lscala/Option;", false);
+                code.visitMethodInsn(Opcodes.INVOKEINTERFACE, "scala/Function3", "apply", "(" + object + object + object + ")" + object, true);
+                code.visitTypeInsn(Opcodes.CHECKCAST, "scala/Option");
+                code.visitInsn(Opcodes.ARETURN);
+                code.visitMaxs(0, 0);
+            }
+            byte[] bytes = type.toByteArray();
+            return this.defineClass(null, bytes, 0, bytes.length);
+        }
+    }
+
+    /** A session's tables. Every change of the catalog below begins with one of the calls that are announced here. */
+    public static final class Tables extends ExternalCatalogWithListener {
+        private final Lookup lookup;
+
+        Tables(Lookup lookup, ExternalCatalog below) {
+            super(below);
+            this.lookup = lookup;
         }
 
         /** Hive's parts of Spark cast this to their own catalog. */
@@ -206,24 +491,57 @@ public final class NamedTables {
             return below instanceof ExternalCatalogWithListener ? ((ExternalCatalogWithListener) below).unwrapped() : below;
         }
 
+        /** Queries on named DataFrames do not depend on a metastore. */
+        public boolean databaseExists(String schema) {
+            if (NamedTables.SCHEMA.equals(schema)) {
+                return true;
+            }
+            this.lookup.announceUse();
+            return super.databaseExists(schema);
+        }
+
+        /** Spark takes the location of a new table from here. */
+        public CatalogDatabase getDatabase(String schema) {
+            this.lookup.announceCreation();
+            return super.getDatabase(schema);
+        }
+
+        public void createDatabase(CatalogDatabase schema, boolean ifNotExists) {
+            String moved = this.lookup.announceCreation();
+            String[] warehouses = moved == null ? null : NamedTables.strings(moved);
+            org.apache.hadoop.fs.Path place = new org.apache.hadoop.fs.Path(schema.locationUri());
+            if (moved != null && new org.apache.hadoop.fs.Path(warehouses[0]).equals(place.getParent())) {
+                java.net.URI lasting = new org.apache.hadoop.fs.Path(warehouses[1], place.getName()).toUri();
+                schema = schema.copy(schema.name(), schema.description(), lasting, schema.properties());
+            }
+            super.createDatabase(schema, ifNotExists);
+        }
+
+        public void dropDatabase(String schema, boolean ifExists, boolean cascade) {
+            this.lookup.announceUse();
+            super.dropDatabase(schema, ifExists, cascade);
+        }
+
+        public boolean functionExists(String schema, String name) {
+            boolean exists = super.functionExists(schema, name);
+            if (exists) {
+                this.lookup.announceUse();
+            }
+            return exists;
+        }
+
+        public void createFunction(String schema, CatalogFunction function) {
+            this.lookup.announceCreation();
+            super.createFunction(schema, function);
+        }
+
         public boolean tableExists(String schema, String name) {
-            return this.columns(schema, name) != null || super.tableExists(schema, name);
+            return this.isNamed(schema, name) || super.tableExists(schema, name);
         }
 
         public CatalogTable getTable(String schema, String name) {
-            String columns = this.columns(schema, name);
-            if (columns == null) {
-                return super.getTable(schema, name);
-            }
-            String text = "SELECT * FROM " + this.names.global + ".`" + name.replace("`", "``") + "`";
-            String[] properties = {
-                "view.referredTempViewNames", NamedTables.json(new String[][] {{this.names.global, name}}),
-                "view.catalogAndNamespace.numParts", "2",
-                "view.catalogAndNamespace.part.0", "spark_catalog",
-                "view.catalogAndNamespace.part.1", schema
-            };
-            // nullable, as rows are once they have been written and read again
-            return NamedTables.view(schema, name, ((StructType) DataType.fromJson(columns)).asNullable(), text, properties);
+            CatalogTable view = this.isNamed(schema, name) ? this.lookup.view(schema, name) : null;
+            return view == null ? super.getTable(schema, name) : view;
         }
 
         public Seq listTables(String schema) {
@@ -238,15 +556,28 @@ public final class NamedTables {
             return this.listed(schema, super.listViews(schema, pattern), pattern);
         }
 
+        public void createTable(CatalogTable table, boolean ifNotExists) {
+            if (!this.isNamed(table.database(), table.identifier().table())) {
+                this.lookup.announceCreation();
+                super.createTable(table, ifNotExists);
+                this.lookup.names.taken.remove(table.identifier().table());
+            } else if (!ifNotExists) {
+                throw this.lookup.refusal(table.identifier().table());
+            }
+        }
+
         public void dropTable(String schema, String name, boolean ifExists, boolean purge) {
             this.refuseNamed(schema, name);
             super.dropTable(schema, name, ifExists, purge);
+            this.lookup.names.taken.remove(name);
         }
 
         public void renameTable(String schema, String name, String newName) {
             this.refuseNamed(schema, name);
             this.refuseNamed(schema, newName);
             super.renameTable(schema, name, newName);
+            this.lookup.names.taken.remove(name);
+            this.lookup.names.taken.remove(newName);
         }
 
         public void alterTable(CatalogTable table) {
@@ -254,38 +585,50 @@ public final class NamedTables {
             super.alterTable(table);
         }
 
+        boolean isTaken(String name) {
+            Boolean taken = (Boolean) this.lookup.names.taken.get(name);
+            if (taken == null) {
+                taken = Boolean.valueOf(super.tableExists(NamedTables.SCHEMA, name));
+                this.lookup.names.taken.put(name, taken);
+            }
+            return taken.booleanValue();
+        }
+
+        private boolean isNamed(String schema, String name) {
+            boolean named = NamedTables.SCHEMA.equals(schema) && this.lookup.exists(name) && !this.isTaken(name);
+            if (!named) {
+                this.lookup.announceUse();
+            }
+            return named;
+        }
+
         private Seq listed(String schema, scala.collection.Seq below, String pattern) {
             if (NamedTables.SCHEMA.equals(schema)) {
-                return this.names.withNamed(below, this.key, pattern);
+                return this.lookup.withNamed(below, pattern);
             }
             return NamedTables.seq(JavaConverters.seqAsJavaList(below));
         }
 
-        private String columns(String schema, String name) {
-            return NamedTables.SCHEMA.equals(schema) ? (String) this.names.ask(this.key, "columns", name) : null;
-        }
-
         private void refuseNamed(String schema, String name) {
-            if (this.columns(schema, name) != null) {
-                throw new UnsupportedOperationException(name + " is a named DataFrame that the whole context shares: "
-                    + "to change it for all, replace or drop the view " + this.names.global + "." + name);
+            if (this.isNamed(schema, name)) {
+                throw this.lookup.refusal(name);
             }
         }
     }
 
-    /** A session's global views. What it makes or drops waits in `changes` until the driver has done so with the named data. */
+    /**
+     * A session's global views. What a client makes or drops waits in `changes` until the driver has done so with the named data.
+     * A job's are ordinary ones. One with the name of a named DataFrame covers that until its next update.
+     */
     public static final class Globals extends GlobalTempViewManager {
         final Map changes = new ConcurrentHashMap();
-        private final NamedTables names;
-        private final String key;
-        private final Object session;
+        volatile Object session;
+        private final Lookup lookup;
         private final GlobalTempViewManager below;
 
-        Globals(NamedTables names, String key, Object session, GlobalTempViewManager below) {
-            super(names.global);
-            this.names = names;
-            this.key = key;
-            this.session = session;
+        Globals(Lookup lookup, GlobalTempViewManager below) {
+            super(lookup.names.global);
+            this.lookup = lookup;
             this.below = below;
         }
 
@@ -303,22 +646,27 @@ public final class NamedTables {
             if (changed != null) {
                 return changed;
             }
-            LogicalPlan plan = (LogicalPlan) this.names.ask(this.key, "plan", name);
-            if (plan == null) {
+            boolean hidden = name.startsWith(NamedTables.HIDDEN);
+            LogicalPlan plan = this.lookup.plan(hidden ? name.substring(NamedTables.HIDDEN.length()) : name);
+            if (plan == null || this.covers(name, plan)) {
                 return this.below.get(name);
             }
             String[] properties = {"view.storingAnalyzedPlan", "true"};
-            CatalogTable view = NamedTables.view(this.names.global, name, plan.schema(), null, properties);
+            CatalogTable view = NamedTables.view(this.lookup.names.global, name, plan.schema(), null, properties);
             // Spark frees the cache of a plan when a view of it is dropped. This other plan reads that cache, and cannot free it.
             return Option.apply(new TemporaryViewRelation(view, Option.apply(new Filter(Literal.TrueLiteral(), plan))));
         }
 
         public void create(String name, TemporaryViewRelation view, boolean replace) {
-            if (this.key == null && this.names.ask(null, "columns", name) == null) {
-                this.below.create(name, view, replace);
+            if (this.lookup.key == null) {
+                this.lookup.announceCreation();
+                LogicalPlan plan = this.lookup.plan(name);
+                this.below.create(name, view, replace || plan != null && !this.covers(name, plan));
+                if (plan != null) {
+                    this.lookup.names.covered.put(name, new WeakReference(plan));
+                }
                 return;
             }
-            this.refuseInJobs(name);
             if (!replace && this.exists(name)) {
                 super.create(name, view, true);
                 super.create(name, view, false); // throws Spark's own error, which Java code cannot: it is a checked one
@@ -327,8 +675,8 @@ public final class NamedTables {
         }
 
         public boolean update(String name, TemporaryViewRelation view) {
-            if (this.key == null) {
-                this.refuseInJobs(name);
+            if (this.lookup.key == null) {
+                this.refuseNamed(name);
                 return this.below.update(name, view);
             }
             boolean exists = this.exists(name);
@@ -339,8 +687,9 @@ public final class NamedTables {
         }
 
         public boolean remove(String name) {
-            if (this.key == null) {
-                this.refuseInJobs(name);
+            if (this.lookup.key == null) {
+                this.refuseNamed(name);
+                this.lookup.names.covered.remove(name);
                 return this.below.remove(name);
             }
             boolean exists = this.exists(name);
@@ -352,27 +701,35 @@ public final class NamedTables {
         }
 
         public boolean rename(String name, String newName) {
-            if (this.key == null) {
-                this.refuseInJobs(name);
-                this.refuseInJobs(newName);
-                return this.below.rename(name, newName);
+            if (this.lookup.key != null) {
+                throw new UnsupportedOperationException("global views cannot be renamed: create " + newName + ", then drop " + name);
             }
-            throw new UnsupportedOperationException("global views cannot be renamed: create " + newName + ", then drop " + name);
+            if (this.lookup.exists(newName)) {
+                throw this.lookup.refusal(newName);
+            }
+            this.refuseNamed(name);
+            this.lookup.names.covered.remove(name);
+            return this.below.rename(name, newName);
         }
 
         public Seq listViewNames(String pattern) {
-            return this.names.withNamed(this.below.listViewNames(pattern), this.key, pattern);
+            return this.lookup.withNamed(this.below.listViewNames(pattern), pattern);
         }
 
-        private void refuseInJobs(String name) {
-            if (this.key == null && this.names.ask(null, "columns", name) != null) {
-                throw new UnsupportedOperationException(name + " is a named DataFrame that the whole context shares: "
-                    + "change it with namedObjects.update or namedObjects.destroy, or give the view another name");
+        private boolean covers(String name, LogicalPlan plan) {
+            WeakReference covered = (WeakReference) this.lookup.names.covered.get(name);
+            return covered != null && covered.get() == plan;
+        }
+
+        private void refuseNamed(String name) {
+            if (this.lookup.exists(name) && this.below.get(name).isEmpty()) {
+                throw this.lookup.refusal(name);
             }
+            this.lookup.announceUse();
         }
 
         private boolean exists(String name) {
-            return this.names.ask(this.key, "columns", name) != null || this.below.get(name).isDefined();
+            return this.lookup.exists(name) || this.below.get(name).isDefined();
         }
     }
 }

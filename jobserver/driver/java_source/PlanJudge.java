@@ -170,7 +170,9 @@ public final class PlanJudge {
         boolean check(Object node) {
             if (node instanceof View) {
                 View view = (View) node;
-                boolean local = view.isTempView() && view.desc().identifier().database().isEmpty();
+                // drivers of earlier releases show named DataFrames as temporary views
+                boolean local = view.desc().properties().contains("jobserver.named")
+                    || view.isTempView() && view.desc().identifier().database().isEmpty();
                 require(this.named || local, "a view that is no named DataFrame");
                 new Analyzed(this.judge, this.folder, true).walkAll(((Seq) ((LogicalPlan) view).children()).iterator());
                 return false;

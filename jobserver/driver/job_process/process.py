@@ -26,13 +26,13 @@ from py4j.protocol import Py4JError
 from pyhocon import ConfigFactory
 
 from jobserver.driver.job_process import anew
+from jobserver.driver.job_process.added_files import AddedFileChecks
 from jobserver.driver.job_process.asking import Driver
 from jobserver.driver.job_process.channel import Channel, Ended, Message
 from jobserver.driver.job_process.environment import environment
 from jobserver.driver.job_process.frames import Columns, Produced, is_frame, is_pandas, pandas_rows, rows_of
 from jobserver.driver.job_process.given_context import given_context
 from jobserver.driver.job_process.loading import LoadRefused, constructed, error_info, load, main_class
-from jobserver.driver.job_process.named_frames import NamedFrames
 from jobserver.driver.job_process.output import job_log_handler
 from jobserver.driver.job_process.own_code import has_late_numpy, put_first
 from jobserver.driver.job_process.results import UnusableResult, to_json
@@ -69,7 +69,7 @@ class JobProcess:
         _renew_streams()
         self._spark = SparkObjects(self._first["port"], self._first["token"], self._first["settings"])
         self._driver = Driver(door)
-        self._frames = NamedFrames(self._spark, self._driver)
+        AddedFileChecks(self._spark, self._driver).install()
         self._exchange = Exchange(self._spark, Path(self._first["values"]), self._code_folder)
         self._code = ""
         self._context_config: Any = ConfigFactory.from_dict({})
@@ -102,7 +102,7 @@ class JobProcess:
         if order.get("t") == "session":
             from jobserver.driver.job_process.cells import session  # only Livy sessions need it
 
-            session.serve(self._control, self._spark, self._frames, self._driver, order)
+            session.serve(self._control, self._spark, self._driver, order)
             return False
         streams = sys.stdout, sys.stderr
         self._prepare(order)
@@ -136,7 +136,6 @@ class JobProcess:
             )  # last: old clients name the old server's API there, which must not hide ours
             if order["session"]:
                 self._spark.join_session(order["session"])
-                self._frames.tell_of_views()
         self._condition = self._condition or _condition()
 
     def _last_message(self, order: Message) -> tuple[Message, bytes]:

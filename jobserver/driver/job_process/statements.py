@@ -10,12 +10,18 @@ _STATEMENT = re.compile(
     r"(?>\s|--[^\n]*\n|/\*.*?\*/)*+add\s+(file|archive|jar)s?\s+(.+)",
     re.IGNORECASE | re.DOTALL,
 )
+_ADDING = re.compile(r"\b(?:add|jars?|files?|archives?)\b", re.IGNORECASE)
 _PATHS = re.compile(r"""'([^']+)'|"([^"]+)"|([^\s;'"]+)""")
 
 
 def words_in(sql: str) -> set[str]:
     """All words of an SQL text that could be a table's name, in lower case, because Spark ignores the case of names."""
     return {(quoted or plain).lower() for quoted, plain in _WORDS.findall(sql)}
+
+
+def may_add_files(sql: str) -> bool:
+    """Whether the text may hold an ADD JAR or the like, which leaves a trace in its session that cannot be found."""
+    return _ADDING.search(sql) is not None
 
 
 def paths_in(sql: str) -> dict[str, str]:

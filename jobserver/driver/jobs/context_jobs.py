@@ -12,11 +12,11 @@ from typing import Any
 
 from checkpoint.errors import Missing
 from checkpoint.manifest import Kind
+from jobserver.driver.catalog.names import Names
 from jobserver.driver.cells.sessions import Sessions
 from jobserver.driver.code.uploads import Source, Uploads
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.endpoints.endpoints import Endpoints
-from jobserver.driver.endpoints.names import Names
 from jobserver.driver.job_process.channel import Channel
 from jobserver.driver.job_process.statements import words_in
 from jobserver.driver.jobs.applications import as_script
@@ -35,14 +35,14 @@ from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.driver.objects.jvm_shelf import JvmShelf
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.progress import JobProgress
-from jobserver.driver.objects.shelf import SparkShelf, key_of
+from jobserver.driver.objects.shelf import SparkShelf
 from jobserver.driver.reuse.answers import KeptAnswers, Question
 from jobserver.driver.reuse.judge import Judge
 from jobserver.driver.reuse.repeats import Repeats
 from jobserver.driver.spark import unsaved
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.spark.session_pool import SessionPool
-from jobserver.driver.spark.sessions import JobSession, NamesInSql, SharedSession, shared_session
+from jobserver.driver.spark.sessions import JobSession, shared_session
 from jobserver.driver.spark.shipping import Shipping
 from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_entered
 from jobserver.driver.threads.unkillable import UnkillableThreads
@@ -61,14 +61,14 @@ class Served:
     """The context that the driver serves.
 
     * `epoch`: returns the driver's epoch now. `report`: keeps what an attempt reports of its progress.
-    * `shared`: the session that all its jobs share; None where each has its own.
+    * `shared`: the Java session that all its jobs share; None where each has its own.
     """
 
     registry: Registry
     journal: Journal | None
     epoch: Callable[[], int]
     report: Callable[[RunningAttempt, float | None, str], None]
-    shared: SharedSession | None = None
+    shared: Any = None
 
     @property
     def folder(self) -> ContextFolder | None:
@@ -96,22 +96,11 @@ class ContextJobs:
         self._data_file = data_file
         self._served: Served | None = None
         self.sessions: Sessions
-        self._names = NamesInSql()
+        self._names = Names(spark, self._enter)
         self._judge = Judge(spark)
         self._reuse: Reuse | None = None
         self.repeats = Repeats()
-        self._jvm_attempts: dict[str, RunningAttempt] = {}
-        self.endpoints = Endpoints(
-            spark,
-            partial(
-                Names,
-                spark,
-                lambda: self.served.registry,
-                lambda: self.sessions.catalog,
-                self._enter,
-                self._jvm_attempts,
-            ),
-        )
+        self.endpoints = Endpoints(spark, self._names)
         self.kinds: dict[str, Callable[[RunningAttempt, RunOrder], RunnableJob]] = {}
         """Jobs that have neither an upload nor a query, by their main class."""
         self.kinds |= dict.fromkeys(ENDPOINTS, self.endpoints.job)
@@ -122,12 +111,11 @@ class ContextJobs:
         self.uploads = Uploads(config.dir / "code", Shipping(spark, config.dir / "shipped").ship, stored)
         self._python = PythonJobs(self.uploads, self.processes, config.result_limit, config.orphan_timeout)
         services = JvmServices(
-            spark, lambda: self.served.registry, lambda: self.processes.places, self.exchange.share, data_file,
-            self._jvm_attempts, self._refresh_shared_views,
+            spark, lambda: self.served.registry, lambda: self.processes.places, self.exchange.share, data_file, {},
         )  # fmt: skip
-        self._jars = JarJobs(spark, config, stored, lambda: self.endpoints.names().java, services)
+        self._jars = JarJobs(spark, config, stored, services)
         self._desk = Desk(
-            self.exchange, self.processes, spark.added, self._enter, self.code_folder, self._frames, self._made_view,
+            self.exchange, self.processes, spark.added, self._enter, self.code_folder,
             lambda attempt, name: self.streaming.checkpoint(attempt, self.served.folder, name), self._scala,
         )  # fmt: skip
 
@@ -146,8 +134,7 @@ class ContextJobs:
         """The driver serves this context from now on, which was created with these settings."""
         shared = shared_session(settings, self._spark)
         self._served = Served(served.registry, served.journal, served.epoch, served.report, shared)
-        self._names.find = _frame_finder(served.registry)
-        self._python.context = facts_of(settings, SESSION if shared else "")
+        self._python.context = facts_of(settings, "" if shared is None else SESSION)
         self._jars.scopes.configure(json.dumps(settings))
         self.sessions = Sessions(
             self._config,
@@ -157,6 +144,7 @@ class ContextJobs:
             served.journal,
             self._python.context.paths,
         )
+        self._names.serve(served.registry, self.sessions.catalog)
         self.kinds |= {CELL: self.sessions.cell, CLOSING: self.sessions.closing}
         # in a shared session any job may change what a text means, by its views, functions and settings
         if shared is None and (memory := memory_for_answers(settings)):
@@ -196,7 +184,7 @@ class ContextJobs:
             self.sessions.restore_catalog()
         if not order.binaries and order.main_class in self.kinds:
             return self.kinds[order.main_class](attempt, order)
-        return self.sessions.saving_catalog(self._ordinary_job(attempt, order), order)
+        return self.sessions.saving_catalog(self._ordinary_job(attempt, order), attempt, order)
 
     def _ordinary_job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         served = self.served
@@ -207,10 +195,10 @@ class ContextJobs:
         if any(binary.type is BinaryType.JAR for binary in order.binaries):
             program = self._jars.as_program(order)
             if program is None:
-                return self._jars.job(attempt, order, served.shared.java if served.shared else None)
+                return self._jars.job(attempt, order, served.shared)
             order = program
         if served.shared is not None:
-            self.exchange.share_session(served.shared.java)
+            self.exchange.share_session(served.shared)
         return self._python.begin(order, attempt, self._environment(attempt, order))
 
     def unsaved(self) -> list[str]:
@@ -222,7 +210,7 @@ class ContextJobs:
         unkept = [one.name for one in held if not one.options.kept]
         return [
             *unsaved.phrases({"named objects with strategy none": unkept}),
-            *(unsaved.in_session(self._spark, shared) if shared else ()),
+            *(() if shared is None else unsaved.in_session(self._spark, shared)),
             *unsaved.in_catalog(self._spark, self._config.dir, self.sessions.saved_catalog()),
             *unsaved.phrases({"names of Livy sessions that are not saved": self.sessions.unsaved()}),
             *unsaved.in_caches(self._spark, frames, rdds, self._jars.cached_datasets()),
@@ -237,26 +225,22 @@ class ContextJobs:
             raise RuntimeError(text) from error
 
     def _sql_job(self, attempt: RunningAttempt, order: RunOrder, query: SqlQuery) -> RunnableJob:
-        def job(names: NamesInSql) -> SqlJob:
-            session = partial(self._sql_session, attempt, names)
-            return SqlJob(session, query, order.result_format, self._config.result_limit)
-
+        job = SqlJob(
+            partial(self._sql_session, attempt), query, order.result_format, self._config.result_limit
+        )
         if self._reuse is None or not order.reuse:
-            return job(self._names)
+            return job
         find = self.served.registry.find_frame
         found = {word: held for word in words_in(query.text) if (held := find(word))}
-        # the query reads what was found here, also if an update comes before Spark begins
-        pinned = job(NamesInSql({word: (held.version, held.value) for word, held in found.items()}.get))
+        attempt.frames = dict(found)  # the query reads these, also if an update comes before Spark begins
         question = Question(query, order.result_format, frozenset(held.serial for held in found.values()))
         written = all(
             (held.strategy, held.options.durability) == ("materialize", "sync") for held in found.values()
         )
-        return ReusingJob(pinned, question, attempt, self._reuse, written=written) if found else pinned
+        return ReusingJob(job, question, attempt, self._reuse, written=written) if found else job
 
-    def _sql_session(self, attempt: RunningAttempt, names: NamesInSql) -> JobSession:
-        session = attempt.session = JobSession(
-            self._spark, attempt, self._pool, names, shared=self.served.shared
-        )
+    def _sql_session(self, attempt: RunningAttempt) -> JobSession:
+        session = attempt.session = JobSession(self._spark, attempt, self._pool, self.served.shared)
         return session
 
     def _environment(self, attempt: RunningAttempt, order: RunOrder) -> JobEnvironment:
@@ -283,35 +267,7 @@ class ContextJobs:
             prepare_thread(self._spark, attempt, threading.get_ident(), root, None)
             set_entered(attempt)
 
-    def _frames(self, attempt: RunningAttempt, words: list[str]) -> dict[str, str]:
-        """The keys of the named DataFrames that words of an SQL text mean. In a shared session they are made views here."""
-        if self.served.shared is not None and attempt.process is not None:  # cells have their own session
-            self._shared_session(attempt).mirror(words)
-            return {}
-        found = {word: self.served.registry.find_frame(word) for word in words}
-        return {word: self.exchange.share(held.value, key_of(held)) for word, held in found.items() if held}
-
-    def _shared_session(self, attempt: RunningAttempt) -> JobSession:
-        return JobSession(self._spark, attempt, self._pool, self._names, shared=self.served.shared)
-
-    def _refresh_shared_views(self, attempt: RunningAttempt | None) -> None:
-        """Views that other jobs have left in the shared session hide the named DataFrames from JVM jobs."""
-        if attempt is not None and (shared := self.served.shared) is not None and shared.mirrored:
-            self._shared_session(attempt).mirror(list(shared.mirrored))
-
     def _scala(self, attempt: RunningAttempt) -> str:
         self._jars.register(attempt)
         self.processes.places.share(_SCALA_API, self._jars.scopes.api)
         return _SCALA_API
-
-    def _made_view(self, name: str) -> None:
-        if self.served.shared is not None:
-            self.served.shared.view_is_a_jobs(name)
-
-
-def _frame_finder(registry: Registry) -> Callable[[str], tuple[str, Any] | None]:
-    def find(word: str) -> tuple[str, Any] | None:
-        held = registry.find_frame(word)
-        return None if held is None else (held.version, held.value)
-
-    return find

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Callable
 from functools import cached_property
 from typing import Any
 
@@ -28,14 +27,13 @@ _WARM_UP_ROUNDS = 5
 
 
 class JarJobs:
-    """`tables` returns the JVM's NamedTables object. Also the `jvm_shelf.Runtime` of this driver."""
+    """The `jvm_shelf.Runtime` of this driver."""
 
     def __init__(
         self,
         spark: Spark,
         config: DriverConfig,
         stored: Stored,
-        tables: Callable[[], Any],
         services: JvmServices,
     ) -> None:
         self._spark = spark
@@ -43,9 +41,7 @@ class JarJobs:
         self._services = services
         self._listener = JvmListener(services)
         self._warmed_up = False
-        self.scopes = JarScopes(
-            spark, config, stored, tables, lambda: (services.places(), self._listener.start())
-        )
+        self.scopes = JarScopes(spark, config, stored, lambda: (services.places(), self._listener.start()))
 
     def as_program(self, order: RunOrder) -> RunOrder | None:
         """The order for a script that runs the class's `main` method; None if the class is a job. Raises LoadRefused."""
@@ -72,8 +68,6 @@ class JarJobs:
         scope, session = self.scopes.scope(files, with_api=with_api), None
         if with_api and shared is not None:
             session = shared
-            self.scopes.jobs.showTables(session)
-            self._services.frames_changed(attempt)
         self._listener.register(attempt, order.binaries)
         call = JvmCall(self.scopes.jobs, scope, session, files, problem, self._config.result_limit)
         return JvmJob(order, attempt, call, self._enter)

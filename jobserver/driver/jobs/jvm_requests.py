@@ -41,7 +41,6 @@ class JvmServices:
     """What the requests are served with.
 
     * `places` returns the JVM's JobPlaces object. `share` hands a DataFrame to the JVM under a key.
-    * `frames_changed` updates the views of named DataFrames in a shared session, for an attempt.
     """
 
     spark: Spark
@@ -51,7 +50,6 @@ class JvmServices:
     data_file: Callable[[str], str]
     attempts: dict[str, RunningAttempt]
     """The attempts that run JVM code, by job group."""
-    frames_changed: Callable[[RunningAttempt | None], None]
 
 
 class JvmListener:
@@ -129,12 +127,10 @@ class _Requests(Conversation):
 
     def _update(self, name: str, timeout: float) -> Message:
         held = self._registry.replace(checked_name(name), self._built, ObjectOptions(), timeout)
-        self._services.frames_changed(self._attempt)
         return {"object": self._handed(held)}
 
     def _forget(self, name: str) -> Message:
         self._registry.remove(checked_name(name), free=False)
-        self._services.frames_changed(self._attempt)
         return {}
 
     def _destroy(self, name: str) -> Message:
@@ -142,7 +138,6 @@ class _Requests(Conversation):
         if held is not None and isinstance(held.value, JvmObject):
             self._asked_back("removing", key=held.value.key)
         self._registry.remove(name, free=True)
-        self._services.frames_changed(self._attempt)
         return {}
 
     def _names(self) -> Message:

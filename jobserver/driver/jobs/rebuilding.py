@@ -125,7 +125,9 @@ class ProcessRebuilder:
         """See Rebuilder."""
         self._count += 1
         group = f"{self._prefix}-rebuild-{self._count}"
-        attempt = RunningAttempt(AttemptRef(f"rebuild of {name}", self._count), group, Pool.BATCH.value)
+        attempt = RunningAttempt(
+            AttemptRef(f"rebuild of {name}", self._count), group, Pool.BATCH.value, rebuilds=name
+        )
 
         def whole() -> None:
             try:

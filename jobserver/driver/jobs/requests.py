@@ -29,7 +29,6 @@ class Desk:
     """What the requests of all jobs are answered with.
 
     * `enter` lets the calling thread use Spark for an attempt. `code` returns the folder of an upload.
-    * `frames` returns the keys of named DataFrames by the words of an SQL text that mean them. `made_view` notes a job's view.
     * `checkpoint` returns where a streaming query keeps its state.
     * `scala` prepares an attempt to run Scala statements, and returns the key of the JVM's ApiRuntime.
     """
@@ -39,8 +38,6 @@ class Desk:
     added: AddedFiles
     enter: Callable[[RunningAttempt], None]
     code: Callable[[Source], Path]
-    frames: Callable[[RunningAttempt, list[str]], dict[str, str]]
-    made_view: Callable[[str], None]
     checkpoint: Callable[[RunningAttempt, str], str]
     scala: Callable[[RunningAttempt], str]
 
@@ -63,7 +60,7 @@ class Requests(Conversation):
 
     def _answer(self, message: Message) -> None:
         request = message.pop("t")
-        if request in ("report", "added", "made_view"):
+        if request in ("report", "added"):
             getattr(self, f"_{request}")(**message)
             return
         try:
@@ -113,13 +110,6 @@ class Requests(Conversation):
 
     def _names(self) -> Message:
         return {"names": self._process.env.named_objects.names()}
-
-    def _frames(self, words: list[str]) -> Message:
-        attempt = self._process.attempt
-        return {"frames": {} if attempt is None else self._desk.frames(attempt, words)}
-
-    def _made_view(self, name: str) -> None:
-        self._desk.made_view(name)
 
     # progress
 

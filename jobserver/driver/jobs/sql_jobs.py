@@ -95,7 +95,7 @@ class ReusingJob:
     def run(self) -> Produced:
         """See `orders.RunnableJob`."""
         reuse, query = self._reuse, self._question.query
-        if not (self._known or reuse.judge.allows(query.text, self._job.plans(), reuse.folder)):
+        if not (self._known or self._is_cacheable()):
             return self._job.run()
         began = time.monotonic()
         produced = reuse.answers.answer(self._question, self._attempt, self._job.run)
@@ -104,6 +104,11 @@ class ReusingJob:
         elif self._written and time.monotonic() - began < QUICK:
             reuse.repeats.ran(query, self._job.plans().analyzed())
         return produced
+
+    def _is_cacheable(self) -> bool:
+        """Not if Spark has resolved a name that was not found in the text: the cache key would lack its version."""
+        allowed = self._reuse.judge.allows(self._question.query.text, self._job.plans(), self._reuse.folder)
+        return allowed and len(self._attempt.frames or ()) == len(self._question.versions)
 
 
 def memory_for_answers(settings: Mapping[str, Any]) -> int:

@@ -12,7 +12,7 @@ from checkpoint.manifest import NamedObject
 from jobserver.driver.objects.held import Held
 from jobserver.driver.objects.restoration import Restoration
 from jobserver.driver.objects.versions import BuildLock, Versions, shared_failure
-from jobserver.driver.threads.jobthreads import current
+from jobserver.driver.threads.jobthreads import attempt_of, current
 
 RESTORE_LIMIT = 60.0
 """Seconds that a SQL query waits for a named DataFrame that another job is bringing back."""
@@ -28,9 +28,10 @@ class Lookup:
         self._restoration = restoration
         self._rebuild = rebuild
 
-    def find(self, name: str, timeout: float) -> Held | None:
+    def find(self, name: str, timeout: float, *, for_job: bool = False) -> Held | None:
         """The version in memory, restored if needed; None if there is no such object and nobody builds it.
 
+        `for_job`: the calling thread stands in for another of its attempt, which may be the one that updates the object.
         The calling attempt counts as its user from now on. Raises TimeoutError, ObjectDamaged, or the error of another's build.
         """
         versions = self._versions
@@ -46,16 +47,15 @@ class Lookup:
                     if waited_for is not None and waited_for.error is not None:
                         raise shared_failure(name, waited_for.error)
                     own = versions.build_locks.of(name)
-                    if own is not None and own.mine and own.updating:
-                        break
-                    if versions.build_locks.is_free(name):
+                    updates = own is not None and own.updating and (own.mine or (for_job and _same_job(own)))
+                    if updates or versions.build_locks.is_free(name):
                         break
                     waited_for = versions.build_locks.of(name)
                     versions.build_locks.wait(name, end)
                 record = versions.stored.get(name)
                 if record is None:
                     return None
-                if own is not None and own.mine:
+                if updates:
                     return self._restoration.older_for_update(name, record)
                 build_lock = versions.build_locks.begin(name)
             if record.strategy != "recipe":
@@ -63,16 +63,19 @@ class Lookup:
             self.begin_rebuild(name, record, build_lock)
             waited_for = build_lock
 
+    def frame_name(self, lower_name: str) -> str | None:
+        """The true name of the DataFrame that SQL means; None also for the recipe that restores it. The caller holds the lock."""
+        name, attempt = self._versions.frame_spelt(lower_name), current()
+        if name is not None and attempt is not None and attempt.rebuilds == name:
+            build_lock = self._versions.build_locks.of(name)
+            return None if build_lock is not None and not build_lock.updating else name
+        return name
+
     def find_frame(self, lower_name: str) -> Held | None:
         """The named DataFrame that SQL means by a name in lower case; None while it is being built for the first time."""
         with self._versions.lock:
-            name = self._versions.frame_spelt(lower_name)
-            if name is None:
-                return None
-            build_lock = self._versions.build_locks.of(name)
-        if build_lock is not None and build_lock.mine and not build_lock.updating:
-            return None
-        return self.find(name, RESTORE_LIMIT)
+            name = self.frame_name(lower_name)
+        return None if name is None else self.find(name, RESTORE_LIMIT, for_job=True)
 
     def find_or_lock_build(self, name: str, timeout: float) -> Held | BuildLock:
         """The object; or, if there is none, the build lock: then the caller has to build it."""
@@ -95,3 +98,7 @@ class Lookup:
         except BaseException:
             self._versions.unlock_build(name)
             raise
+
+
+def _same_job(build_lock: BuildLock) -> bool:
+    return current() is not None and attempt_of(build_lock.thread) is current()

@@ -30,6 +30,7 @@ from jobserver.driver.objects.restoration import Restoration
 from jobserver.driver.objects.seals import Seals
 from jobserver.driver.objects.shown import shown_held, shown_record, shown_schema
 from jobserver.driver.objects.versions import BuildLock, Versions, has_outgrown_record
+from jobserver.driver.threads.jobthreads import current
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import AttemptRef
 
@@ -106,6 +107,15 @@ class Registry:
         """The named DataFrame that SQL means by a name in lower case; None while it is being built for the first time."""
         return self._lookup.find_frame(lower_name)
 
+    def frame_in_memory(self, lower_name: str) -> Held | None:
+        """Like `find_frame`, but None if the DataFrame would have to be restored. Never waits."""
+        with self._versions.lock:
+            name = self._versions.frame_spelt(lower_name)
+            held = None if name is None else self._versions.held(name)
+            if held is not None:
+                self._versions.use(held, current())
+            return held
+
     def frames_at_hand(self, lower_names: Iterable[str]) -> list[Held] | None:
         """The DataFrames among these names, without keeping them for the caller. None if one would have to be restored."""
         versions = self._versions
@@ -127,7 +137,7 @@ class Registry:
         """The true name of that DataFrame, and its schema as JSON. Restores nothing."""
         versions = self._versions
         with versions.lock:
-            name = versions.frame_spelt(lower_name)
+            name = self._lookup.frame_name(lower_name)
             return None if name is None else (name, (versions.held(name) or versions.stored[name]).schema)
 
     def hold(self, path: str, ref: AttemptRef) -> None:

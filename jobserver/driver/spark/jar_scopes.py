@@ -46,18 +46,15 @@ ApiLink = Callable[[], tuple[Any, str]]
 
 
 class JarScopes:
-    """Thread-safe. `tables` returns the JVM's NamedTables object. `stored` reads an upload from the checkpoint store.
+    """Thread-safe. `stored` reads an upload from the checkpoint store.
 
     The most recently used `code_versions` scopes stay loaded. Others are unloaded when nothing uses them any more.
     """
 
-    def __init__(
-        self, spark: Spark, config: DriverConfig, stored: Stored, tables: Callable[[], Any], link: ApiLink
-    ) -> None:
+    def __init__(self, spark: Spark, config: DriverConfig, stored: Stored, link: ApiLink) -> None:
         self._spark = spark
         self._config = config
         self._stored = stored
-        self._tables = tables
         self._link = link
         self._folder = config.dir / "jars"
         self._lock = threading.RLock()
@@ -144,8 +141,7 @@ class JarScopes:
             return self._files[binary.digest]
 
     def _new_jobs(self) -> Any:
-        context, tables = self._spark.context, self._tables()
-        loader = tables.getClass().getClassLoader()
+        context, loader = self._spark.context, None
         classes = {}
         # with other masters the first is on the class path already, as a plugin
         for name in JAVA_SOURCES[0 if is_local(context.master) else 1 :]:
@@ -155,7 +151,7 @@ class JarScopes:
         if MAJOR >= 4:
             artifacts = java_classes.new(context, classes["FixedArtifacts"], self._spark.new_session())
         root = self._spark.root._jsparkSession
-        return java_classes.new(context, classes["JvmJobs"], root, tables, artifacts, str(self._folder))
+        return java_classes.new(context, classes["JvmJobs"], root, artifacts, str(self._folder))
 
     def _unload(self, scope: Any) -> None:
         """Makes Spark forget a class loader, so that it is unloaded after the last job that uses it."""

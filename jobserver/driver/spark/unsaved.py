@@ -13,7 +13,6 @@ from pyspark import StorageLevel
 from pyspark.sql import DataFrame
 
 from jobserver.driver.spark.root import MAJOR, Spark
-from jobserver.driver.spark.sessions import SharedSession
 
 NAMED = 5
 """Most names in a phrase."""
@@ -53,15 +52,15 @@ def in_catalog(spark: Spark, folder: Path, saved: Collection[str]) -> list[str]:
     return phrases({kind: names.difference(saved) for kind, names in found.items()})
 
 
-def in_session(spark: Spark, shared: SharedSession) -> list[str]:
+def in_session(spark: Spark, shared: Any) -> list[str]:
     """How the session that all jobs share differs from a new one."""
-    state = shared.java.sessionState()
+    state = shared.sessionState()
     catalog = state.catalog()
     views = {view.table() for view in _each(catalog.listLocalTempViews("*"))}
-    settings = {key for key, _ in _settings(shared.java).items() ^ _settings(spark.new_session()).items()}
+    settings = {key for key, _ in _settings(shared).items() ^ _settings(spark.new_session()).items()}
     found = phrases(
         {
-            "views of the shared session": views - set(shared.mirrored),
+            "views of the shared session": views,
             "functions of the shared session": [
                 one.funcName() for one in _each(catalog.listTemporaryFunctions())
             ],

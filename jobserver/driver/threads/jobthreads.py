@@ -7,10 +7,11 @@ Either the attempt's own thread (because it has ended) or a killer claims the en
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from queue import SimpleQueue
 from typing import Any
+from weakref import WeakValueDictionary
 
 from jobserver.model import AttemptRef
 
@@ -18,9 +19,10 @@ _KEPT_IDLE = 32
 """Most idle threads that are kept. Each has a connection to the JVM if it has used Spark."""
 
 _here = threading.local()
+_by_group: WeakValueDictionary[str, RunningAttempt] = WeakValueDictionary()
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, weakref_slot=True)
 class RunningAttempt:
     """An attempt while it runs, with all that is needed to kill it.
 
@@ -29,7 +31,9 @@ class RunningAttempt:
     * `jvm_threads`: by thread ident, the JVM thread that runs the thread's calls and the connection to it (`spark/root.py`).
     * `leaving`: functions that free what only this attempt uses. `left`: they were called, so nothing more may be kept for it.
     * `log`, `board`: take its output and its progress (`job_log.JobLog`, `progress_board.ProgressBoard`).
-    * `reused`: its result is the answer that another attempt has made.
+    * `reused`: its result is the answer that another attempt has made. `rebuilds`: the named object whose recipe it runs.
+    * `frames`: by name in lower case, the versions that all its queries read; None if each query reads the newest.
+    * `uses_catalog`: it has used tables, schemas, functions or global views, and so may have changed them.
     """
 
     ref: AttemptRef
@@ -45,6 +49,9 @@ class RunningAttempt:
     leaving: list[Callable[[], None]] = field(default_factory=list)
     left: bool = False
     reused: bool = False
+    rebuilds: str | None = None
+    frames: dict[str, Any] | None = None
+    uses_catalog: bool = False
     _fate: dict[str, str] = field(default_factory=dict)
 
     def claim(self, who: str) -> bool:
@@ -59,7 +66,17 @@ class RunningAttempt:
 
 def current() -> RunningAttempt | None:
     """The attempt that the calling thread works for; None outside of jobs."""
-    return getattr(_here, "attempt", None)
+    return attempt_of(threading.current_thread())
+
+
+def attempt_of(thread: threading.Thread) -> RunningAttempt | None:
+    """The attempt that a thread works for."""
+    return vars(thread).get("attempt")
+
+
+def attempt_in(groups: Iterable[str]) -> RunningAttempt | None:
+    """The running attempt that has one of these job groups."""
+    return next((one for group in groups if (one := _by_group.get(group)) and not one.left), None)
 
 
 def being_killed() -> bool:
@@ -80,7 +97,7 @@ def set_entered(attempt: RunningAttempt) -> None:
 
 def work_for(attempt: RunningAttempt | None) -> None:
     """Let the calling thread work for the attempt from now on; None: for none any more."""
-    _here.attempt = attempt
+    vars(threading.current_thread())["attempt"] = attempt
 
 
 class JobThreads:
@@ -92,6 +109,7 @@ class JobThreads:
 
     def start(self, attempt: RunningAttempt, work: Callable[[], None]) -> threading.Thread:
         """Run `work` for the attempt in one of the threads."""
+        _by_group[attempt.group] = attempt
         try:
             worker = self._idle.pop()
         except IndexError:

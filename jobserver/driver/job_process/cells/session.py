@@ -27,7 +27,6 @@ from jobserver.driver.job_process.cells.spark_session import SessionSpark
 from jobserver.driver.job_process.cells.surroundings import Surroundings
 from jobserver.driver.job_process.channel import Channel, Message
 from jobserver.driver.job_process.loading import error_info
-from jobserver.driver.job_process.named_frames import NamedFrames
 from jobserver.driver.job_process.results import UnusableResult
 from jobserver.driver.job_process.spark_objects import SparkObjects
 from jobserver.model import ErrorInfo
@@ -37,13 +36,11 @@ _FILE = "<statement "
 """The beginning of the file names of cells in tracebacks."""
 
 
-def serve(
-    control: Channel, spark: SparkObjects, frames: NamedFrames, driver: Driver, opening: Message
-) -> None:
+def serve(control: Channel, spark: SparkObjects, driver: Driver, opening: Message) -> None:
     """Be the process of a session. Raises Ended when the driver closes the connection."""
     parts = {told["digest"]: data for told, data in (control.receive() for _ in range(opening["parts"]))}
     try:
-        session = Session(control, spark, frames, driver, opening)
+        session = Session(control, spark, driver, opening)
     except Exception as error:  # noqa: BLE001 - Spark refuses settings with errors of many classes
         control.send({"t": "refused", "error": asdict(_error_of(error))})
         return
@@ -64,9 +61,7 @@ def serve(
 class Session:
     """Takes this process over for good."""
 
-    def __init__(
-        self, control: Channel, spark: SparkObjects, frames: NamedFrames, driver: Driver, opening: Message
-    ) -> None:
+    def __init__(self, control: Channel, spark: SparkObjects, driver: Driver, opening: Message) -> None:
         self._control = control
         self._place = spark.place
         self._pid = os.getpid()
@@ -78,7 +73,7 @@ class Session:
         logging.getLogger().addFilter(lambda record: record.msg != "KeyboardInterrupt while sending command.")
         self._losses = Losses()
         self._surroundings = Surroundings()
-        self._spark = SessionSpark(spark, frames, opening, self._surroundings, self._losses)
+        self._spark = SessionSpark(spark, opening, self._surroundings, self._losses)
         self._interpreter = Interpreter(self._limit)
         self._scala = ScalaStatements(spark, driver, self._limit)
         namespace().update(self._spark.given)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import warnings
 from collections.abc import Mapping
@@ -20,9 +19,8 @@ from jobserver.driver.job_process.cells.saved import DEFAULT_LIMIT, DEFINITIONS,
 from jobserver.driver.job_process.cells.spark_values import SparkValues
 from jobserver.driver.job_process.cells.surroundings import Surroundings
 from jobserver.driver.job_process.channel import Message
-from jobserver.driver.job_process.named_frames import NamedFrames
 from jobserver.driver.job_process.spark_objects import SparkObjects
-from jobserver.driver.job_process.statements import paths_in, words_in
+from jobserver.driver.job_process.statements import paths_in
 from jobserver.model.units import bytes_of
 
 
@@ -32,41 +30,36 @@ class SessionSpark:
     def __init__(
         self,
         spark: SparkObjects,
-        frames: NamedFrames,
         opening: Message,
         surroundings: Surroundings,
         losses: Losses,
     ) -> None:
         self._spark = spark
-        self._frames = frames
         self._surroundings = surroundings
         self._losses = losses
         self._session = spark.session
         self.begin(opening)
-        self._configure(opening["settings"], opening["warehouse"])
+        self._configure(opening["settings"])
         with warnings.catch_warnings(action="ignore"):
             old_style = SQLContext(spark.context, spark.session)
         self.given = {"spark": spark.session, "sc": spark.context, "sqlContext": old_style}
         java = spark.place.make(
             DEFINITIONS, [self._session._jsparkSession, spark.place.updates(), spark.context.pythonExec, None]
         )
-        self._definitions = Definitions(java, lambda kind, name: kind == "view" and self._shows(name))
+        self._definitions = Definitions(java, lambda _kind, _name: False)
         self.values = SparkValues(self.given, java.writer(), java.reader())
         self._replace_queries()
         for method in ("addFile", "addPyFile", "addArchive"):
             self._replace_adding(method)
         spark.frame_class.toJSON = _to_json
         surroundings.steps["added file"] = self._add_again
-        surroundings.steps["named DataFrame"] = lambda name, _: frames.shown.add(name)
+        surroundings.steps["named DataFrame"] = lambda _name, _: None  # in states of earlier releases
 
     def begin(self, order: Message) -> None:
-        """A cell begins. Views in SQL may read named DataFrames that the cell does not name: these are made current."""
+        """A cell begins."""
         includes = list(self._spark.context._python_includes)
         self._spark.begin(order["group"], f"job {order['job_id']}", order["pool"])
         self._spark.context._python_includes[:] = includes  # what addPyFile has added stays
-        for name in sorted(self._frames.shown):
-            with contextlib.suppress(Exception):  # a damaged one fails the cells that name it, and no other
-                self._frames.show({name}, self._session)
 
     def sql(self, text: str, limit: int) -> str:
         """Run an SQL cell and return its answer."""
@@ -83,25 +76,16 @@ class SessionSpark:
 
     def save(self, saving: Saving) -> None:
         """Add what SQL knows in this session."""
-        for name in sorted(self._frames.shown):
-            saving.add("named DataFrame", [name], b"null")
         self._definitions.save(saving)
 
     def restore(self, items: list[Item], parts: Mapping[str, bytes]) -> list[Loss]:
         """Put that back. Returns what cannot be."""
         return self._definitions.restore(items, parts)
 
-    def _shows(self, name: str) -> bool:
-        return name in self._frames.shown and self._spark.place.shows(name, self._session._jsparkSession)
-
-    def _configure(self, settings: Mapping[str, str], warehouse: str | None) -> None:
+    def _configure(self, settings: Mapping[str, str]) -> None:
         for key, value in settings.items():
             if self._session.conf.get(key, None) != value:
                 self._session.conf.set(key, value)
-        if warehouse is not None:  # conf.set refuses it
-            self._session._jsparkSession.sessionState().conf().setConfString(
-                "spark.sql.warehouse.dir", warehouse
-            )
 
     def _replace_queries(self) -> None:
         plain_sql, plain_table, plain_read = SparkSession.sql, SparkSession.table, DataFrameReader.table
@@ -119,7 +103,6 @@ class SessionSpark:
 
         def read(reader: Any, tableName: str) -> Any:
             self._losses.check_sql(tableName, self._definitions.listed)
-            self._frames.show(words_in(tableName), reader._spark)
             return plain_read(reader, tableName)
 
         sql.__doc__, table.__doc__, read.__doc__ = plain_sql.__doc__, plain_table.__doc__, plain_read.__doc__

@@ -130,7 +130,6 @@ private[runtime] object ApiRuntime {
     def compilingScope(): ClassLoader
     def enter(scope: ClassLoader, session: SparkSession): Unit
     def leave(): Unit
-    def showTables(session: SparkSession): Unit
   }
 
   def parse(json: String): Config =

@@ -23,7 +23,6 @@ final class ScalaSession private[runtime] (runtime: ApiRuntime, session: SparkSe
   @volatile private var worker: Thread = _
   @volatile private var result = new CompletableFuture[String]
 
-  runtime.host.showTables(session)
   runtime.outputs.register(scope, output)
 
   /** Starts to run a statement, in a thread that inherits the caller's job group. */

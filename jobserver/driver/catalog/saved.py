@@ -1,12 +1,13 @@
-"""Saves the catalog of a context that has Livy sessions, and brings it back in the next driver.
+"""Saves the catalog of a context, and brings it back in the next driver.
 
-Without a metastore, Spark keeps databases, tables and views in the driver's memory, and their files in its folder. From the
-first cell on, new tables have their files in the context's checkpoint, unless the context names a warehouse. The definitions are
-saved after each cell and, once there are any, after each job that may have changed them.
+Without an external metastore, Spark keeps databases, tables and views in the driver's memory, and their files in its folder.
+Here new tables have their files in the context's checkpoint, unless the context names a warehouse. The definitions are saved
+after each job that may have changed them.
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import uuid
 from collections.abc import Callable
@@ -30,13 +31,15 @@ log = logging.getLogger(__name__)
 KEY = "catalog"
 LIMIT = 256 * 2**20
 """Most bytes of all definitions."""
+_METASTORE = ("hive.metastore.uris", "javax.jdo.option.ConnectionURL")
+"""Settings that name a metastore outside the driver's folder."""
 
 
 class Catalog:
     """Thread-safe. `folder`: the driver's. `is_named`: whether a name is that of a named object. Methods raise CheckpointError.
 
-    After `use`: `java_class` is the class Definitions, `warehouse` the URL for new databases if it is not Spark's own, and
-    `lost` what has not come back.
+    `moved`: the URLs of Spark's warehouse and of the one that replaces it, if any.
+    After `use`: `java_class` is the class Definitions, and `lost` what has not come back.
     """
 
     def __init__(
@@ -53,7 +56,7 @@ class Catalog:
         self._tried: Saved | None = None
         self.store = StateStore(journal, KEY)
         self.java_class: Any = None
-        self.warehouse: str | None = None
+        self.moved = self._lasting_warehouse()
         self.lost: list[Loss] = []
 
     def use(self) -> None:
@@ -100,18 +103,37 @@ class Catalog:
         self._move_warehouse(java)
         self._definitions = definitions
 
+    def _lasting_warehouse(self) -> tuple[str, str] | None:
+        """See `moved`. A metastore in the driver's folder gets its warehouse now: it cannot move `default` after its start."""
+        settings, session = self._spark.root.conf, self._spark.root._jsparkSession
+        own = settings.get("spark.sql.warehouse.dir")
+        if self._journal is None or not own.endswith(f"/{self._folder.name}/warehouse"):
+            return None
+        warehouse = self._journal.folder.url(layout.TABLES)
+        if settings.get("spark.sql.catalogImplementation") == "hive":
+            state = session.sharedState()
+            hadoop, conf = state.hadoopConf(), state.conf()
+            if any(
+                hadoop.get(key) or conf.contains(f"spark.{key}") or conf.contains(key) for key in _METASTORE
+            ):
+                return None
+            with contextlib.suppress(CheckpointError):  # `use` tries again
+                self._journal.folder.url_to_write(layout.TABLES)
+            conf.set("spark.sql.warehouse.dir", warehouse)
+            hadoop.set("hive.metastore.warehouse.dir", warehouse)
+        return own, warehouse
+
     def _move_warehouse(self, java: Any) -> None:
-        settings = self._spark.root.conf
-        in_memory = settings.get("spark.sql.catalogImplementation") == "in-memory"
-        ours = f"/{self._folder.name}/warehouse"
-        if self._journal is not None and in_memory and settings.get("spark.sql.warehouse.dir").endswith(ours):
-            self.warehouse = self._journal.folder.url_to_write(layout.TABLES)
-            strays, aside = list(java.strays(self.warehouse)), f"{self.warehouse}-left-{uuid.uuid4().hex[:8]}"
-            # checked after the listing: else they could be the tables of a later driver
-            for path in strays if self._journal.check() is None else ():
-                log.warning("%s belongs to no saved table, and is moved to %s", path, aside)
-                java.move(f"{self.warehouse}/{path}", f"{aside}/{path}")
-            java.moveDefault(self.warehouse)
+        if self._journal is None or self.moved is None:
+            return
+        warehouse = self._journal.folder.url_to_write(layout.TABLES)
+        strays, aside = list(java.strays(warehouse)), f"{warehouse}-left-{uuid.uuid4().hex[:8]}"
+        # checked after the listing: else they could be the tables of a later driver
+        for path in strays if self._journal.check() is None else ():
+            log.warning("%s belongs to no saved table, and is moved to %s", path, aside)
+            java.move(f"{warehouse}/{path}", f"{aside}/{path}")
+        if self._spark.root.conf.get("spark.sql.catalogImplementation") == "in-memory":
+            java.moveDefault(warehouse)
 
     def _save(self, *, again: bool) -> None:
         if self._definitions is not None:

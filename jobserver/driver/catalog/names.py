@@ -1,8 +1,7 @@
-"""Named DataFrames in the sessions of clients and of JVM jobs: `NAME`, `default.NAME` and `global_temp.NAME`.
+"""Named DataFrames in the catalog of every session: `NAME`, `default.NAME` and `global_temp.NAME`.
 
 Spark asks for each name when it needs it (`NamedTables.java`), so updates, removals and restores need no notice, and a listing
-reads no data. A global view that a client makes or drops is a named DataFrame that is updated or removed. Its tables are
-saved as those of Livy sessions are.
+reads no data. A global view that a JDBC or Spark Connect client makes or drops is a named DataFrame that is updated or removed.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -19,7 +18,7 @@ from py4j.protocol import Py4JError
 from pyspark.sql import DataFrame
 
 from checkpoint.errors import CheckpointError
-from jobserver.driver.cells.catalog import Catalog
+from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.jobs.environment import JobNamedObjects
 from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.jvm import java_classes
@@ -27,14 +26,14 @@ from jobserver.driver.objects.held import Held
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
-from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
+from jobserver.driver.threads.jobthreads import RunningAttempt, attempt_in, work_for
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import ErrorInfo
 
 FINDERS = 8
 """Threads that find DataFrames. One that is being restored, or made by its recipe, holds up its thread."""
 JOB_KEY = "job "
-"""Precedes the job group in the questions of JVM jobs."""
+"""Precedes the possible job groups of the asking thread, in questions that do not come from a client's session."""
 
 
 @dataclass(slots=True)
@@ -47,46 +46,46 @@ class _Busy:
 
 
 class Names:
-    """Answers Spark's questions. `enter` lets the calling thread use Spark for an attempt.
+    """Answers Spark's questions. Create it before the driver's first query.
 
-    `jvm_attempts`: the attempts that run JVM code, by job group. A hot standby creates this before it has a registry.
+    `enter` lets the calling thread use Spark for an attempt.
     """
 
-    def __init__(
-        self,
-        spark: Spark,
-        registry: Callable[[], Registry],
-        catalog: Callable[[], Catalog],
-        enter: Callable[[RunningAttempt], None],
-        jvm_attempts: Mapping[str, RunningAttempt],
-    ) -> None:
+    def __init__(self, spark: Spark, enter: Callable[[RunningAttempt], None]) -> None:
         self._spark = spark
-        self._registry = registry
-        self._catalog = catalog
         self._enter = enter
-        self._jvm_attempts = jvm_attempts
+        self._registry: Registry
+        self._catalog: Catalog
+        self._serving = False
         self._global = spark.root.conf.get("spark.sql.globalTempDatabase")
         self.java = java_classes.new(
             spark.context, java_classes.compiled(spark.context, "NamedTables"), self._global
         )
-        self.class_loader = self.java.getClass().getClassLoader()
+        self.java.install(spark.java.scala_context, spark.root._jsparkSession.extensions())
         self._lock = threading.Lock()
         self._busy: dict[str, _Busy] = {}
         self._finders = UnkillableThreads("finder", FINDERS)
         threading.Thread(target=self._listen, name="names", daemon=True).start()
 
+    def serve(self, registry: Registry, catalog: Catalog) -> None:
+        """Show these named objects from now on. Until then there are none."""
+        self._registry, self._catalog = registry, catalog
+        self._serving = True
+
+    @property
+    def class_loader(self) -> Any:
+        """The parent for Java classes that use NamedTables."""
+        return self.java.getClass().getClassLoader()
+
     def attach(self, java_session: Any, session: str) -> None:
-        """Show the names to a Java session. `session`: as its operations name it. May be repeated. Raises CheckpointError."""
-        self._catalog().use()
-        state = java_session.sessionState()
-        if self._catalog().warehouse is not None:
-            state.conf().setConfString("spark.sql.warehouse.dir", self._catalog().warehouse)
-        self.java.attach(java_session, state.catalog(), session)
+        """Make a Java session a client's. `session`: as its operations name it. May be repeated. Raises CheckpointError."""
+        self._catalog.use()
+        self.java.attach(java_session, java_session.sessionState().catalog(), session)
 
     def save_tables(self) -> None:
         """Seal the tables and schemas that a write has made or dropped. Raises JobFailed."""
         try:
-            self._catalog().save()
+            self._catalog.save()
         except CheckpointError as error:
             text = f"The statement ran to its end, but the catalog could not be saved: {error}. The next write saves it."
             raise JobFailed(ErrorInfo(text, "NotSaved")) from error
@@ -118,9 +117,9 @@ class Names:
         if (views := self.java.changed(session)) is None:
             return
         self._enter(attempt)
-        changes, objects = views.changes(), JobNamedObjects(self._registry())
+        changes, objects = views.changes(), JobNamedObjects(self._registry)
         for word, view in list(changes.items()):
-            known = self._registry().frame_columns(word.lower())
+            known = self._registry.frame_columns(word.lower())
             try:
                 if view.isDefined():
                     rows = views.session().table(f"{self._global}.`{word.replace('`', '``')}`")
@@ -134,51 +133,63 @@ class Names:
     def _listen(self) -> None:
         with contextlib.suppress(Py4JError):  # the JVM has ended, and so will the driver
             while True:
-                question, session, what, word = json.loads(self.java.question())
-                if what == "plan":
-                    self._finders.submit(
-                        partial(self._answer, question, partial(self._plan, session, word.lower()))
-                    )
-                elif what == "columns":
-                    self._answer(question, partial(self._columns, word.lower()))
+                question, asker, what, word = json.loads(self.java.question())
+                respond = partial(self._respond, question, asker, what, word.lower())
+                if what in ("plan", "create"):  # these may wait
+                    self._finders.submit(respond)
                 else:
-                    self._answer(question, self._names)
+                    respond()
 
-    def _answer(self, question: str, find: Callable[[], Any]) -> None:
+    def _respond(self, question: str, asker: str, what: str, word: str) -> None:
         try:
-            value, trouble = find(), None
+            value, trouble = self._response(asker, what, word), None
         except Exception as error:  # noqa: BLE001
-            # whatever it is, Spark waits for an answer; the client's query fails with this text
+            # whatever it is, Spark waits for a response; the query fails with this text
             value, trouble = None, str(error) or repr(error)
-        self.java.answer(question, value, trouble)
-
-    def _names(self) -> str:
-        words = {name.lower() for name in self._registry().names()}
-        return json.dumps([word for word in words if self._columns(word)])
-
-    def _columns(self, word: str) -> str | None:
-        known = self._registry().frame_columns(word)
-        return known[1] if known else None
-
-    def _plan(self, session: str, word: str) -> Any:
-        if session.startswith(JOB_KEY):
-            attempt = self._jvm_attempts.get(session.removeprefix(JOB_KEY))
-            newest = self._find(word, [attempt] if attempt else [])
-            return None if newest is None else plan_of(newest.value)
-        with self._lock:
-            busy = self._busy.get(session) or _Busy()
-            found, attempts = busy.found, list(busy.attempts)
-        held = found.get(word) or self._find(word, attempts)
-        return None if held is None else plan_of(found.setdefault(word, held).value)
-
-    def _find(self, word: str, attempts: list[RunningAttempt]) -> Held | None:
-        """Spark does not tell for which of a session's jobs it asks: all of them count as users of the version."""
-        if not attempts:
-            return self._registry().find_frame(word)
-        try:
-            for attempt in attempts:
-                work_for(attempt)
-                held = self._registry().find_frame(word)
-            return held
         finally:
             work_for(None)
+        self.java.answer(question, value, trouble)
+
+    def _response(self, asker: str, what: str, word: str) -> Any:
+        if what == "names":
+            words = {name.lower() for name in self._registry.names()} if self._serving else ()
+            return json.dumps([word for word in words if self._registry.frame_columns(word)])
+        if not self._serving:
+            return None
+        attempts, found = self._readers(asker)
+        if what == "plan":
+            return self._plan(word, attempts, found, self._registry.find_frame)
+        if what == "columns":
+            plan = self._plan(word, attempts, found, self._registry.frame_in_memory)
+            known = self._registry.frame_columns(word) if plan is None else None
+            return known[1] if known else plan
+        for attempt in attempts:
+            attempt.uses_catalog = True
+        # without a job, the asker may be the thread that restores the catalog
+        if what == "create" and (attempts or not asker.startswith(JOB_KEY)):
+            self._catalog.use()
+            return self._catalog.moved and json.dumps(self._catalog.moved)
+        return None
+
+    def _readers(self, asker: str) -> tuple[list[RunningAttempt], dict[str, Held]]:
+        """The attempts that may have asked, and the versions that they have to read."""
+        if asker.startswith(JOB_KEY):
+            attempt = attempt_in(asker.removeprefix(JOB_KEY).split(","))
+            if attempt is None:
+                return [], {}
+            return [attempt], {} if attempt.frames is None else attempt.frames
+        with self._lock:
+            busy = self._busy.get(asker) or _Busy()
+            return list(busy.attempts), busy.found
+
+    @staticmethod
+    def _plan(
+        word: str, attempts: list[RunningAttempt], found: dict[str, Held], find: Callable[[str], Held | None]
+    ) -> Any:
+        """Spark does not tell for which of a session's jobs it asks: all of them count as users of the version."""
+        held = found.get(word)
+        if held is None:
+            for attempt in attempts or [None]:
+                work_for(attempt)
+                held = find(word)
+        return None if held is None else plan_of(found.setdefault(word, held).value)

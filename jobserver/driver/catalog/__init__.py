@@ -1,0 +1,1 @@
+"""The context's catalog: named DataFrames as views in every session, and tables that survive the driver."""
