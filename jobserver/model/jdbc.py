@@ -1,7 +1,7 @@
 """What servers and drivers both know of JDBC: the types of columns, and the result of a statement's job. Pure.
 
-The job's `Operation.details` are ``user``, ``state`` (of the connection), and a statement's ``effect`` and own ``settings``.
-A listing has ``patterns`` instead, and its text is the name of the call.
+The job's `Operation.details` are ``user``, ``state`` (of the connection), ``number`` (of its operations so far), and a
+statement's ``effect`` and own ``settings``. A listing has ``patterns`` instead, and its text is the name of the call.
 
 The result is JSON in lines, so that it can be read from any row on::
 

@@ -11,7 +11,7 @@ from jobserver.api.jdbc import results, thrift
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.principals import UsersFile
 from jobserver.model import AttemptRef, JobState, OutcomeKind
-from jobserver.model.errors import BadRequest
+from jobserver.model.errors import BadRequest, StoreUnavailable
 from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.operations import operation_of
 from tests.contract.conftest import served
@@ -110,6 +110,32 @@ async def test_a_repeated_call_neither_writes_twice_nor_skips_rows(cluster, clie
     client.url = cluster.urls[0]
     assert rows_in(await client.repeat()) + await client.rest(handle) == ROWS
     await client.repeat()
+    assert len(cluster.store.jobs) == 1
+
+
+async def test_a_closed_operation_is_not_replayed_but_an_open_one_with_its_number_is(cluster, client):
+    handles = []
+    for count in (1, 2, 3):
+        client.sequence = 4
+        handles.append(await client.start("insert"))
+        (client.url,) = set(cluster.urls) - {client.url}
+        assert (await client.repeat())[2] == handles[-1]
+        assert await client.rest(handles[-1]) == ROWS
+        assert len(cluster.store.jobs) == count
+    assert len({handle[1][1] for handle in handles}) == 3
+
+
+async def test_a_call_that_broke_off_after_its_job_was_accepted_does_not_write_twice(
+    cluster, client, monkeypatch
+):
+    async def unavailable(*_args, **_more):
+        raise StoreUnavailable("the database is unavailable")
+
+    monkeypatch.setattr(cluster.first.service.sessions, "append", unavailable)
+    with pytest.raises(HiveError, match="cannot be followed"):
+        await client.start("insert")
+    client.url = cluster.urls[1]
+    assert await client.rest((await client.repeat())[2]) == ROWS
     assert len(cluster.store.jobs) == 1
 
 

@@ -2,7 +2,7 @@
 
 The session's document holds the state that a driver needs, an entry how far its rows are fetched. Both are written before the
 client is answered. Java's clients repeat a call whose answer was lost. They number their calls, so a repetition is known: it
-neither runs a statement twice nor skips rows.
+neither runs a statement twice nor skips rows. Once an operation is closed, a call with its number starts a new one.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from jobserver.model.errors import (
     SessionEnded,
     Unavailable,
 )
-from jobserver.model.operations import JDBC, Operation
+from jobserver.model.operations import JDBC, Operation, operation_of
 from jobserver.model.sessions import Document, Entry, Session
 from jobserver.model.sql_effects import Effect, effect_of
 from jobserver.service.endpoints import OLD_DRIVER
@@ -89,22 +89,26 @@ class Connection:
         plain = submission(
             {"sql": text}, limits.job_defaults, Waiting(False, WAIT), Asker(session.user), limits
         )
-        operation = Operation(
-            session.id, text, {**details, "user": session.user, "state": session.document["state"]}
-        )
+        known = {"user": session.user, "state": session.document["state"], "number": session.entries}
+        operation = Operation(session.id, text, {**details, **known})
         return replace(
             plain, main_class=JDBC, sql=None, config=operation.config(), context=session.context_name
         )
 
     async def _begin(self, asked: Submission, text: str, document: Document) -> Entry:
-        service, call = self.call.service, f"{self.session.id} {self.sequence or secrets.token_hex()} {text}"
-        key = hashlib.sha256(call.encode()).hexdigest()[:32]
-        job = (
-            await service.jobs.submit(replace(asked, idempotency_key=f"jdbc-{key}", request_digest=key))
-        ).job
+        service, number = self.call.service, self.session.entries
+        key = call = _digest(f"{self.session.id} {self.sequence or secrets.token_hex()} {text}")
+        job = await self._submit(asked, key)
+        if operation_of(job.spec.config).details.get("number", number) < number:
+            # an earlier call submitted this job and added its operation, which is either still open or closed
+            for entry in await service.sessions.entries(self.session):
+                if call in (entry.key, entry.document.get("call")):
+                    return entry
+            key = _digest(f"{call} {number}")
+            job = await self._submit(asked, key)
         try:
             return await service.sessions.append(
-                self.session, document, kind="operation", key=key, job_id=job.id
+                self.session, {**document, "call": call}, kind="operation", key=key, job_id=job.id
             )
         except SessionEnded:
             await self._kill(job.id)
@@ -113,6 +117,10 @@ class Connection:
             raise OutcomeUnknown(
                 f"The statement runs as job {job.id}, but cannot be followed: {error.message}"
             ) from error
+
+    async def _submit(self, asked: Submission, key: str) -> JobRecord:
+        keyed = replace(asked, idempotency_key=f"jdbc-{key}", request_digest=key)
+        return (await self.call.service.jobs.submit(keyed)).job
 
     async def operation(self, key: str) -> Entry:
         """An open operation. Raises NotFound."""
@@ -167,6 +175,10 @@ class Connection:
     async def _kill(self, job_id: str) -> None:
         with contextlib.suppress(NotFound):
             await self.call.service.jobs.kill(job_id)
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:32]
 
 
 def _is_newer(state: Document, document: Document) -> bool:
