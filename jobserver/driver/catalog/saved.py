@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from checkpoint import layout
+from checkpoint.errors import CheckpointError
 from jobserver.driver.cells.store import StateStore
 from jobserver.driver.job_process.cells.definitions import Definitions
 from jobserver.driver.job_process.cells.saved import ALL, Loss, Saved, Saving

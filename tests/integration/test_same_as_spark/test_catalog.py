@@ -150,7 +150,7 @@ def test_names_stay_unqualified_where_another_catalog_is_the_default(client):
     jdbc_catalog = "org.apache.spark.sql.execution.datasources.v2.jdbc.JDBCTableCatalog"
     assert client.python(
         f"set spark.sql.catalog.other = {jdbc_catalog}",
-        "set spark.sql.catalog.other.url = jdbc:derby:memory:cat_other;create=true",
+        "set spark.sql.catalog.other.url = `jdbc:derby:memory:cat_other;create=true`",
         "set spark.sql.defaultCatalog = other",
         "select current_catalog(), count(*) from cat_sales",
     ) == [["other", 3]]
