@@ -24,6 +24,7 @@ from jobserver.driver.job_process.statements import words_in
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.spark.root import Spark
+from jobserver.driver.spark.stored_rows import loader_for_saved_plans
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import ErrorInfo
 
@@ -87,7 +88,10 @@ class Catalog:
             return
         saved, parts = self.store.load()
         context = self._spark.context
-        self.java_class = java_classes.compiled(context, "SavedPlans")
+        url = None if self._journal is None else self._journal.folder.url("objects").removesuffix("/objects")
+        self.java_class = java_classes.compiled(
+            context, "SavedPlans", loader_for_saved_plans(self._spark.root, url)
+        )
         for name in ("PlanWriter", "PlanReader", "Definitions"):
             self.java_class = java_classes.compiled(context, name, self.java_class.getClassLoader())
         session = self._spark.root._jsparkSession

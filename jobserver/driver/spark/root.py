@@ -24,6 +24,7 @@ from jobserver.driver.config import DriverConfig
 from jobserver.driver.job_process import java_lookups
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.jvm.jvm import Jvm, JvmFailed
+from jobserver.driver.spark import stored_rows
 from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.spark.executors import Executors, executors_of
 from jobserver.driver.threads.jobthreads import RunningAttempt
@@ -205,8 +206,9 @@ def warm_up_parquet(spark: Spark, folder: Path) -> None:
     if not spark.java.scala_context.isLocal():
         return
     path = (folder / f"warm-up-{threading.get_ident()}.parquet").as_uri()
-    spark.root.range(100).selectExpr("id", "id % 3 as k").write.mode("overwrite").parquet(path)
-    frame = spark.root.read.schema("id long, k long").parquet(path).persist()
+    rows = spark.root.range(100).selectExpr("id", "id % 3 as k")
+    stored_rows.write_rows(rows, path)
+    frame = stored_rows.read_rows(spark.root, rows._jdf.schema(), path).persist()
     try:
         frame.groupBy("k").count().collect()
     finally:
