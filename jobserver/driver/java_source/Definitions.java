@@ -201,7 +201,7 @@ public final class Definitions {
             for (Iterator i = SavedPlans.list(catalog.listTables(database)).iterator(); i.hasNext();) {
                 String name = (String) i.next();
                 CatalogTable table = catalog.getTable(database, name);
-                Object partitions = table.tableType().name().equals("VIEW")
+                Object partitions = ((scala.collection.Seq) table.partitionColumnNames()).isEmpty() // Hive refuses to list none
                     ? (Object) scala.collection.immutable.Nil$.MODULE$
                     : SavedPlans.call(catalog.listPartitions(database, name, Option.empty()), "toList");
                 found.put(pair("table", database + "." + name), pair(table, partitions));
