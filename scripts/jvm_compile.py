@@ -11,6 +11,7 @@ from py4j.java_gateway import JavaGateway
 from py4j.protocol import Py4JJavaError
 
 from jobserver.driver.jvm import java_classes
+from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.jar_scopes import JAVA_SOURCES
 from jobserver.jars.locations import spark_jars
 from jobserver.jars.scala_api import api_jars, compile_scala
@@ -49,7 +50,7 @@ def compile_java(java: Path) -> None:
     )
     context, loader = SimpleNamespace(_jvm=gateway.jvm, _gateway=gateway), None
     try:
-        for name in ("NamedTables", *JAVA_SOURCES):
+        for name in (*session_upkeep.JAVA_SOURCES, "NamedTables", "StoredRows", *JAVA_SOURCES):
             loader = java_classes.compiled(context, name, loader).getClassLoader()
     except Py4JJavaError as error:
         raise LocalPartFailed(f"{name}.java does not compile: {error.java_exception.toString()}") from error

@@ -13,6 +13,20 @@ PROJECT = {
     "tests/adds_up.sql": "select sum(total) from {{ ref('totals') }} having not sum(total) <=> 6",
     "tests/has_days.sql": "select * from {{ ref('large') }} where day is null",
 }
+ON_NAMED_DATA = {
+    "dbt_project.yml": PROJECT["dbt_project.yml"],
+    "models/as_view.sql": "select * from default.dbt_sales",
+    "models/as_table.sql": "{{ config(materialized='table') }} select * from {{ ref('as_view') }}",
+    "models/growing.sql": "{{ config(materialized='incremental') }} select * from default.dbt_sales "
+    "{% if is_incremental() %} where id > (select max(id) from {{ this }}) {% endif %}",
+}
+NAMING = """
+def name(spark, env, config):
+    env.named_objects.update("dbt_sales", lambda: spark.range(config["first"], config["end"]))
+
+def counts(spark, env, config):
+    return [spark.table(f"marts.{model}").count() for model in ("as_view", "as_table", "growing")]
+"""
 DBT = """
 import subprocess, sys, pathlib
 
@@ -21,7 +35,7 @@ def dbt(command):
 """
 
 
-def write_project(folder, balancer):
+def write_project(folder, balancer, project=PROJECT):
     target = {
         "type": "fabricspark",
         "method": "livy",
@@ -33,7 +47,7 @@ def write_project(folder, balancer):
         "threads": 4,
         "poll_wait": 1,
     }
-    files = {**PROJECT, "profiles.yml": json.dumps({"shop": {"target": "ours", "outputs": {"ours": target}}})}
+    files = {**project, "profiles.yml": json.dumps({"shop": {"target": "ours", "outputs": {"ours": target}}})}
     for name, text in files.items():
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_text(text)
@@ -66,3 +80,22 @@ def test_later_runs_find_session_and_tables_after_server_and_driver_died(live, b
     assert run("build") == built
     assert balancer.requests.count("POST /sessions") == 1
     assert live.ask("DELETE", f"/sessions/{(tmp_path / 'livy-session-id.txt').read_text()}").status == 200
+
+
+def test_a_view_a_table_and_an_incremental_model_are_built_on_named_data(live, balancer, client, tmp_path):
+    context, code = live.context(), live.upload(NAMING)
+    live.value(code, f"{code}:name", context, {"first": 0, "end": 3})
+    body = json.dumps({"kind": "sql", "conf": {"spark.jobserver.context": context}})
+    session = live.ask("POST", "/sessions", body, headers={"Content-Type": "application/json"}).json["id"]
+    live.eventually(lambda: live.get(f"/sessions/{session}")["state"], "idle".__eq__)
+    write_project(tmp_path, balancer, {**ON_NAMED_DATA, "livy-session-id.txt": str(session)})
+    shell = client("dbt", DO_NOT_TRACK="1")
+    shell.run(DBT)
+    shell.run("dbt('build')")
+    assert live.value(code, f"{code}:counts", context) == [3, 3, 3]
+
+    live.value(code, f"{code}:name", context, {"first": 1, "end": 5})
+    assert live.value(code, f"{code}:counts", context) == [4, 3, 3]
+    shell.run("dbt('build')")
+    assert live.value(code, f"{code}:counts", context) == [4, 4, 5]
+    assert live.ask("DELETE", f"/contexts/{context}").status == 200

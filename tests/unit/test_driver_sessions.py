@@ -41,7 +41,7 @@ class Reusable:
 
 
 class Pool:
-    """Sessions that are all one; `returned` are those that were given back, with their views."""
+    """Sessions that are all one; `returned` are those that were given back, each with whether it may serve again."""
 
     def __init__(self):
         self.returned = []
@@ -49,8 +49,8 @@ class Pool:
     def take(self):
         return PooledSession("java session", Reusable())
 
-    def give_back(self, session, views):
-        self.returned.append((session.java, list(views)))
+    def give_back(self, session, *, again):
+        self.returned.append((session.java, again))
 
 
 @pytest.fixture
@@ -103,17 +103,17 @@ def test_a_session_is_the_jobs_no_more_at_once_and_given_back_when_that_is_calle
     give_back = session.leave(again=True)
     assert pool.returned == []
     give_back()
-    assert pool.returned == [("java session", [])]
+    assert pool.returned == [("java session", True)]
     session.leave(again=True)()
     assert len(pool.returned) == 1
 
 
-def test_a_session_that_something_may_still_use_is_not_given_back(jvm):
+def test_a_session_that_something_may_still_use_is_given_back_only_to_be_released(jvm):
     pool = Pool()
     session = JobSession(jvm, attempt(), pool)
     assert session._jsparkSession == "java session"
     session.leave(again=False)()
-    assert pool.returned == []
+    assert pool.returned == [("java session", False)]
 
 
 def test_a_driver_that_has_waited_gives_its_first_jobs_sessions_that_stay(monkeypatch):

@@ -14,7 +14,6 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.net.InetAddress;
 import java.util.ArrayList;
-import java.util.HashMap;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
@@ -84,7 +83,6 @@ public final class JobPlaces {
         private final List sessions = new ArrayList();
         private final List cached = new ArrayList();
         private final List folders = new ArrayList();
-        private final Map views = new HashMap();
         private py4j.ClientServer server;
         private SparkSession session;
         private PooledSession state;
@@ -202,23 +200,6 @@ public final class JobPlaces {
             throw new IllegalStateException("this Spark has no Dataset.ofRows");
         }
 
-        /** Shows a shared DataFrame in SQL, until the job ends. A view that the job has made under that name stays. */
-        public synchronized void show(String name, String key, SparkSession session) throws Exception {
-            String shown = System.identityHashCode(session) + " " + name;
-            Object state = call(session, "sessionState");
-            boolean stale = this.shows(name, session) && !key.equals(((Object[]) this.views.get(shown))[0]);
-            if (stale || PooledSession.view(state, name) == null) {
-                this.frame(key, session).createOrReplaceTempView("`" + name.replace("`", "``") + "`");
-                this.views.put(shown, new Object[] {key, PooledSession.view(state, name)});
-            }
-        }
-
-        /** Whether the view of that name is one that `show` has made. The job may have replaced or dropped it since. */
-        public synchronized boolean shows(String name, SparkSession session) throws Exception {
-            Object[] made = (Object[]) this.views.get(System.identityHashCode(session) + " " + name);
-            return made != null && made[1] == PooledSession.view(call(session, "sessionState"), name);
-        }
-
         /** A new object of a class that the driver has shared. */
         public Object make(String key, List given) throws Exception {
             return ((Class) this.places.shared(key)).getConstructors()[0].newInstance(given.toArray());
@@ -268,8 +249,7 @@ public final class JobPlaces {
             this.removeListeners();
             this.updates.take();
             boolean joined = this.state == null && this.session != null;
-            boolean again = found && this.state != null && this.state.left(this.shown()).equals("");
-            this.views.clear();
+            boolean again = found && this.state != null && this.state.left().equals("");
             if (this.state != null && !again) {
                 this.session = null;
                 this.state = null;
@@ -282,27 +262,6 @@ public final class JobPlaces {
                 }
             }
             return again || joined;
-        }
-
-        /** Removes a view that `show` has made, because there is no such named object any more. */
-        public synchronized void hide(String name, SparkSession session) throws Exception {
-            if (this.shows(name, session)) {
-                session.catalog().dropTempView(name);
-            }
-            this.views.remove(System.identityHashCode(session) + " " + name);
-        }
-
-        /** The names of the views that `show` has made in the job's session. */
-        private List shown() {
-            String begin = System.identityHashCode(this.session) + " ";
-            List names = new ArrayList();
-            for (Iterator i = this.views.keySet().iterator(); i.hasNext();) {
-                String shown = (String) i.next();
-                if (shown.startsWith(begin)) {
-                    names.add(shown.substring(begin.length()));
-                }
-            }
-            return names;
         }
 
         /** Stops the streams whose threads are in this place's group, whichever session started them. */

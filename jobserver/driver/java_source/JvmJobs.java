@@ -76,6 +76,8 @@ public final class JvmJobs {
             throws Exception {
         scope = scope.current();
         Call call = new Call(scope, session == null ? this.newSession() : (SparkSession) session);
+        call.own = session == null;
+        SessionRelease.noteOwners(this.root.sharedState());
         this.context.setLocalProperties(new Properties());
         this.context.setJobGroup(group, "job " + id, true);
         this.context.setLocalProperty("spark.scheduler.pool", pool);
@@ -140,6 +142,9 @@ public final class JvmJobs {
             if (call.job != null) {
                 call.job.close();
             }
+            if (call.own) {
+                SessionRelease.release(call.session, false);
+            }
         } finally {
             this.leave();
         }
@@ -169,6 +174,7 @@ public final class JvmJobs {
         final SparkSession session;
         Properties properties;
         JobCalls job;
+        boolean own;
 
         Call(JarScope scope, SparkSession session) {
             this.scope = scope;

@@ -65,18 +65,9 @@ public final class PooledSession {
         throw new IllegalStateException("this Spark has no setActiveSession");
     }
 
-    /** The temporary view of that name in a session with this state, or null. */
-    public static Object view(Object state, String name) {
-        scala.Option found = ((SessionState) state).catalog().getRawTempView(name);
-        return found.isDefined() ? found.get() : null;
-    }
-
-    /** Drops the views of these names, and says what else the job has changed. If nothing, the session is ready for the next. */
-    public String left(List views) throws Exception {
+    /** Says what the job has changed. If nothing, the session is ready for the next job. */
+    public String left() throws Exception {
         SessionCatalog names = this.state.catalog();
-        for (int i = 0; i < views.size(); i++) {
-            names.dropTempView((String) views.get(i));
-        }
         if (!names.listLocalTempViews("*").isEmpty()) {
             return "temporary views";
         }

@@ -39,7 +39,7 @@ from jobserver.driver.objects.shelf import SparkShelf
 from jobserver.driver.reuse.answers import KeptAnswers, Question
 from jobserver.driver.reuse.judge import Judge
 from jobserver.driver.reuse.repeats import Repeats
-from jobserver.driver.spark import unsaved
+from jobserver.driver.spark import session_upkeep, unsaved
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.spark.session_pool import SessionPool
 from jobserver.driver.spark.sessions import JobSession, shared_session
@@ -188,6 +188,8 @@ class ContextJobs:
 
     def _ordinary_job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         served = self.served
+        if served.shared is not None:
+            session_upkeep.refresh(self._spark, served.shared)
         if order.sql is not None:
             return self._sql_job(attempt, order, order.sql)
         if not order.binaries and order.main_class.startswith(APPLICATION):

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from queue import Empty, SimpleQueue
@@ -46,10 +45,9 @@ class PooledSession:
 
 @dataclass(frozen=True, slots=True)
 class _Returned:
-    """A session after a job. `views`: the temporary views that the driver made for the job; the job's own are not among them."""
+    """A session after a job. `again`: it may serve another job."""
 
     session: PooledSession
-    views: tuple[str, ...]
     again: bool
 
 
@@ -81,9 +79,9 @@ class SessionPool:
         self._work.put(None)
         return session
 
-    def give_back(self, session: PooledSession, views: Iterable[str] = (), *, again: bool = True) -> None:
+    def give_back(self, session: PooledSession, *, again: bool = True) -> None:
         """Give a session back after its job has ended. `again`: it may serve another job. Returns at once."""
-        self._work.put(_Returned(session, tuple(views), again))
+        self._work.put(_Returned(session, again))
 
     def prepare(self) -> None:
         """Make the ready sessions ones that serve many jobs and have planned a query already. Returns at once."""
@@ -123,10 +121,7 @@ class SessionPool:
         reusable = returned.session.reusable
         if reusable is None or not returned.again or self._ready.qsize() >= MOST:
             return False
-        views = self._spark.java.array_list()
-        for view in returned.views:
-            views.add(view)
-        left = reusable.left(views)
+        left = reusable.left()
         if left:
             log.debug("a job left %s in its session: it is not used again", left)
         return not left

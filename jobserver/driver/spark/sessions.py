@@ -97,10 +97,12 @@ class JobSession(SparkSession):  # type: ignore[misc]
         job any more.
         """
         pooled = self._pooled
-        if pooled is None or not again or self._traced:
+        if pooled is None:
             return _nothing
-        self._pooled, self._java_session = None, None
-        return lambda: self._pool.give_back(pooled, ())
+        again = again and not self._traced
+        if again:
+            self._pooled, self._java_session = None, None
+        return lambda: self._pool.give_back(pooled, again=again)
 
 
 def plan_of(shared: DataFrame) -> Any:
