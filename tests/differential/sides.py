@@ -33,9 +33,9 @@ HAS_CONNECT = not pyspark.__version__.startswith("3.")
 SPARK = {
     "spark.sql.shuffle.partitions": "2",
     "spark.sql.ui.explainMode": "simple",
-    "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m",
+    "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m -Xss8m",
 }
-"""Settings of both sides, which shorten the run."""
+"""Settings of both sides, which shorten the run. The larger stack is for the ALS example, which ends a plain JVM without it."""
 MASTER = "local[2]"
 
 
