@@ -64,7 +64,7 @@ class Endpoints:
         return self._jdbc() if name == JDBC else self._with_port(name)
 
     def _jdbc(self) -> JdbcEndpoint:
-        return self._once(JDBC, lambda: JdbcEndpoint(self._spark, self.names()))
+        return self._once(JDBC, lambda: JdbcEndpoint(self._spark, self._names))
 
     def _with_port(self, name: str) -> Listening:
         if name not in LISTENING:
