@@ -19,6 +19,7 @@ from jobserver.local.java import find_java
 from jobserver.model.errors import LocalPartFailed
 
 ROOT = Path(__file__).parent.parent
+ISOLATING = ("PatchedContext", "JobConfigurations", "WriteGuard")
 
 
 def main() -> None:
@@ -50,7 +51,7 @@ def compile_java(java: Path) -> None:
     )
     context, loader = SimpleNamespace(_jvm=gateway.jvm, _gateway=gateway), None
     try:
-        for name in (*session_upkeep.JAVA_SOURCES, "NamedTables", "StoredRows", *JAVA_SOURCES):
+        for name in (*ISOLATING, *session_upkeep.JAVA_SOURCES, "NamedTables", "StoredRows", *JAVA_SOURCES):
             loader = java_classes.compiled(context, name, loader).getClassLoader()
     except Py4JJavaError as error:
         raise LocalPartFailed(f"{name}.java does not compile: {error.java_exception.toString()}") from error

@@ -33,7 +33,11 @@ _WITH_ERROR = (JobState.ERROR, JobState.KILLED, JobState.RESTARTING)
 
 def report(job: JobRecord, zone: tzinfo | None = None) -> dict[str, object]:
     """A job without its result. Existing clients know this order of keys."""
-    return in_list(listed(job), zone)
+    return in_list(listed(job), zone) | _warnings(job)
+
+
+def _warnings(job: JobRecord) -> dict[str, object]:
+    return {"warnings": list(job.warnings)} if job.warnings else {}
 
 
 def in_list(job: ListedJob, zone: tzinfo | None = None) -> dict[str, object]:
@@ -101,9 +105,10 @@ def ended(job: JobRecord) -> Answer:
     """The answer to who waited for the end: the value of a finished job, else its state and error. Both are a 200."""
     if job.state is JobState.FINISHED:
         value = "" if job.result is None else f',"result":{job.result}'
+        warnings = f',"warnings":{dumps(list(job.warnings))}' if job.warnings else ""
         return Answer(
             200,
-            encoded(f'{{"jobId":{dumps(job.id)}{value}}}'),
+            encoded(f'{{"jobId":{dumps(job.id)}{warnings}{value}}}'),
             JSON,
             {"X-Reused": "true"} if job.reused else {},
         )
@@ -111,6 +116,7 @@ def ended(job: JobRecord) -> Answer:
         return error_answer(TimedOut(f"job {job.id} has not ended yet", job.id))
     return json_answer(
         {"jobId": job.id, "status": job.state.value, "result": error_value(job.error or _NO_ERROR)}
+        | _warnings(job)
     )
 
 

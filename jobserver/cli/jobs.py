@@ -105,6 +105,7 @@ def _end_of_script(client: JobClient, job_id: str, seconds: float | None) -> int
 
     job = client.end(job_id, seconds=seconds, progress=told)
     output.show()
+    _show_warnings(job)
     if job.error is not None:
         print(shown.harmless(f"job {job_id} {job.status}: {job.error.get('message')}"), file=sys.stderr)
     return CODES[job.status]
@@ -261,9 +262,15 @@ def drawn(progress: Mapping[str, Any]) -> tuple[float | None, str]:
     return fraction, words
 
 
+def _show_warnings(job: EndedJob) -> None:
+    for text in job.warnings:
+        print(shown.harmless(f"warning: {text}"), file=sys.stderr)
+
+
 def _show_end(job: EndedJob, *, as_json: bool) -> None:
+    _show_warnings(job)
     if as_json:
-        end = {"jobId": job.id, "status": job.status}
+        end = {"jobId": job.id, "status": job.status, **({"warnings": job.warnings} if job.warnings else {})}
         print(json.dumps({**end, "result": job.value if job.error is None else dict(job.error)}))
         _warn_if_cut(job.value)
     elif job.status == "FINISHED" and _is_rows(job.value):

@@ -164,12 +164,16 @@ class Refused(CallerError):
 
 @dataclass(frozen=True, slots=True)
 class EndedJob:
-    """A job that has ended. `value`: its result, if it finished; `error`: otherwise, with message, class and stack."""
+    """A job that has ended. `value`: its result, if it finished; `error`: otherwise, with message, class and stack.
+
+    `warnings`: for example, Spark settings of the job that had no effect.
+    """
 
     id: str
     status: str
     value: Any = None
     error: Mapping[str, Any] | None = None
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -405,9 +409,10 @@ def upload_names(file: Path, name: str | None) -> tuple[str, ...]:
 
 def ended(job: Mapping[str, Any]) -> EndedJob:
     """The end of a job, from its JSON."""
+    warnings = tuple(job.get("warnings", ()))
     if job["status"] == "FINISHED":
-        return EndedJob(job["jobId"], "FINISHED", job.get("result"))
-    return EndedJob(job["jobId"], job["status"], error=job.get("result"))
+        return EndedJob(job["jobId"], "FINISHED", job.get("result"), warnings=warnings)
+    return EndedJob(job["jobId"], job["status"], error=job.get("result"), warnings=warnings)
 
 
 def server_of(address: str, credentials: Credentials | Token | None = None) -> Server:

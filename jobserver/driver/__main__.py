@@ -182,7 +182,7 @@ def run(
         courtesy.leave()
     if maker is not None:
         maker.kill()
-    threading.Thread(target=lambda: shut_down(spark.context), name="spark-stop", daemon=True).start()
+    threading.Thread(target=lambda: shut_down(spark), name="spark-stop", daemon=True).start()
     jvm.end(JVM_PATIENCE)
 
 

@@ -16,8 +16,8 @@ from jobserver.driver.config import (
     slots_of,
     spark_settings,
 )
-from jobserver.driver.jvm import archive
-from jobserver.driver.jvm.java import Java, command, environment, find_java
+from jobserver.driver.jvm import archive, java_classes
+from jobserver.driver.jvm.java import PATCH, Java, command, environment, find_java
 from jobserver.driver.jvm.jvm import Jvm, start_jvm
 from jobserver.driver.jvm.yielding import may_be_lowered
 
@@ -45,7 +45,9 @@ def start_spark_jvm(config: DriverConfig, archive_options: tuple[str, ...] | Non
     if archive_options is None:
         archive_options = archive.using(archive.path_for(config, java))
     env = jvm_environment(config, java, settings)
-    line = command(java, config, archive_options, properties)
+    line = command(
+        java, config, archive_options, properties, patch=java_classes.kept(config.archive_dir, PATCH)
+    )
     # a driver that is started to wait yields with all its threads instead (yielding.py); yielding must be reversible
     yields = not config.warm_up and may_be_lowered()
     return start_jvm(line, env, config.dir, optimizer_yields=yields)

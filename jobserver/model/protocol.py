@@ -62,7 +62,8 @@ shutdown   ``reason``; the driver answers, ends its JVM and itself
 =========  =====================================================================================================
 
 Events (`Event`): ``accepted`` (job_id, attempt: code loaded and `validate` passed), ``finished`` (job_id, attempt,
-``kind`` of `OutcomeKind`, ``result`` JSON text or null, ``error`` or null, ``reused`` if the result is a kept answer),
+``kind`` of `OutcomeKind`, ``result`` JSON text or null, ``error`` or null, ``reused`` if the result is a kept answer,
+``warnings`` if there are any),
 ``progress`` (job_id, attempt, fraction or null, message),
 ``superseded`` (epoch: there is a higher one, so this driver acknowledges nothing more), ``ending`` (the last event, if
 the driver can still send it: ``why``, and ``fill_caches`` for the context's next driver).
@@ -263,6 +264,7 @@ def outcome_message(outcome: AttemptOutcome) -> Message:
         if error is None
         else {"message": error.message, "error_class": error.error_class, "stack": error.stack},
         **({"reused": True} if outcome.reused else {}),
+        **({"warnings": list(outcome.warnings)} if outcome.warnings else {}),
     }
 
 
@@ -277,6 +279,7 @@ def outcome_of(message: Message) -> AttemptOutcome:
             result=message["result"],
             error=None if error is None else ErrorInfo(**error),
             reused=message.get("reused", False),
+            warnings=tuple(message.get("warnings", ())),
         )
     except (KeyError, TypeError, ValueError) as broken:
         raise ProtocolError(f"an outcome lacks or misnames a field: {broken}") from broken

@@ -12,7 +12,7 @@ from enum import StrEnum
 from typing import Any
 
 
-def _added(default: bool) -> Any:
+def _added(default: object) -> Any:
     """A field that servers of release 190e955 ignore. Servers send it to each other only where it differs from its default."""
     return field(default=default, metadata={"exclude_if": lambda value: value == default})
 
@@ -298,6 +298,7 @@ class JobRecord:
     `attempt` counts the executions (0 before the first), `deaths` those in which the driver died. `changed_at`: when the job
     came to its state; None if the record was not read from SQL. `result`: JSON text, or a reference (see `stored_results`);
     it is read only when a single job is asked for. `reused`: Spark did not run for this job, as its answer was known.
+    `warnings`: those of the attempt that ended the job, such as settings that had no effect.
     """
 
     id: str
@@ -318,6 +319,7 @@ class JobRecord:
     outcome: OutcomeKind | None = None
     changed_at: datetime | None = field(default=None, compare=False)
     reused: bool = _added(False)
+    warnings: tuple[str, ...] = _added(())
 
     def moved(self, state: JobState, **changes: Any) -> JobRecord:
         """The job in another state. `dataclasses.replace` would be a tenth of all that a server does for a job."""
@@ -376,6 +378,7 @@ class AttemptOutcome:
     result: str | None = None
     error: ErrorInfo | None = None
     reused: bool = False
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,7 +28,16 @@ from jobserver.store.engine.statement import Statement
 from jobserver.store.engine.transaction import Work
 from jobserver.store.guards import among, context_in, fence_gate, fence_values, fenced
 from jobserver.store.insertions import BEGUN, COUNT, ENDED, TURN, WAITING, Insertions
-from jobserver.store.rows import REUSED, error_text, job_of, job_values, json_text, micros, storable_json
+from jobserver.store.rows import (
+    REUSED,
+    error_text,
+    job_of,
+    job_values,
+    json_text,
+    micros,
+    outcome_error_text,
+    storable_json,
+)
 from jobserver.store.tables import jobs
 
 LISTED: Final = [column for column in jobs.c if column.name != "result"]
@@ -193,7 +202,7 @@ def finish(fence: Fence, outcome: AttemptOutcome, state: JobState, at: datetime,
         "this_attempt": outcome.attempt,
         "at": micros(at),
         "new_outcome": outcome.kind.value,
-        "new_error": REUSED if outcome.reused else error_text(outcome.error),
+        "new_error": outcome_error_text(outcome),
         "new_result": storable_json(outcome.result) if state is JobState.FINISHED else None,
     }
     move = JobMove(outcome.attempt, state, at, server, fence.epoch, history.reason_of(outcome.error))

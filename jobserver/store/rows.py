@@ -9,13 +9,14 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from sqlalchemy import Row
 
 from jobserver.model import (
+    AttemptOutcome,
     BinaryRecord,
     BinaryRef,
     BinaryType,
@@ -45,6 +46,11 @@ MAIN_CLASS = 255
 REUSED = '{"message":"a kept answer was reused"}'
 """Stands in the column `error` of a job that has finished with a reused answer. Servers of release 190e955 can read it there,
 and show no error of a finished job; a new word in `outcome` they could not read."""
+
+_WARNED = "the job finished with warnings"
+_WARNING = "\n\x1ewarning: "
+"""The warnings of a job are in the column `error`, too, each behind this mark at the end of the stack: released servers refuse
+any other key there. A finished job has the message `_WARNED` in front of them."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
@@ -88,6 +94,16 @@ def text_of_json(text: str | None) -> str | None:
 
 def error_text(error: ErrorInfo | None) -> str | None:
     return None if error is None else _dumps(asdict(error))
+
+
+def outcome_error_text(outcome: AttemptOutcome) -> str | None:
+    """The column `error` of a job that ends with this outcome."""
+    if outcome.reused:
+        return REUSED
+    if not outcome.warnings:
+        return error_text(outcome.error)
+    error = outcome.error or ErrorInfo(_WARNED)
+    return error_text(replace(error, stack=_WARNING.join((error.stack, *outcome.warnings))))
 
 
 def driver_text(driver: DriverRecord | None) -> str | None:
@@ -211,6 +227,7 @@ def job_of(row: Row[Any]) -> JobRecord:
         outcome=None if outcome is None else OutcomeKind(outcome),
         changed_at=instant(fields["changed_at"]),
         reused=fields["error"] == REUSED,
+        warnings=_warnings_of(fields["error"]),
     )
 
 
@@ -278,7 +295,19 @@ def _ref_of(fields: list[str]) -> BinaryRef:
 
 
 def _error_of(text: str | None) -> ErrorInfo | None:
-    return None if text is None or text == REUSED else ErrorInfo(**json.loads(text))
+    if text is None or text == REUSED:
+        return None
+    error = ErrorInfo(**json.loads(text))
+    stack, warned, _ = error.stack.partition(_WARNING)
+    if not warned:
+        return error
+    return None if error.message == _WARNED else replace(error, stack=stack)
+
+
+def _warnings_of(text: str | None) -> tuple[str, ...]:
+    if text is None or text == REUSED:
+        return ()
+    return tuple(json.loads(text).get("stack", "").split(_WARNING)[1:])
 
 
 def _failover_of(text: str) -> Failover:

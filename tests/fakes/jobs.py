@@ -134,6 +134,7 @@ class FakeJobs(Access):
                 error=outcome.error,
                 ended_at=at,
                 reused=outcome.reused,
+                warnings=outcome.warnings,
             )
 
         return await self._call(

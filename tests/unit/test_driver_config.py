@@ -94,6 +94,19 @@ def test_no_setting_shows_on_the_command_line(tmp_path):
     assert line[-1] == "pyspark-shell"
 
 
+def test_a_driver_compiles_its_main_class_only_if_none_is_kept(tmp_path):
+    java, config = Java(Path("/java/bin/java"), Path("/java"), Path("/spark")), parse(NEEDED)
+
+    def from_classpath(**given):
+        line = command(java, config, (), tmp_path / "p", **given)
+        return line[line.index("-cp") + 1 : line.index("org.apache.spark.deploy.SparkSubmit")]
+
+    assert from_classpath(patch=Path("/kept")) == ["/spark/jars/*:/kept", "jobserver.PatchedContext"]
+    _, compiler, source, _ = from_classpath()
+    assert (compiler, Path(source).is_file()) == ("org.codehaus.janino.SimpleCompiler", True)
+    assert from_classpath(program=("application.jar",)) == ["/spark/jars/*"]
+
+
 def test_hadoops_folders_are_behind_sparks_jars_but_not_in_an_archive_for_all(tmp_path, monkeypatch):
     monkeypatch.setenv("HADOOP_CONF_DIR", "/etc/hadoop")
     monkeypatch.setenv("YARN_CONF_DIR", "")

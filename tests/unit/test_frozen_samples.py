@@ -21,14 +21,14 @@ from checkpoint.stores.local import LocalFiles
 from jobserver import settings
 from jobserver.api.requests.principals import read_users
 from jobserver.daemon.serving import add_tables
-from jobserver.model import BinaryType, ContextRecord, JobRecord
+from jobserver.model import BinaryType, ContextRecord, ErrorInfo, JobRecord
 from jobserver.model.drills import scorecard_of
 from jobserver.model.sessions import Dialect, Ending, TimeLimits
 from jobserver.model.tokens import digest_of, token_of
 from jobserver.store import schema
 from jobserver.store.engine.database import Database
 from jobserver.store.metadata import Metadata
-from jobserver.store.rows import context_values, job_values, micros
+from jobserver.store.rows import _error_of, _warnings_of, context_values, job_values, micros
 from jobserver.store.transfer import TABLES
 from tests.frozen import FOLDER, SAMPLES, Sample, rows
 
@@ -82,6 +82,19 @@ def test_a_stored_token_is_recognized() -> None:
         ("jobs:start",),
     )
     assert token.expires_at.isoformat() == "2027-03-25T00:00:00+00:00"
+
+
+@pytest.mark.parametrize(
+    ("name", "error", "warnings"),
+    [
+        ("finished", None, ("first", "second")),
+        ("failed", ErrorInfo("boom", "ValueError", "line 1"), ("first",)),
+    ],
+)
+def test_stored_warnings_are_read(name: str, error: ErrorInfo | None, warnings: tuple[str, ...]) -> None:
+    text = json.loads((FOLDER / "job_warnings_1.json").read_text())[name]
+    assert (_error_of(text), _warnings_of(text)) == (error, warnings)
+    assert set(json.loads(text)) == {"message", "error_class", "stack"}  # released servers refuse other keys
 
 
 def test_a_stored_scorecard_is_read() -> None:

@@ -244,7 +244,7 @@ def test_output_comes_whole_and_in_its_order_also_from_children(driver):
 def test_output_that_never_ends_lets_the_driver_attend_to_others():
     reading, writing = os.pipe()
     os.set_blocking(reading, False)
-    process, pieces = processes.JobProcess(MagicMock(), MagicMock(), reading, None), itertools.count()
+    process, pieces = processes.JobProcess(MagicMock(), MagicMock(), reading, None, "tag"), itertools.count()
 
     def write(data):
         assert next(pieces) < 100

@@ -131,11 +131,15 @@ SCHEMAS: dict[str, Schema] = {
             "const": True,
             "description": "The result came from the result cache, and Spark did not run the query.",
         },
+        warnings={
+            **array(TEXT),
+            "description": "Warnings of a job that has ended, such as Spark settings that had no effect. Lists omit them.",
+        },
     ),
     "JobStarted": record(_JOB),
     "JobValue": {
         "description": "The result of a finished job, or the status and error of a failed job.",
-        **record({"jobId": TEXT}, status=TEXT, result=ANY),
+        **record({"jobId": TEXT}, status=TEXT, result=ANY, warnings=array(TEXT)),
     },
     "Killed": record({"status": {"enum": ["KILLED", "ERROR"]}}, ERROR=ref("Exception")),
     "KilledJobs": record({"status": {"const": "KILLED"}, "jobs": array(TEXT)}),

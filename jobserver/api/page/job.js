@@ -88,6 +88,7 @@ function headOf(job, { principal, cp, sql, args, pool, onFailover, session }) {
       ` by ${principal} · ${timeTaken(job)} · `,
       h("span.mono", jobId),
     ),
+    ...(job.warnings ?? []).map((text) => h("p", `Warning: ${text}`)),
   ];
 }
 

@@ -27,6 +27,7 @@ from pyhocon import ConfigFactory
 
 from jobserver.driver.job_process import anew
 from jobserver.driver.job_process.added_files import AddedFileChecks
+from jobserver.driver.job_process.application import Kind
 from jobserver.driver.job_process.asking import Driver
 from jobserver.driver.job_process.channel import Channel, Ended, Message
 from jobserver.driver.job_process.environment import environment
@@ -67,8 +68,8 @@ class JobProcess:
         self._first = first or self._control.receive()[0]
         _write_line_by_line()
         _renew_streams()
-        self._spark = SparkObjects(self._first["port"], self._first["token"], self._first["settings"])
         self._driver = Driver(door)
+        self._spark = SparkObjects(self._first, self._driver)
         AddedFileChecks(self._spark, self._driver).install()
         self._exchange = Exchange(self._spark, Path(self._first["values"]), self._code_folder)
         self._code = ""
@@ -154,6 +155,7 @@ class JobProcess:
 
     def _job(self, order: Message) -> Script | CodeJob:
         wanted = main_class(order["main_class"])
+        self._spark.application.begin(Kind.SCRIPT if wanted.is_script else Kind.JOB)
         if wanted.is_script:
             return Script(wanted, arguments(order["config"]))
         config = configuration(order["config"])

@@ -1,7 +1,8 @@
 """The Spark objects of a job process: PySpark's own classes, on the one application of the driver's JVM.
 
 Replaced are only those methods of PySpark that would start, stop or change something for every job of the context, or that would
-lose what a job leaves behind. A job that never uses Spark costs no call to the JVM.
+lose what a job leaves behind (see also `application.py` and `spark_jobs.py`).
+A job that never uses Spark costs no call to the JVM.
 """
 
 from __future__ import annotations
@@ -11,7 +12,6 @@ import pickle
 import signal
 import struct
 import threading
-import uuid
 from collections.abc import Callable, Mapping
 from typing import Any
 from weakref import WeakValueDictionary
@@ -22,9 +22,11 @@ from pyspark.java_gateway import launch_gateway
 from pyspark.sql import DataFrame, SparkSession, SQLContext
 from pyspark.sql import session as pyspark_session
 from pyspark.sql import udf as pyspark_udf
-from pyspark.sql.streaming.listener import QueryStartedEvent
 
-from jobserver.driver.job_process import java_lookups
+from jobserver.driver.job_process import java_lookups, spark_jobs
+from jobserver.driver.job_process.application import Application
+from jobserver.driver.job_process.asking import Driver
+from jobserver.driver.job_process.channel import Message
 from sparkjobserver import tasks
 
 try:
@@ -35,6 +37,8 @@ except ImportError:  # Spark 3.5
 
     ClassicFrame = DataFrame
 
+CONFIGURATIONS = "hadoop configurations"
+"""The key under which the driver shares the JVM's JobConfigurations object."""
 _NOT_A_JOBS = ("A\n", "m\n")
 """Py4J's commands that log a connection in and release objects: no job asks for these."""
 _LEAVE_TRACES = (
@@ -68,34 +72,39 @@ class KnownConf(SparkConf):  # type: ignore[misc]
 class SparkObjects:
     """The objects of this process. `place` is its place in the driver's JVM (`java_source/JobPlaces.java`).
 
+    * `first`: the driver's first message. `tag`: the one that all Spark jobs of this process have.
     * `session`: the session of the job that runs, or of the next one.
     * `frame_class`: the class of its DataFrames.
     * `traced`: the job may have left something in its session that cannot be found.
     """
 
-    def __init__(self, port: int, token: str, settings: Mapping[str, str]) -> None:
+    def __init__(self, first: Message, driver: Driver) -> None:
+        self.tag: str = first["tag"]
         self._job: tuple[str, str, str] | None = None
         self._code, self._includes = "", list[str]()
-        self._environment: dict[str, str] = {}
+        self.code_environment: dict[str, str] = {}
         self._used = False
         self.traced = False
         self.frame_class: Any = ClassicFrame
         java_lookups.install()
-        gateway = _connected(port, token)
+        gateway = _connected(first["port"], first["token"])
         self._client = gateway._gateway_client
         self.place = gateway.entry_point
-        self._conf = KnownConf(self.place.context().sc().getConf(), settings)
+        self._conf = KnownConf(self.place.context().sc().getConf(), first["settings"])
+        self._configurations = self.place.shared(CONFIGURATIONS)
         _prepare_threads(self)
-        _replace_context(self)
+        connect = SparkContext._do_init
+        SparkContext._do_init = lambda context, *given: self._connect(context, connect, given)
+        SparkContext.stop = lambda _context: None  # PySpark calls it if the connection fails
         self._fetch_updates = _replace_accumulators(self)
-        _replace_sessions(self)
+        _note_traces(self)
         _replace_caching(self)
         _replace_pickling(self)
-        if hasattr(QueryStartedEvent, "jobTags"):
-            QueryStartedEvent.fromJObject = classmethod(_started_event)
+        spark_jobs.install(self)
         self.context = SparkContext()
         self._py_files = list(self.context._python_includes)  # those of spark.submit.pyFiles
         self.session = self._new_session()
+        self.application = Application(self, driver, first["settings"])
 
     def use_code(self, code: str, includes: list[str], *, own_workers: bool) -> None:
         """Let executors use this version of the code.
@@ -103,12 +112,12 @@ class SparkObjects:
         `own_workers`: in Python workers of its own, because it has compiled modules, which Python cannot forget.
         """
         self._code, self._includes = code, includes
-        self._environment = {"JOB_CODE": code} if own_workers else {}
+        self.code_environment = {"JOB_CODE": code} if own_workers else {}
 
     def begin(self, group: str, description: str, pool: str) -> None:
         """A job begins. Its threads work under its group and in its pool from their first call to the JVM on."""
         self._job, self._used = (group, description, pool), False
-        self.context.environment.update(self._environment)
+        self.context.environment.update(self.code_environment)
         self.context._python_includes[:] = self._py_files + self._includes
         pyspark_session._monkey_patch_RDD(self.session)
 
@@ -122,10 +131,27 @@ class SparkObjects:
             raise ConnectionError("the job has shut down its connection to Spark")
         if not self._used:
             return
+        # the session's catalogs may hold copies of a changed Hadoop configuration
+        changed = self._configurations.reset(self.tag)
+        self._free(keep_session=not self.traced and not changed)
+
+    def restart(self) -> None:
+        """The job has stopped Spark and starts it again: nothing that it has set or cached is left."""
+        self._configurations.reset(self.tag)
+        self.renew_session()
+
+    def renew_session(self) -> None:
+        """Give the running job a new session, unless all jobs of the context share one."""
+        self._free(keep_session=False)
+        if self._job is not None:
+            # a new tuple, so that each thread enters the new session
+            self._job = (self._job[0], *self._job[1:])
+
+    def _free(self, *, keep_session: bool) -> None:
         if accumulators._accumulatorRegistry:  # a module keeps some for later jobs
             self._fetch_updates()
         SQLContext._instantiatedContext = None
-        if not self.place.leave(not self.traced):
+        if not self.place.leave(keep_session):
             self.session = self._new_session()
         self.traced = False
 
@@ -155,8 +181,8 @@ class SparkObjects:
         """Group, description and pool of the job that runs."""
         return self._job
 
-    def connected(self, context: Any, connect: Callable[..., None], given: tuple[Any, ...]) -> None:
-        """Make a SparkContext one of the application that runs, whatever configuration was asked for."""
+    def _connect(self, context: Any, connect: Callable[..., None], given: tuple[Any, ...]) -> None:
+        """Connect the process's SparkContext to the application that runs."""
         _, _, _, _, environment, batch, serializer, _, _, *profilers = given
         handler = signal.getsignal(signal.SIGINT)
         connect(
@@ -219,44 +245,7 @@ def _prepare_threads(spark: SparkObjects) -> None:
     ClientServerConnection.send_command = send_command
 
 
-def _replace_context(spark: SparkObjects) -> None:
-    plain_init, connect = SparkContext.__init__, SparkContext._do_init
-
-    def init(context: Any, *args: Any, **kwargs: Any) -> None:
-        """As PySpark's, but a second one is another name of the first."""
-        running = SparkContext._active_spark_context
-        if running is None:
-            plain_init(context, *args, **kwargs)
-        else:
-            vars(context).update(vars(running))
-
-    SparkContext.__init__ = init
-    SparkContext._do_init = lambda context, *given: spark.connected(context, connect, given)
-    SparkContext.stop = _not_stopped
-    SparkContext.cancelAllJobs = lambda _context: spark.place.cancelJobs()
-    SparkContext.clearJobTags = lambda _context: spark.place.clearTags()
-
-
-def _not_stopped(_stopped: Any) -> None:
-    """Does nothing: the application belongs to the context, not to one of its jobs."""
-
-
-def _replace_sessions(spark: SparkObjects) -> None:
-    plain_init, plain_new = SparkSession.__init__, SparkSession.newSession
-
-    def init(session: Any, sparkContext: Any, jsparkSession: Any = None, options: Any = None) -> None:
-        plain_init(session, sparkContext, jsparkSession or spark.place.session(), options or {})
-
-    def new_session(_session: Any) -> Any:
-        return SparkSession(spark.context, spark.place.newSession())
-
-    new_session.__doc__ = plain_new.__doc__
-    SparkSession.__init__ = init
-    SparkSession.newSession = new_session
-    SparkSession.stop = _not_stopped
-    SparkSession.getActiveSession = classmethod(lambda _cls: spark.session)
-    if hasattr(SparkSession.Builder, "create"):
-        SparkSession.Builder.create = lambda _builder: spark.session.newSession()
+def _note_traces(spark: SparkObjects) -> None:
     for name in _LEAVE_TRACES:
         if hasattr(SparkSession, name):  # Spark 3.5 lacks some
             setattr(SparkSession, name, _tracing(spark, getattr(SparkSession, name)))
@@ -270,15 +259,6 @@ def _tracing(spark: SparkObjects, plain: Any) -> property:
         return plain.__get__(session, SparkSession) if hasattr(plain, "__get__") else plain
 
     return property(get)
-
-
-def _started_event(kind: Any, event: Any) -> Any:
-    """PySpark's own method fails as soon as a job has a tag, and all jobs here have one."""
-    tags, names = event.jobTags().iterator(), set()
-    while tags.hasNext():
-        names.add(str(tags.next()))
-    run, query = uuid.UUID(event.runId().toString()), uuid.UUID(event.id().toString())
-    return kind(query, run, event.name(), event.timestamp(), names)
 
 
 class _NoServer:

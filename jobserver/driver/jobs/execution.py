@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Protocol
 
 from jobserver.driver.job_process.frames import Produced
@@ -90,6 +91,8 @@ class Runner:
 
     def _end(self, attempt: RunningAttempt, outcome: AttemptOutcome) -> None:
         self._running.pop(attempt.ref, None)
+        if attempt.warnings:
+            outcome = replace(outcome, warnings=tuple(attempt.warnings))
         if attempt.log is not None and outcome.kind in (OutcomeKind.FAILED, OutcomeKind.KILLED):
             attempt.log.write(_last_words(outcome))
         self._place.left(attempt)

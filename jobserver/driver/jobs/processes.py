@@ -27,7 +27,9 @@ from typing import Any
 from py4j.protocol import Py4JError
 
 from jobserver.driver.job_process.channel import Channel, Ended
+from jobserver.driver.job_process.spark_objects import CONFIGURATIONS
 from jobserver.driver.jvm import java_classes
+from jobserver.driver.jvm.java import HASH_SEED
 from jobserver.driver.spark.root import MAJOR, Spark, SparkKills, cancel_group
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import ErrorInfo
@@ -46,6 +48,7 @@ READY = 1
 """Processes that wait for any code, connected to the JVM. A job that gets none of these waits some 30 ms longer."""
 CLOSING = 2000
 """Milliseconds that the JVM has to end what a process has begun there."""
+_WRITE_GUARD = "write guard"
 _PIECE = 64 * 1024
 _PIECES = 16
 """Most pieces of a job's output that are read at once: all that a pipe can hold. Somebody may write faster than they are read."""
@@ -56,6 +59,7 @@ def start_template() -> socket.socket:
     """Start the template, which needs no JVM yet, and return the connection to it. It ends with that connection."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     environment = {name: value for name, value in os.environ.items() if name not in _SECRETS}
+    environment["PYTHONHASHSEED"] = HASH_SEED
     with theirs:
         subprocess.Popen(
             [sys.executable, "-m", TEMPLATE, str(theirs.fileno())],
@@ -75,18 +79,22 @@ class JobProcess:
     """One process, from the order to fork it to its end.
 
     * `control`: jobs go out and results come in. `door`: brings the connections of the job's threads, which `asking` holds.
-    * `place`: its Place in the JVM. `code`: the name of its version of the code; empty as long as it has had no job.
+    * `place`: its Place in the JVM, which has this `tag`.
+    * `code`: the name of its version of the code; empty as long as it has had no job.
     * `attempt`: the one that it works for, or has worked for last. `env`: what that attempt's requests are answered with.
     * `ended`: it is gone, with this `status`. `closed`: nothing of it is left in the JVM, but for so many threads.
     * `again`: another job may run in it. `knows_context`: it was told of its context.
     * `asked`: it was asked to end. `stopped_by`: why the driver has ended it, where that is the job's good end.
     """
 
-    def __init__(self, control: socket.socket, door: socket.socket, output: int, place: Any) -> None:
+    def __init__(
+        self, control: socket.socket, door: socket.socket, output: int, place: Any, tag: str
+    ) -> None:
         self.control = Channel(control)
         self.door = door
         self.output = output
         self.place = place
+        self.tag = tag
         self.code = ""
         self.pid = 0
         self.status = 0
@@ -169,6 +177,7 @@ class JobProcesses:
         """Called when that happens."""
         self._begun = threading.Lock()
         self._places: Any = None
+        self._has_write_guard = False
         self._lock = threading.Lock()  # guards the next four, and the order of the orders to fork
         self._ordered: list[JobProcess] = []
         self._living: dict[int, JobProcess] = {}
@@ -184,6 +193,15 @@ class JobProcesses:
             if self._places is None:
                 self._begin()
             return self._places
+
+    def write_guard(self) -> str:
+        """The key under which processes find the JVM's class WriteGuard. Few jobs need it, so it is compiled on first use."""
+        places = self.places
+        with self._begun:
+            if not self._has_write_guard:
+                places.share(_WRITE_GUARD, java_classes.compiled(self._spark.context, "WriteGuard"))
+                self._has_write_guard = True
+        return _WRITE_GUARD
 
     def use_template(self, template: socket.socket) -> None:
         """Use a template that was started ahead. Call it before anything else."""
@@ -247,6 +265,7 @@ class JobProcesses:
         self._places = java_classes.new(
             context, places, context._jsc, self._spark.root._jsparkSession, MAJOR >= 4
         )
+        self._places.share(CONFIGURATIONS, self._spark.isolation.configurations)
 
     def _start_template(self) -> None:
         if self._orders is None or _has_ended(self._orders):
@@ -260,13 +279,14 @@ class JobProcesses:
 
     def _forked(self) -> JobProcess:
         """A new process, connected to the JVM."""
-        token = secrets.token_hex(16)
-        place = self.places.open(f"process-{uuid.uuid4().hex[:12]}", token)
+        token, tag = secrets.token_hex(16), f"process-{uuid.uuid4().hex[:12]}"
+        place = self.places.open(tag, token)
+        self._spark.isolation.configurations.open(tag)
         ours, control = socket.socketpair()
         inside, door = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         reading, writing = os.pipe()
         os.set_blocking(reading, False)
-        process = JobProcess(ours, inside, reading, place)
+        process = JobProcess(ours, inside, reading, place, tag)
         self._selector.register(reading, selectors.EVENT_READ, lambda: self._hear_output(process))
         self._selector.register(inside, selectors.EVENT_READ, lambda: self._open_door(process))
         with control, door, self._lock:
@@ -275,9 +295,8 @@ class JobProcesses:
             self._ordered.append(process)
             self._order({"fork": 1}, (control.fileno(), door.fileno(), writing))
         os.close(writing)
-        process.control.send(
-            {"port": place.port(), "token": token, "settings": self._settings, "values": str(self._folder)}
-        )
+        gateway = {"port": place.port(), "token": token, "tag": tag}
+        process.control.send({**gateway, "settings": self._settings, "values": str(self._folder)})
         process.forked.wait()
         return process
 
@@ -405,7 +424,9 @@ class JobProcesses:
     def _close_place(self, process: JobProcess) -> None:
         left = 0
         try:
+            self._stop_dstreams(process)
             left = process.place.close(CLOSING)
+            self._spark.isolation.configurations.close(process.tag)
             # otherwise Java keeps it until Python's next full collection
             self._spark.context._gateway.detach(process.place)
         except Exception as error:  # noqa: BLE001
@@ -413,6 +434,14 @@ class JobProcesses:
             log.warning("what a job process has left in the JVM could not be freed: %s", error)
         finally:
             process.closed.set_result(left)
+
+    def _stop_dstreams(self, process: JobProcess) -> None:
+        """Stop a StreamingContext that the process has left running: a JVM can have only one."""
+        active = self._spark.context._jvm.org.apache.spark.streaming.StreamingContext.getActive()
+        if active.isDefined():
+            tags = active.get().savedProperties().get().getProperty("spark.job.tags", "")
+            if process.tag in tags.split(","):
+                active.get().stop(False, False)
 
 
 class Kills(SparkKills):

@@ -116,6 +116,15 @@ class Requests(Conversation):
     def _report(self, fraction: float | None, message: str) -> None:
         self._process.env.progress.report(fraction, message)
 
+    def _warn(self, text: str) -> Message:
+        if self._process.attempt is not None:
+            self._process.read_output()  # so that the log has it after what the job has printed
+            self._process.attempt.warn(text)
+        return {}
+
+    def _write_guard(self) -> Message:
+        return {"key": self._desk.processes.write_guard()}
+
     def _save(self, value: Message) -> Message:
         self._process.env.progress.save(self._given(value))
         return {}

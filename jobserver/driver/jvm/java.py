@@ -45,6 +45,16 @@ Java's default, it would look twice during the start and once after the first qu
 that are not used any more stay in memory until then, or until an ordinary full collection."""
 CONTENT = 2
 """The version of what `make_archive.py` puts into an archive."""
+HASH_SEED = "0"
+"""As spark-submit sets it: jobs and their tasks must agree on the partition of a key."""
+_DRIVER = ("pyspark-shell",)
+PATCH = "PatchedContext"
+"""A driver's main class, in `java_source`. It changes SparkContext and then runs SparkSubmit."""
+_COMPILING = (
+    "org.codehaus.janino.SimpleCompiler",
+    str(Path(__file__).parent.parent / "java_source" / f"{PATCH}.java"),
+)
+"""Compiles that class and runs it, for the first driver of a machine."""
 _WRITES_ARCHIVE = "-XX:ArchiveClassesAtExit"
 QUIET = ("-Xshare:auto", "-Xlog:disable", "-Xlog:all=error:stderr")
 """An archive that does not fit is ignored without a message, and JVM warnings never go to stdout."""
@@ -106,9 +116,11 @@ def command(
     config: DriverConfig,
     archive: tuple[str, ...],
     properties: Path,
-    program: tuple[str, ...] = ("pyspark-shell",),
+    program: tuple[str, ...] = _DRIVER,
+    patch: Path | None = None,
 ) -> list[str]:
     """The whole command line. `archive`: the options to use or make a class-data archive. `program`: what SparkSubmit runs.
+    `patch`: the folder with the compiled class `PATCH`, if there is one.
 
     An archive fits only class paths that begin with its own, so that has nothing of this machine's.
 
@@ -119,6 +131,10 @@ def command(
     classpath = [str(java.jars / "*"), *_listed(conf, "spark.driver.extraClassPath")]
     if not any(option.startswith(_WRITES_ARCHIVE) for option in archive):
         classpath += java.hadoop
+    main: tuple[str, ...] = ()
+    if program == _DRIVER:
+        main = (*(_COMPILING if patch is None else ()), f"jobserver.{PATCH}")
+        classpath += [] if patch is None else [str(patch.absolute())]
     return [
         str(java.executable),
         f"-Xmx{config.driver_memory}",
@@ -134,6 +150,7 @@ def command(
         *shlex.split(conf.get("spark.driver.extraJavaOptions", "")),
         "-cp",
         ":".join(classpath),
+        *main,
         "org.apache.spark.deploy.SparkSubmit",
         "--properties-file",
         str(properties),
@@ -156,7 +173,7 @@ def environment(
         "SPARK_CONNECT_MODE": "0",
         "SPARK_LOCAL_IP": host,
         "SPARK_ENV_LOADED": "1",
-        "PYTHONHASHSEED": "0",
+        "PYTHONHASHSEED": HASH_SEED,
     }
     inherited = {key: value for key, value in base.items() if key not in ("SPARK_USER", "SPARK_HOME")}
     made = {"PYSPARK_PYTHON": python, **inherited, **ours}

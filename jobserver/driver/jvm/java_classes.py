@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import importlib.util
 import uuid
 import zipfile
 from importlib import resources
 from pathlib import Path
 from typing import Any
-
-import pyspark
 
 _kept: list[Path] = []
 
@@ -25,26 +24,36 @@ def keep_in(folder: Path | None) -> None:
     _kept[:] = [] if folder is None else [folder]
 
 
+def kept(folder: Path | None, name: str) -> Path | None:
+    """The class path entry of that file's classes, if an earlier driver has kept them in this folder."""
+    classes = None if folder is None else _place(folder, name)
+    return classes if classes is not None and classes.is_dir() else None
+
+
+def keep(context: Any, name: str, parent: Any = None) -> Path | None:
+    """Compile the file of that name unless its classes are kept already. Returns their folder; None if they cannot be kept."""
+    for folder in _kept:
+        classes = _place(folder, name)
+        if not classes.is_dir():
+            with contextlib.suppress(OSError):  # a full or read-only disk: each driver compiles for itself
+                _keep(_compiler(context, name, parent or _thread_loader(context)).getBytecodes(), classes)
+        if classes.is_dir():
+            return classes
+    return None
+
+
 def compiled(context: Any, name: str, parent: Any = None) -> Any:
     """Compile the file of that name and return its class. It may use the classes of the class loader `parent`."""
-    parent = parent or context._jvm.java.lang.Thread.currentThread().getContextClassLoader()
+    parent = parent or _thread_loader(context)
     full_name = f"jobserver.{name}"
-    for folder in _kept:
-        classes = folder / f"classes-{_digest()}" / name
-        if not classes.is_dir():
-            with contextlib.suppress(
-                OSError
-            ):  # a full or read-only disk: then each driver compiles for itself
-                _keep(_compiler(context, name, parent).getBytecodes(), classes)
-        if classes.is_dir():
-            return _loader(context, classes, parent).loadClass(full_name)
+    if (classes := keep(context, name, parent)) is not None:
+        return _loader(context, classes, parent).loadClass(full_name)
     return _compiler(context, name, parent).getClassLoader().loadClass(full_name)
 
 
 def compiled_jar(context: Any, name: str, jar: Path) -> Path:
     """Compile the file of that name into a jar, and return the jar's absolute path."""
-    parent = context._jvm.java.lang.Thread.currentThread().getContextClassLoader()
-    classes = _compiler(context, name, parent).getBytecodes()
+    classes = _compiler(context, name, _thread_loader(context)).getBytecodes()
     with zipfile.ZipFile(jar, "w") as archive:
         for class_name in classes:
             archive.writestr(f"{class_name.replace('.', '/')}.class", bytes(classes[class_name]))
@@ -58,6 +67,14 @@ def new(context: Any, java_class: Any, *given: Any) -> Any:
     for at, value in enumerate(given):
         values[at] = value
     return java_class.getConstructors()[0].newInstance(values)
+
+
+def _thread_loader(context: Any) -> Any:
+    return context._jvm.java.lang.Thread.currentThread().getContextClassLoader()
+
+
+def _place(folder: Path, name: str) -> Path:
+    return folder / f"classes-{_digest()}" / name
 
 
 def _compiler(context: Any, name: str, parent: Any) -> Any:
@@ -87,8 +104,10 @@ def _loader(context: Any, classes: Path, parent: Any) -> Any:
 
 
 def _digest() -> str:
-    """Of all that the compiled classes depend on."""
-    found = hashlib.sha256(pyspark.__version__.encode())
+    """Of all that the compiled classes depend on. Does not import PySpark, because the JVM's start waits for this."""
+    spec = importlib.util.find_spec("pyspark")
+    assert spec is not None
+    found = hashlib.sha256(Path(str(spec.origin)).with_name("version.py").read_bytes())
     for source in sorted(
         resources.files("jobserver.driver").joinpath("java_source").iterdir(), key=lambda one: one.name
     ):

@@ -27,6 +27,7 @@ from jobserver.driver.jvm.jvm import Jvm, JvmFailed
 from jobserver.driver.spark import stored_rows
 from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.spark.executors import Executors, executors_of
+from jobserver.driver.spark.isolation import Isolation, isolate_jobs
 from jobserver.driver.threads.jobthreads import RunningAttempt
 
 log = logging.getLogger(__name__)
@@ -79,6 +80,7 @@ class Spark:
     java: JavaClasses
     added: AddedFiles = field(default_factory=lambda: AddedFiles(SparkFiles.getRootDirectory))
     executors: Executors = field(default_factory=Executors)
+    isolation: Isolation = field(default_factory=lambda: Isolation(None, None))
 
     def new_session(self) -> Any:
         """A new Java session that shares its jars and files with the others, and so the compiled code of queries."""
@@ -112,14 +114,18 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     os.environ["PYSPARK_GATEWAY_PORT"], os.environ["PYSPARK_GATEWAY_SECRET"] = str(port), secret
     set_environment(config)
     java_lookups.install()
+    isolation = isolate_jobs()
     others = {key: value for key, value in config.spark_conf.items() if not key.startswith("spark.")}
     if not is_local(config.spark_conf.get("spark.master", "local")):
         _add_executor_plugin(config)
     root = SparkSession.builder.config(map=others).getOrCreate()
+    root._jsparkSession.sharedState()  # built now, so that it does not copy the Hadoop configuration of a job
     share_artifacts(root._jsparkSession)
     context = root.sparkContext
     _skip_hidden_log_messages(context._jvm)
-    return Spark(root, context, JavaClasses.look_up(context), executors=executors_of(context))
+    return Spark(
+        root, context, JavaClasses.look_up(context), executors=executors_of(context), isolation=isolation
+    )
 
 
 def _skip_hidden_log_messages(jvm: Any) -> None:
@@ -293,7 +299,7 @@ def cancel_group(spark: Spark, group: str) -> None:
 
 
 def spark_runs(spark: Spark) -> bool:
-    """Ask the JVM whether Spark still runs. Its cluster can stop it, or a job that gets around our patches.
+    """Ask the JVM whether Spark still runs. Its cluster can stop it, and so can a fatal error.
 
     Blocks while the JVM is frozen. Raises Py4JError if the JVM refuses the call.
     """
@@ -308,7 +314,8 @@ def spark_ended(spark: Spark) -> bool:
         return True
 
 
-def shut_down(context: Any) -> None:
+def shut_down(spark: Spark) -> None:
     """Stop the Spark application, so that the cluster frees its executors at once."""
     with contextlib.suppress(Py4JError, OSError):
-        SparkContext.stop(context)
+        spark.isolation.patch.allowStop()
+        SparkContext.stop(spark.context)

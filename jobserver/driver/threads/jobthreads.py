@@ -18,6 +18,9 @@ from jobserver.model import AttemptRef
 _KEPT_IDLE = 32
 """Most idle threads that are kept. Each has a connection to the JVM if it has used Spark."""
 
+MOST_WARNINGS = 100
+"""Further warnings of an attempt are only in its log."""
+
 _here = threading.local()
 _by_group: WeakValueDictionary[str, RunningAttempt] = WeakValueDictionary()
 
@@ -34,6 +37,7 @@ class RunningAttempt:
     * `reused`: its result is the answer that another attempt has made. `rebuilds`: the named object whose recipe it runs.
     * `frames`: by name in lower case, the versions that all its queries read; None if each query reads the newest.
     * `uses_catalog`: it has used tables, schemas, functions or global views, and so may have changed them.
+    * `warnings`: for the record of its job.
     """
 
     ref: AttemptRef
@@ -52,7 +56,17 @@ class RunningAttempt:
     rebuilds: str | None = None
     frames: dict[str, Any] | None = None
     uses_catalog: bool = False
+    warnings: list[str] = field(default_factory=list)
     _fate: dict[str, str] = field(default_factory=dict)
+
+    def warn(self, text: str) -> None:
+        """Add a warning to the log and to the job's record, once."""
+        if text in self.warnings:
+            return
+        if len(self.warnings) < MOST_WARNINGS:
+            self.warnings.append(text)
+        if self.log is not None:
+            self.log.write(f"warning: {text}\n".encode("utf-8", "backslashreplace"))
 
     def claim(self, who: str) -> bool:
         """Claim the right to report how the attempt ended. True for the first claimer, also if it asks again."""

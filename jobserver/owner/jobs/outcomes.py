@@ -119,6 +119,7 @@ class Outcomes:
             outcome=outcome.kind,
             ended_at=at,
             reused=outcome.reused,
+            warnings=outcome.warnings,
         )
 
     def _told(
@@ -131,6 +132,7 @@ class Outcomes:
         result: str | None = None,
         outcome: OutcomeKind | None = None,
         reused: bool = False,
+        warnings: tuple[str, ...] = (),
     ) -> JobRecord:
         """Answers who waits for the job, whose end is committed. Its slot is freed once nothing of it runs any more."""
         final = job.moved(
@@ -140,6 +142,7 @@ class Outcomes:
             result=result,
             outcome=outcome,
             reused=reused,
+            warnings=warnings,
         )
         self._table.rows[job.id] = final
         self._limits.end(job.id)

@@ -52,6 +52,17 @@ async def test_a_job_tells_whether_it_may_get_a_kept_answer_and_whether_it_got_o
     )
 
 
+@pytest.mark.parametrize("failed", [True, False])
+async def test_a_job_keeps_its_warnings_apart_from_its_error(store: Store, failed: bool) -> None:
+    fence = await owned(store)
+    await running(store, fence, a_job())
+    outcome = AttemptOutcome("j1", 1, OutcomeKind.FAILED, error=PROBLEM) if failed else an_outcome()
+    state = JobState.ERROR if failed else JobState.FINISHED
+    assert await store.finish_job(fence, replace(outcome, warnings=("a", "b")), state, after(2))
+    job, (listed,) = await the_job(store), await store.find_jobs(JobQuery(9))
+    assert (job.warnings, job.error, listed.error) == (("a", "b"), outcome.error, outcome.error)
+
+
 async def test_a_planned_restart_is_no_death(store: Store) -> None:
     fence = await owned(store)
     await running(store, fence)

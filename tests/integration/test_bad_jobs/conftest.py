@@ -145,7 +145,8 @@ def die_by_signal(spark, env, config):
 def stop_spark(spark, env, config):
     {"session": spark.stop, "context": spark.sparkContext.stop,
      "active": lambda: type(spark).getActiveSession().stop(),
-     "java": lambda: spark.sparkContext._jsc.stop(),
+     "fatal": lambda: (spark._jsc.sc().dagScheduler().eventProcessLoop().onError(spark._jvm.RuntimeException()),
+                       time.sleep(60)),
      "jvm": lambda: spark.sparkContext._jvm.java.lang.System.exit(3)}[config["what"]]()
     return spark.range(3).count()
 

@@ -76,7 +76,7 @@ def test_a_job_that_ends_its_process_fails_alone_and_is_told_how(
     assert told in error["message"], error
 
 
-@pytest.mark.parametrize("what", ["java", "jvm"])
+@pytest.mark.parametrize("what", ["fatal", "jvm"])
 def test_a_job_that_ends_its_driver_fails_and_the_context_comes_back(
     live: Live, code: str, place: str, survives: None, what: str
 ) -> None:

@@ -138,6 +138,12 @@ def test_submit_runs_the_main_class_of_a_jar_with_arguments(live, local, first, 
     assert "words: Word(a b)|Word(--class)|Word(ü)" in done.stdout
 
 
+def test_a_job_neither_stops_spark_nor_changes_the_hadoop_configuration_of_others(live, local):
+    driver = live.driver(local)
+    assert [live.value("kinds", "kinds.Stops", local) for _ in range(2)] == [["unset", "yes", 3]] * 2
+    assert live.driver(local) == driver
+
+
 def test_the_exit_of_a_main_method_fails_its_job_and_not_the_context(live, local):
     driver = live.driver(local)
     reply = live.submit("own,kinds", "kinds.Program", local, 'arguments = ["fail", 1.10]')

@@ -106,3 +106,15 @@ object NeedsLibrary extends SparkJob {
 
   def runJob(sc: SparkContext, config: Config): Any = own.Box(1).n
 }
+
+object Stops extends SparkJob {
+  def validate(sc: SparkContext, config: Config) = SparkJobValid
+
+  def runJob(sc: SparkContext, config: Config): Any = {
+    val before = sc.hadoopConfiguration.get("left.over", "unset")
+    sc.hadoopConfiguration.set("left.over", "yes")
+    SparkSession.builder().getOrCreate().close()
+    sc.stop()
+    Seq(before, sc.hadoopConfiguration.get("left.over"), sc.parallelize(1 to 3).count())
+  }
+}

@@ -1,0 +1,120 @@
+"""Decides what a Spark setting means that a job passes to SparkConf, the session builder or SparkContext. Pure."""
+
+from __future__ import annotations
+
+import re
+from enum import Enum, auto
+
+SESSION_CATALOG = "spark.sql.catalog.spark_catalog"
+APP_NAME = "spark.app.name"
+EXECUTOR_ENV = "spark.executorEnv."
+
+_WAREHOUSE = re.compile(r"spark\.sql\.warehouse\.dir|(spark\.(hadoop\.)?)?hive\.metastore\.warehouse\.dir")
+_METASTORE = re.compile(
+    r"spark\.sql\.catalogImplementation|spark\.sql\.catalog\.spark_catalog(\.defaultDatabase)?"
+    r"|(spark\.(hadoop\.)?)?(hive\.metastore\.(uris|client\.factory\.class|glue\.catalogid)"
+    r"|metastore\.catalog\.default|javax\.jdo\.option\.ConnectionURL)"
+)
+_METASTORE_CLIENT = re.compile(r"(spark\.(hadoop\.)?)?(hive\.metastore|javax\.jdo|datanucleus)\..*")
+_OF_APPLICATION = re.compile(
+    r"spark\.(master|jars|cores|default|driver|executor|dynamicAllocation|yarn|kubernetes|mesos|shuffle|memory"
+    r"|storage|serializer|kryo|kryoserializer|scheduler|speculation|task|network|rpc|io|ui|eventLog|metrics|local"
+    r"|locality|python|pyspark|streaming|ssl|authenticate|kerberos|plugins|extraListeners|log|submit|home)(\..*)?"
+)
+_CONTEXT_SETTINGS = {
+    "spark.master": "launcher.spark.master",
+    "spark.driver.memory": "launcher.spark.driver.memory",
+}
+
+
+class Scope(Enum):
+    """What a setting applies to."""
+
+    SESSION = auto()
+    HADOOP = auto()
+    TASK_ENVIRONMENT = auto()
+    FILES = auto()
+    APPLICATION = auto()
+    """Read once, when the context's Spark application starts. A job cannot change it."""
+
+
+class Known(Enum):
+    """How Spark has declared a setting."""
+
+    RUNTIME_SQL = auto()
+    STATIC_SQL = auto()
+    CORE = auto()
+    UNDECLARED = auto()
+
+
+FILE_METHODS = {"spark.submit.pyFiles": "addPyFile", "spark.files": "addFile", "spark.archives": "addArchive"}
+"""Settings that list files, and the methods of SparkContext that add such a file."""
+
+
+def scope_of(key: str, known: Known) -> Scope:
+    """The scope of a setting. Keys of connectors and of the job itself belong to the session."""
+    if known is Known.STATIC_SQL or _WAREHOUSE.fullmatch(key) or _METASTORE_CLIENT.fullmatch(key):
+        return Scope.APPLICATION
+    if key in FILE_METHODS:
+        return Scope.FILES
+    if key.startswith(EXECUTOR_ENV):
+        return Scope.TASK_ENVIRONMENT
+    if key.startswith(("spark.hadoop.", "spark.hive.")):
+        return Scope.APPLICATION if _METASTORE.fullmatch(key) else Scope.HADOOP
+    if known is Known.RUNTIME_SQL or key == APP_NAME:
+        return Scope.SESSION
+    return Scope.APPLICATION if known is Known.CORE or _OF_APPLICATION.fullmatch(key) else Scope.SESSION
+
+
+def hadoop_key(key: str) -> str:
+    """The key in Hadoop's configuration for a setting of that scope."""
+    return key.removeprefix("spark.").removeprefix("hadoop.")
+
+
+def is_same(key: str, wanted: str, actual: str | None) -> bool:
+    """Whether the context's value is the one that the job asks for."""
+    if actual is None:
+        return False
+    if _WAREHOUSE.fullmatch(key):
+        return _location(wanted) == _location(actual)
+    return wanted == actual or (actual.lower() in ("true", "false") and wanted.lower() == actual.lower())
+
+
+def _location(url: str) -> str:
+    return re.sub(r"^file:/+", "/", url).rstrip("/")
+
+
+def places_data(key: str) -> bool:
+    """Whether tables would be written to another place if this setting were ignored."""
+    return bool(_WAREHOUSE.fullmatch(key)) or selects_metastore(key)
+
+
+def selects_metastore(key: str) -> bool:
+    """Whether the setting decides where all tables of the session catalog are registered."""
+    return bool(_METASTORE.fullmatch(key))
+
+
+def ignored(key: str) -> str:
+    """The warning for a setting of the application. It omits the value, which may be a secret."""
+    return f"{key} is ignored, because it applies to the whole Spark application. {_remedy(key)}"
+
+
+def too_late(key: str) -> str:
+    """The warning for a setting that Spark reads only when a SparkContext is created."""
+    return (
+        f"{key} is ignored, because the job has already created its SparkContext. Pass it to the first "
+        "SparkContext or session builder"
+    )
+
+
+def refusal(key: str) -> str:
+    """The error of a write that an ignored setting would have sent elsewhere."""
+    return (
+        f"This write is refused: the job asked for another {key} than its context has, so the data would be stored "
+        f"in the wrong place. {_remedy(key)}, or remove the setting from the job"
+    )
+
+
+def _remedy(key: str) -> str:
+    setting = _CONTEXT_SETTINGS.get(key, key if key.startswith("spark.") else f"spark.hadoop.{key}")
+    return f"Create the context with the setting {setting}"
