@@ -20,8 +20,9 @@ class NoSpark:
     context = None
     traced = False
 
-    def __init__(self, port, token, settings):
-        self.place = None
+    def __init__(self, first, driver):
+        self.place = SimpleNamespace(refresh=lambda: None)
+        self.application = SimpleNamespace(begin=lambda kind: None)
 
     def begin(self, group, description, pool):
         self.session = f"session of {description}"

@@ -111,6 +111,8 @@ def test_a_script_for_spark_submit_runs_as_it_is(running: Running) -> None:
     assert (event["kind"], event["result"]) == ("finished", "null"), event["error"]
     assert printed(running, event, "\n6\n") == [
         "INFO: the report of 2026-01-01 at 1.5",
+        "warning: spark.master is ignored, because it applies to the whole Spark application. "
+        "Create the context with the setting launcher.spark.master",
         "daily.py daily.py True True",
         "9",
         "[0, 2, 4]",

@@ -134,3 +134,46 @@ def run(spark, env, config):
 """)
     jobs = [live.start(code, "job:run", context, {"folder": str(tmp_path), "mark": mark}) for mark in ",;"]
     assert [live.ended(job)["result"] for job in jobs] == [["a", "b;c"], ["a,b", "c"]]
+
+
+def test_with_another_warehouse_only_writes_to_managed_tables_fail(live, context, tmp_path):
+    made = run(
+        live, context, "SparkSession.builder.getOrCreate().range(2).write.saveAsTable('kept')", tmp_path
+    )
+    assert made["status"] == "FINISHED", made
+    source = """
+spark = SparkSession.builder.config("spark.sql.warehouse.dir", f"{folder}/other").getOrCreate()
+rows = spark.range(5)
+for number, write in enumerate([
+    lambda: rows.write.mode("overwrite").saveAsTable("kept"),
+    lambda: rows.write.mode("append").saveAsTable("kept"),
+    lambda: rows.write.insertInto("kept"),
+    lambda: rows.writeTo("misplaced").using("parquet").create(),
+    lambda: spark.sql("insert overwrite kept select 1"),
+    lambda: spark.sql("create table misplaced like kept"),
+    lambda: spark.sql("create database misplaced"),
+    lambda: spark.newSession().sql("create table misplaced using parquet as select 1 as a"),
+]):
+    try:
+        write()
+    except Exception as error:
+        assert "This write is refused" in str(error), (number, error)
+    else:
+        raise AssertionError(f"write {number} was not refused")
+assert spark.table("kept").count() == 2
+rows.write.parquet(f"{folder}/files")
+rows.write.saveAsTable("located", path=f"{folder}/located")
+spark.sql("insert into located select 1")
+spark.sql(f"create table located_too using parquet location '{folder}/too' as select 1 as a")
+assert spark.table("located").count() == 6
+"""
+    job = run(live, context, source, tmp_path)
+    assert job["status"] == "FINISHED", job
+    source = """
+spark = SparkSession.builder.getOrCreate()
+spark.sql("insert into kept select 1")
+for table in ("kept", "located", "located_too"):
+    spark.sql(f"drop table {table}")
+"""
+    later = run(live, context, source, tmp_path)
+    assert later["status"] == "FINISHED", later
