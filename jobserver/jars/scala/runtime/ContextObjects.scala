@@ -3,6 +3,7 @@ package spark.jobserver.runtime
 
 import com.fasterxml.jackson.databind.JsonNode
 import java.util.UUID
+import org.apache.hadoop.conf.Configuration
 import org.apache.spark.sql.DataFrame
 import org.apache.spark.storage.StorageLevel
 import org.apache.spark.util.SerializableConfiguration
@@ -16,7 +17,13 @@ import spark.jobserver.runtime.DriverClient.{Message, elements}
 private[runtime] final class ContextObjects(runtime: ApiRuntime, places: ContextObjects.Places) extends NamedObjects {
   private val sc = runtime.sc
   private val versions = TrieMap.empty[String, ObjectVersion]
-  private lazy val hadoop = sc.broadcast(new SerializableConfiguration(sc.hadoopConfiguration))
+
+  /** The context's own configuration. `sc.hadoopConfiguration` would be the copy of the job that comes here first. */
+  private lazy val hadoop = {
+    val field = sc.getClass.getDeclaredField("_hadoopConfiguration")
+    field.setAccessible(true)
+    sc.broadcast(new SerializableConfiguration(field.get(sc).asInstanceOf[Configuration]))
+  }
 
   def defaultTimeout: FiniteDuration = runtime.settings.objectTimeout
 
