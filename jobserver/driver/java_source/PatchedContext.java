@@ -56,7 +56,9 @@ public final class PatchedContext implements BooleanSupplier, BiFunction {
     public static void main(String[] arguments) throws Exception {
         new PatchedContext();
         Object rest = java.util.Arrays.copyOfRange(arguments, 1, arguments.length);
-        Class.forName(arguments[0]).getMethod("main", new Class[] {String[].class}).invoke(null, new Object[] {rest});
+        Class.forName(arguments[0])
+                .getMethod("main", new Class[] {String[].class})
+                .invoke(null, new Object[] {rest});
     }
 
     /** `choice` takes the SparkContext and its own Hadoop configuration, and returns the one for the calling thread. */

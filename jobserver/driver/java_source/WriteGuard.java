@@ -90,7 +90,8 @@ public final class WriteGuard extends Rule {
                 return;
             } else if (field instanceof DataSourceV2Relation) {
                 DataSourceV2Relation target = (DataSourceV2Relation) field;
-                if (target.catalog().isDefined() && isSessionCatalog(target.catalog().get())) {
+                if (target.catalog().isDefined()
+                        && isSessionCatalog(target.catalog().get())) {
                     this.checkTable(!target.table().properties().containsKey("external"));
                 }
                 return;
@@ -103,7 +104,8 @@ public final class WriteGuard extends Rule {
             } else if (field instanceof TableSpec) {
                 located = located || ((TableSpec) field).location().isDefined();
             } else if (field instanceof CatalogStorageFormat) {
-                located = located || ((CatalogStorageFormat) field).locationUri().isDefined();
+                located =
+                        located || ((CatalogStorageFormat) field).locationUri().isDefined();
             } else if (field instanceof scala.collection.Map) {
                 located = located || ((scala.collection.Map) field).contains("location");
             } else if (field != null) {
