@@ -67,7 +67,7 @@ DBT = [
     "create table visits (id int, day string) using csv partitioned by (day)",
     "create table dropped (id int) using csv",
     "create view orders_seen as select * from orders",
-    "create temporary view sold as select count(*) as n from sales",
+    "create temporary view sold as select count(*) as n from default.sales",
     "set answer = 42",
     *(["declare seven = 7", "create temporary function twice(n int) returns int return 2 * n"] * SPARK_4),
 ]

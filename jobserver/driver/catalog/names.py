@@ -26,14 +26,13 @@ from jobserver.driver.objects.held import Held
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
-from jobserver.driver.threads.jobthreads import RunningAttempt, attempt_in, work_for
-from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.driver.threads.jobthreads import RunningAttempt, attempt_in, running_attempts, work_for
 from jobserver.model import ErrorInfo
 
-FINDERS = 8
-"""Threads that find DataFrames. One that is being restored, or made by its recipe, holds up its thread."""
 JOB_KEY = "job "
 """Precedes the possible job groups of the asking thread, in questions that do not come from a client's session."""
+NO_JOB = JOB_KEY + "null,null,null,null"
+"""A thread of the driver itself, such as the one that restores the catalog."""
 
 
 @dataclass(slots=True)
@@ -64,7 +63,6 @@ class Names:
         self.java.install(spark.java.scala_context, spark.root._jsparkSession.extensions())
         self._lock = threading.Lock()
         self._busy: dict[str, _Busy] = {}
-        self._finders = UnkillableThreads("finder", FINDERS)
         threading.Thread(target=self._listen, name="names", daemon=True).start()
 
     def serve(self, registry: Registry, catalog: Catalog) -> None:
@@ -135,17 +133,25 @@ class Names:
             while True:
                 question, asker, what, word = json.loads(self.java.question())
                 respond = partial(self._respond, question, asker, what, word.lower())
-                if what in ("plan", "create"):  # these may wait
-                    self._finders.submit(respond)
+                if self._may_wait(asker, what, word.lower()):
+                    # not in a pool: a recipe that fills it with waiting readers may have questions of its own
+                    threading.Thread(target=respond, name="finder", daemon=True).start()
                 else:
                     respond()
+
+    def _may_wait(self, asker: str, what: str, word: str) -> bool:
+        if not self._serving:
+            return False
+        if what == "created":
+            return any(attempt.streams for attempt in self._readers(asker)[0])
+        return what in ("plan", "create") and (what == "plan" or not self._catalog.in_use)
 
     def _respond(self, question: str, asker: str, what: str, word: str) -> None:
         try:
             value, trouble = self._response(asker, what, word), None
         except Exception as error:  # noqa: BLE001
             # whatever it is, Spark waits for a response; the query fails with this text
-            value, trouble = None, str(error) or repr(error)
+            value, trouble = type(error).__name__, str(error) or repr(error)
         finally:
             work_for(None)
         self.java.answer(question, value, trouble)
@@ -163,12 +169,19 @@ class Names:
             plan = self._plan(word, attempts, found, self._registry.frame_in_memory)
             known = self._registry.frame_columns(word) if plan is None else None
             return known[1] if known else plan
-        for attempt in attempts:
+        if what == "updating":
+            return any(self._registry.is_updated_by(word, attempt) for attempt in attempts) or None
+        return None if asker == NO_JOB else self._note_use(what, attempts)
+
+    def _note_use(self, what: str, attempts: list[RunningAttempt]) -> str | None:
+        """Without `attempts`, a pooled thread has asked, which may work for any job."""
+        for attempt in attempts or running_attempts():
             attempt.uses_catalog = True
-        # without a job, the asker may be the thread that restores the catalog
-        if what == "create" and (attempts or not asker.startswith(JOB_KEY)):
+        if what == "created" and any(attempt.streams for attempt in attempts):
+            self._catalog.save()
+        if what == "create":
             self._catalog.use()
-            return self._catalog.moved and json.dumps(self._catalog.moved)
+            return json.dumps(self._catalog.moved) if self._catalog.moved else None
         return None
 
     def _readers(self, asker: str) -> tuple[list[RunningAttempt], dict[str, Held]]:

@@ -19,7 +19,7 @@ from checkpoint import layout
 from checkpoint.errors import CheckpointError
 from jobserver.driver.cells.store import StateStore
 from jobserver.driver.job_process.cells.definitions import Definitions
-from jobserver.driver.job_process.cells.saved import ALL, Loss, Saved, Saving
+from jobserver.driver.job_process.cells.saved import ALL, Loss, Saving
 from jobserver.driver.job_process.statements import words_in
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.journal import Journal
@@ -38,7 +38,7 @@ _METASTORE = ("hive.metastore.uris", "javax.jdo.option.ConnectionURL")
 
 
 class Catalog:
-    """Thread-safe. `folder`: the driver's. `is_named`: whether a name is that of a named object. Methods raise CheckpointError.
+    """Thread-safe. `folder`: the driver's. `is_named`: whether a named DataFrame has this name. Methods raise CheckpointError.
 
     `moved`: the URLs of Spark's warehouse and of the one that replaces it, if any.
     After `use`: `java_class` is the class Definitions, and `lost` what has not come back.
@@ -55,7 +55,6 @@ class Catalog:
             "catalog", 1
         )  # the kill of a job must not look like a table that cannot be read
         self._definitions: Definitions | None = None
-        self._tried: Saved | None = None
         self.store = StateStore(journal, KEY)
         self.java_class: Any = None
         self.moved = self._lasting_warehouse()
@@ -66,9 +65,14 @@ class Catalog:
         if self._definitions is None:
             self._thread.submit(self._restore).result()
 
-    def save(self, *, again: bool = True) -> None:
-        """Seal what has changed. Does nothing before `use`. `again`: also if an earlier call has failed to seal the same."""
-        self._thread.submit(lambda: self._save(again=again)).result()
+    @property
+    def in_use(self) -> bool:
+        """Whether `use` returns at once."""
+        return self._definitions is not None
+
+    def save(self) -> None:
+        """Seal what has changed. Does nothing before `use`."""
+        self._thread.submit(self._save).result()
 
     def explained(self, error: ErrorInfo) -> ErrorInfo:
         """The error of a cell. If Spark has missed something that was lost, it says so, once."""
@@ -140,12 +144,10 @@ class Catalog:
         if self._spark.root.conf.get("spark.sql.catalogImplementation") == "in-memory":
             java.moveDefault(warehouse)
 
-    def _save(self, *, again: bool) -> None:
+    def _save(self) -> None:
         if self._definitions is not None:
             saving = Saving(LIMIT, self.store.stored)
             self._definitions.save(saving)
             saved = saving.finish(self.lost)
             self.lost = saved.lost
-            if again or saved != self._tried:
-                self._tried = saved
-                self.store.save(saved, saving.parts)
+            self.store.save(saved, saving.parts)

@@ -51,7 +51,7 @@ class Sessions:
         self._closed: set[str] = set()
         self._holders: dict[str, AttemptRef] = {}
         self.catalog = Catalog(
-            spark, config.dir, journal, lambda name: name.lower() in map(str.lower, registry.names())
+            spark, config.dir, journal, lambda name: registry.frame_columns(name.lower()) is not None
         )
         self._shared = Shared(processes, self.catalog, self._opening, self._cancel)
         saved = [
@@ -87,17 +87,22 @@ class Sessions:
 
     def saving_catalog(self, job: RunnableJob, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         """The job, which also saves the catalog if it may have changed it."""
-        return SavingJob(job, partial(self._save_catalog, attempt, order))
+        return SavingJob(job, partial(self._save_after, attempt, order))
 
-    def _save_catalog(self, attempt: RunningAttempt, order: RunOrder) -> None:
+    def save_catalog(self, attempt: RunningAttempt) -> None:
+        """Save what the attempt may have changed so far. Raises CheckpointError."""
+        if attempt.uses_catalog:
+            self.catalog.save()
+            self._hold_files(KEY)
+
+    def _save_after(self, attempt: RunningAttempt, order: RunOrder) -> None:
         if not attempt.uses_catalog or (order.sql and effect_of(order.sql.text) is Effect.QUERY):
             return
         try:
-            self.catalog.save(again=False)  # a job that has changed nothing needs no store
+            self.save_catalog(attempt)
         except CheckpointError as error:
             text = f"The job ran to its end, but its changes to the catalog could not be saved: {error}."
             raise JobFailed(ErrorInfo(text, "NotSaved")) from error
-        self._hold_files(KEY)
 
     def unsaved(self) -> list[str]:
         """The names that sessions would lose with this driver."""

@@ -21,9 +21,15 @@ import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.SparkSessionExtensions;
 import org.apache.spark.sql.catalyst.QueryPlanningTracker;
 import org.apache.spark.sql.catalyst.TableIdentifier;
+import org.apache.spark.sql.catalyst.analysis.AnalysisContext;
 import org.apache.spark.sql.catalyst.analysis.UnresolvedRelation;
 import org.apache.spark.sql.catalyst.catalog.*;
+import org.apache.spark.sql.catalyst.expressions.Alias;
+import org.apache.spark.sql.catalyst.expressions.ExprId;
+import org.apache.spark.sql.catalyst.expressions.Expression;
 import org.apache.spark.sql.catalyst.expressions.Literal;
+import org.apache.spark.sql.catalyst.expressions.NamedExpression;
+import org.apache.spark.sql.catalyst.expressions.NamedExpression$;
 import org.apache.spark.sql.catalyst.plans.logical.*;
 import org.apache.spark.sql.catalyst.rules.Rule;
 import org.apache.spark.sql.catalyst.trees.TreeNode;
@@ -143,7 +149,7 @@ public final class NamedTables {
             throw new IllegalStateException("interrupted while waiting for named DataFrame " + name, interrupted);
         }
         if (told[1] != null) {
-            throw new IllegalStateException((String) told[1]);
+            throw new Unavailable((String) told[0], (String) told[1]);
         }
         return told[0];
     }
@@ -223,6 +229,20 @@ public final class NamedTables {
         }
     }
 
+    /** The driver could not respond. `kind`: the class of its Python exception (job_process/catalog_errors.py). */
+    public static final class Unavailable extends IllegalStateException {
+        private final String kind;
+
+        Unavailable(String kind, String message) {
+            super(message);
+            this.kind = kind;
+        }
+
+        public String kind() {
+            return this.kind;
+        }
+    }
+
     /** The named DataFrames as one session sees them. */
     static final class Lookup extends scala.runtime.AbstractFunction3 {
         final NamedTables names;
@@ -242,6 +262,10 @@ public final class NamedTables {
                 && this.exists(name) && ((Tables) this.catalog.externalCatalog()).isTaken(name);
             if (shadows && method.equals("remove")) {
                 throw this.refusal(name);
+            }
+            if (shadows && this.key == null && this.names.ask(this.asker(), "updating", name) != null) {
+                throw new UnsupportedOperationException(name + " is both a table and the named DataFrame that is being updated: "
+                    + "write default." + name + " for the table, or " + this.names.global + "." + name + " for the DataFrame");
             }
             return shadows ? Option.apply(new TemporaryViewRelation(this.view(null, name), Option.empty())) : own;
         }
@@ -293,7 +317,7 @@ public final class NamedTables {
 
         /** Has the driver save the catalog when the calling job ends. */
         void announceUse() {
-            if (this.key == null && this.names.isUnannounced(this.asker())) {
+            if (this.key == null && (this.names.isUnannounced(this.asker()) || this.asker().startsWith("job null,null,"))) {
                 this.names.ask(this.asker(), "use", "");
             }
         }
@@ -301,6 +325,13 @@ public final class NamedTables {
         /** The same, before something is created. Returns JSON of Spark's warehouse and its replacement, or null. */
         String announceCreation() {
             return this.names.context == null ? null : (String) this.names.ask(this.asker(), "create", "");
+        }
+
+        /** A streaming job does not end, so the driver saves its tables and partitions at once. */
+        void announceCreated() {
+            if (this.key == null) {
+                this.names.ask(this.asker(), "created", "");
+            }
         }
 
         UnsupportedOperationException refusal(String name) {
@@ -329,7 +360,7 @@ public final class NamedTables {
             }
             SparkContext context = this.names.context;
             return "job " + context.getLocalProperty("jobserver.job") + "," + context.getLocalProperty("spark.job.tags") + ","
-                + context.getLocalProperty("spark.jobGroup.id");
+                + context.getLocalProperty("spark.jobGroup.id") + "," + context.getLocalProperty("jobserver.scope");
         }
     }
 
@@ -362,13 +393,25 @@ public final class NamedTables {
                 return new Project(((Project) plan).projectList(), hidden(((Project) plan).child()));
             }
             if (hidden(plan) != null) {
-                return hidden(plan);
+                return withNewColumns(((Filter) hidden(plan)).child());
             }
             String catalog = this.state.conf().getConfString("spark.sql.defaultCatalog", NamedTables.CATALOG);
-            if (catalog.equalsIgnoreCase(NamedTables.CATALOG) && this.state.conf().defaultDatabase().equals(NamedTables.SCHEMA)) {
+            boolean all = !catalog.equalsIgnoreCase(NamedTables.CATALOG) || !this.state.conf().defaultDatabase().equals(NamedTables.SCHEMA);
+            if (!all && ((scala.collection.Seq) AnalysisContext.get().referredTempViewNames()).isEmpty()) {
                 return plan;
             }
-            return ((LogicalPlan) plan).resolveOperatorsUp(new Qualify(this.lookup, this.state.catalogManager()));
+            return ((LogicalPlan) plan).resolveOperatorsUp(new Qualify(this.lookup, this.state.catalogManager(), all));
+        }
+
+        /** Each read of a view has columns of its own, so that a self-join of two DataFrames is not ambiguous. */
+        private static LogicalPlan withNewColumns(LogicalPlan plan) {
+            List columns = new ArrayList();
+            Seq none = NamedTables.seq(new ArrayList());
+            for (Object column : JavaConverters.seqAsJavaList(plan.output())) {
+                ExprId id = NamedExpression$.MODULE$.newExprId();
+                columns.add(new Alias((Expression) column, ((NamedExpression) column).name(), id, none, Option.empty(), none));
+            }
+            return new Project(NamedTables.seq(columns), plan);
         }
 
         private static LogicalPlan hidden(TreeNode plan) {
@@ -380,12 +423,17 @@ public final class NamedTables {
         }
     }
 
-    /** Where sessions do not start in `spark_catalog.default`, an unqualified name that means nothing else is looked for there. */
+    /**
+     * Looks in `spark_catalog.default` for an unqualified name that means nothing else. `all`: for every name, because sessions
+     * start elsewhere. Otherwise only in views that an earlier release has saved, where named DataFrames were temporary views.
+     */
     static final class Qualify extends scala.runtime.AbstractPartialFunction {
         private final Lookup lookup;
         private final CatalogManager catalogs;
+        private final boolean all;
 
-        Qualify(Lookup lookup, CatalogManager catalogs) {
+        Qualify(Lookup lookup, CatalogManager catalogs, boolean all) {
+            this.all = all;
             this.lookup = lookup;
             this.catalogs = catalogs;
         }
@@ -395,6 +443,10 @@ public final class NamedTables {
                 return false;
             }
             String name = (String) ((UnresolvedRelation) plan).multipartIdentifier().apply(0);
+            if (!this.all && !((scala.collection.Seq) AnalysisContext.get().referredTempViewNames())
+                    .contains(NamedTables.seq(Collections.singleton(name.toLowerCase(Locale.ROOT))))) {
+                return false;
+            }
             Object current = this.catalogs.currentCatalog();
             return this.lookup.exists(name) && this.lookup.catalog.getRawTempView(name).isEmpty()
                 && !(current instanceof TableCatalog
@@ -561,9 +613,20 @@ public final class NamedTables {
                 this.lookup.announceCreation();
                 super.createTable(table, ifNotExists);
                 this.lookup.names.taken.remove(table.identifier().table());
+                this.lookup.announceCreated();
             } else if (!ifNotExists) {
                 throw this.lookup.refusal(table.identifier().table());
             }
+        }
+
+        /** The signature of Scala 2.12. */
+        public void createPartitions(String schema, String name, scala.collection.Seq partitions, boolean ifNotExists) {
+            this.createPartitions(schema, name, NamedTables.seq(JavaConverters.seqAsJavaList(partitions)), ifNotExists);
+        }
+
+        public void createPartitions(String schema, String name, Seq partitions, boolean ifNotExists) {
+            super.createPartitions(schema, name, partitions, ifNotExists);
+            this.lookup.announceCreated();
         }
 
         public void dropTable(String schema, String name, boolean ifExists, boolean purge) {

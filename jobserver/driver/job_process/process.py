@@ -25,7 +25,7 @@ from typing import Any, TextIO
 from py4j.protocol import Py4JError
 from pyhocon import ConfigFactory
 
-from jobserver.driver.job_process import anew
+from jobserver.driver.job_process import anew, catalog_errors
 from jobserver.driver.job_process.added_files import AddedFileChecks
 from jobserver.driver.job_process.application import Kind
 from jobserver.driver.job_process.asking import Driver
@@ -71,6 +71,7 @@ class JobProcess:
         self._driver = Driver(door)
         self._spark = SparkObjects(self._first, self._driver)
         AddedFileChecks(self._spark, self._driver).install()
+        catalog_errors.install()
         self._exchange = Exchange(self._spark, Path(self._first["values"]), self._code_folder)
         self._code = ""
         self._context_config: Any = ConfigFactory.from_dict({})

@@ -250,7 +250,7 @@ class ContextJobs:
         ref, served, recipe = attempt.ref, self.served, recipe_of(order)
         progress = JobProgress(
             ref, served.journal, partial(served.report, attempt), self.shelf(served.folder).others,
-            lambda path: served.registry.hold(path, ref),
+            lambda path: served.registry.hold(path, ref), partial(self.sessions.save_catalog, attempt),
         )  # fmt: skip
         return JobEnvironment(
             ref.job_id, JobNamedObjects(served.registry, recipe), None, attempt=ref.attempt, epoch=served.epoch(),

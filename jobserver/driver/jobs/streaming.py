@@ -23,6 +23,7 @@ class StreamingJobs:
         if folder is None:
             raise RuntimeError("streaming state cannot be kept: this context has no checkpoint")
         if id(attempt) not in self._attempts:
+            attempt.streams = True
             self._attempts.add(id(attempt))
             attempt.leaving.append(lambda: self._attempts.discard(id(attempt)))
         return folder.url_to_write(layout.streaming_path(name))

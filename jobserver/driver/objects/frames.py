@@ -28,7 +28,10 @@ def check_storable(spark: Spark, frame: DataFrame) -> None:
 
 def detach(spark: Spark, held: Held, settings: Settings) -> None:
     """Replace the DataFrame that a job built by one that is computed under `settings` and outlives the job's session."""
-    java_frame = spark.java.rows_of(session_with(spark, settings), plan_of(held.value))
+    # Spark allows no permanent view over a plan that names a temporary one
+    rule = getattr(spark.context._jvm, "org.apache.spark.sql.catalyst.analysis.EliminateView$")
+    plan = getattr(rule, "MODULE$").apply(plan_of(held.value))
+    java_frame = spark.java.rows_of(session_with(spark, settings), plan)
     hold(spark, held, java_frame, settings)
 
 

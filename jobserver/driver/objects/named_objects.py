@@ -30,7 +30,7 @@ from jobserver.driver.objects.restoration import Restoration
 from jobserver.driver.objects.seals import Seals
 from jobserver.driver.objects.shown import shown_held, shown_record, shown_schema
 from jobserver.driver.objects.versions import BuildLock, Versions, has_outgrown_record
-from jobserver.driver.threads.jobthreads import current
+from jobserver.driver.threads.jobthreads import RunningAttempt, attempt_of, current
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import AttemptRef
 
@@ -115,6 +115,12 @@ class Registry:
             if held is not None:
                 self._versions.use(held, current())
             return held
+
+    def is_updated_by(self, lower_name: str, attempt: RunningAttempt) -> bool:
+        """Whether the attempt is building the next version of that DataFrame."""
+        with self._versions.lock:
+            build_lock = self._versions.build_locks.of(self._versions.frame_spelt(lower_name) or "")
+        return build_lock is not None and build_lock.updating and attempt_of(build_lock.thread) is attempt
 
     def frames_at_hand(self, lower_names: Iterable[str]) -> list[Held] | None:
         """The DataFrames among these names, without keeping them for the caller. None if one would have to be restored."""

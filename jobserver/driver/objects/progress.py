@@ -48,7 +48,10 @@ class Values(Protocol):
 
 
 class JobProgress(Progress):
-    """See the base class. `in_use` is called with each path that the attempt may read, so that no sweep removes it."""
+    """See the base class. `in_use` is called with each path that the attempt may read, so that no sweep removes it.
+
+    `before_saving` makes the job's tables durable: a later attempt does not repeat the work that saved progress covers.
+    """
 
     def __init__(
         self,
@@ -57,12 +60,14 @@ class JobProgress(Progress):
         tell: Callable[[float | None, str], None],
         values: Values,
         in_use: Callable[[str], None],
+        before_saving: Callable[[], None] = lambda: None,
     ) -> None:
         self._ref = ref
         self._journal = journal
         self._tell = tell
         self._values = values
         self._in_use = in_use
+        self._before_saving = before_saving
 
     def report(self, fraction: float | None, message: str = "") -> None:
         """See the base class."""
@@ -112,6 +117,7 @@ class JobProgress(Progress):
 
     def saved(self, value: Any) -> SavedProgress:
         """The value in the form that the checkpoint keeps. Writes the files of a DataFrame or a big value now."""
+        self._before_saving()
         if self._values.is_frame(value):
             return self._written(lambda path: self._saved_frame(value, path))
         with self._values.packed(value) as file:

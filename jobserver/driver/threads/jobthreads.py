@@ -37,6 +37,7 @@ class RunningAttempt:
     * `reused`: its result is the answer that another attempt has made. `rebuilds`: the named object whose recipe it runs.
     * `frames`: by name in lower case, the versions that all its queries read; None if each query reads the newest.
     * `uses_catalog`: it has used tables, schemas, functions or global views, and so may have changed them.
+    * `streams`: it runs a streaming query with its state in the checkpoint.
     * `warnings`: for the record of its job.
     """
 
@@ -56,6 +57,7 @@ class RunningAttempt:
     rebuilds: str | None = None
     frames: dict[str, Any] | None = None
     uses_catalog: bool = False
+    streams: bool = False
     warnings: list[str] = field(default_factory=list)
     _fate: dict[str, str] = field(default_factory=dict)
 
@@ -91,6 +93,11 @@ def attempt_of(thread: threading.Thread) -> RunningAttempt | None:
 def attempt_in(groups: Iterable[str]) -> RunningAttempt | None:
     """The running attempt that has one of these job groups."""
     return next((one for group in groups if (one := _by_group.get(group)) and not one.left), None)
+
+
+def running_attempts() -> list[RunningAttempt]:
+    """All that have not ended."""
+    return [one for known in _by_group.valuerefs() if (one := known()) and not one.left]
 
 
 def being_killed() -> bool:

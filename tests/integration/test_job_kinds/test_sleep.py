@@ -58,9 +58,6 @@ def test_a_context_sleeps_once_nothing_would_be_lost_and_wakes_with_its_data(liv
             "views of the shared session: mine",
             "functions of the shared session: twice",
             "settings of the shared session: spark.sql.autoBroadcastJoinThreshold",
-            "global views: everybodys",
-            "databases: shop",
-            "tables: shop.orders",
             "cached DataFrames without a name: 1",
             "cached RDDs without a name: 1",
         )

@@ -1,8 +1,6 @@
 """A named DataFrame is a permanent view of `default`. Expected values follow Spark's rules for such a view."""
 
 import json
-import os
-import signal
 
 import pytest
 
@@ -25,6 +23,34 @@ def catalog(spark, env, config):
     }
     spark.sql("select 1 as cat_sales").createTempView("cat_sales")
     return {**found, "shadowed": [spark.table("cat_sales").count(), spark.table("default.cat_sales").count()]}
+
+def self_join(spark, env, config):
+    left, right = spark.table("cat_sales"), spark.table("cat_sales")
+    return left.join(right, left.id == right.id + 1).select(right.id).count()
+
+def unwritten(spark, env, config):
+    spark.range(4).createTempView("source")
+    env.named_objects.update("cat_unwritten", lambda: spark.table("source"), strategy="none")
+
+def reload(spark, env, config):
+    env.named_objects.update("cat_both", lambda: spark.read.table("cat_both"))
+
+def recipe(spark, env, config):
+    env.named_objects.get_or_create("derived", lambda: spark.sql("select * from sales"), strategy="recipe")
+
+def resumed(spark, env, config):
+    import os, signal
+    for part in range(env.progress.load(0), 2):
+        spark.range(part, part + 1).write.mode("append").saveAsTable("loaded")
+        env.progress.save(part + 1)
+        if part == 0:
+            os.kill(config["jvm"], signal.SIGKILL)
+            signal.pause()
+
+def concurrent(spark, env, config):
+    from concurrent.futures import ThreadPoolExecutor
+    with ThreadPoolExecutor(10) as pool:
+        return list(pool.map(lambda _: spark.table("derived").columns, range(10)))
 
 def same_name(spark, env, config):
     spark.range(2).write.saveAsTable("cat_both")
@@ -55,11 +81,6 @@ class Client:
         reply = self.reply(text)
         assert "status" not in reply, reply
         return reply["result"]["rows"]
-
-    def kill_driver(self):
-        old = self.live.running(self.context)["driver"]
-        os.kill(old["jvm_pid"], signal.SIGKILL)
-        self.live.eventually(lambda: self.live.running(self.context, 200)["driver"], old.__ne__, 200)
 
 
 @pytest.fixture(scope="module")
@@ -102,6 +123,16 @@ def test_the_catalog_api_finds_a_name_and_a_temporary_view_shadows_it(client):
     }
 
 
+def test_two_reads_of_a_name_can_be_joined(client):
+    assert client.job("self_join") == 2
+
+
+def test_a_permanent_view_can_read_a_name_that_was_built_from_a_temporary_view(client):
+    client.job("unwritten")
+    client.rest("create view cat_over as select * from cat_unwritten")
+    assert client.rest("select count(*) from cat_over") == [[4]]
+
+
 def test_an_unqualified_name_belongs_to_the_current_schema(client):
     client.rest("create schema cat_archive")
     assert client.python("use cat_archive", "show tables") == []
@@ -139,6 +170,8 @@ def test_a_cached_result_follows_a_name_that_the_text_spells_differently(client)
 
 def test_a_table_and_a_global_view_of_the_same_name_stay_readable(client):
     assert client.job("same_name") == [2, 3, 1]
+    with pytest.raises(AssertionError, match=r"write default\.cat_both for the table"):
+        client.job("reload")
     client.job("name", name="cat_both", query="select id from range(5)")
     counts = [
         client.rest(f"select count(*) from {schema}cat_both") for schema in ("", "global_temp.", "default.")
@@ -168,7 +201,10 @@ def test_tables_and_views_of_jobs_survive_the_driver_and_views_follow_updates(li
         "create global temporary view doubled as select 2 * total from total",
     )
     client.python("insert into days values (9, 2)")
-    client.kill_driver()
+    client.job("recipe")
+    client.job("resumed", jvm=live.running(client.context)["driver"]["jvm_pid"])
+    assert client.job("concurrent") == [["id"]] * 10
+    assert client.rest("select id from loaded order by id") == [[0], [1]]
     client.job("name", name="sales", query="select id + 1 as id from sales")
     assert client.rest("select * from total, marts.copy, global_temp.doubled") == [[6, 3, 12]]
     assert client.rest("select day, sum(id) from days group by 1 order by 1") == [[1, 3], [2, 9]]

@@ -1,0 +1,24 @@
+"""Gives a query that cannot get a named DataFrame the exception that `named_objects.get` would raise."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pyspark.errors.exceptions import captured
+
+from sparkjobserver.api import ObjectDamaged
+
+_JAVA_CLASS = "jobserver.NamedTables$Unavailable"
+_KINDS: dict[str, type[Exception]] = {kind.__name__: kind for kind in (ObjectDamaged, TimeoutError)}
+
+
+def install() -> None:
+    """Call it once in a process."""
+    plain = captured.convert_exception
+
+    def convert(error: Any) -> Any:
+        if error.getClass().getName() != _JAVA_CLASS:
+            return plain(error)
+        return _KINDS.get(error.kind(), RuntimeError)(error.getMessage())
+
+    captured.convert_exception = convert
