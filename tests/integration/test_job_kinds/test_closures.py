@@ -18,6 +18,11 @@ def search(spark, env, config):
         return "ignored"
 
     return [outcome(*case) for case in config["cases"]]
+
+def read_twice(spark, env, config):
+    cleaner = getattr(getattr(spark._jvm, "org.apache.spark.util.ClosureCleaner$"), "MODULE$")
+    first, second = (cleaner.getClassReader(spark._jsc.sc().getClass()) for _ in range(2))
+    return [first.getClassName(), first.equals(second)]
 """
 REFUSED = "ReturnStatementInClosureException"
 CASES = {
@@ -34,3 +39,8 @@ CASES = {
 def test_a_return_is_still_refused_and_other_methods_are_not_read(live, context):
     binary = live.upload(SEARCH.replace('config["cases"]', repr(list(CASES))), name="closures")
     assert live.value(binary, "closures:search", context) == list(CASES.values())
+
+
+def test_the_file_of_a_class_is_read_once(live, context):
+    binary = live.upload(SEARCH)
+    assert live.value(binary, f"{binary}:read_twice", context) == ["org/apache/spark/SparkContext", True]
