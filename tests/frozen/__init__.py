@@ -8,7 +8,7 @@ that release to `SAMPLES`. Until the release its sample is made anew when the fo
 
 Tokens and scorecards are single files of the checkpoint store. Each of their formats has one here: `token_1`, `scorecard_1.json`.
 What a Livy session saves is in `cells_1.tar.xz`, and the plan of a DataFrame in `cells_1_plan.xz`.
-The states of JDBC connections are in `jdbc_states.json`.
+The states of JDBC connections are in `jdbc_states.json`, and the origin of a source with its settings in `source_origin_1.json`.
 Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/test_scala/test_frozen.py`).
 The column `error` of jobs with warnings is in `job_warnings_1.json`.
 A schema that only adds tables has an export with rows of these: `export_0004.jsonl`.

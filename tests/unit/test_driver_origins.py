@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from jobserver.driver.objects.options import STRATEGIES, choose
 from jobserver.driver.objects.origins import Origin, Recipe, Source, Upload, origin_for, origin_of
 from jobserver.model import BinaryType
+from tests.frozen import FOLDER
 
 texts = st.text(max_size=8)
 uploads = st.builds(Upload, texts, st.sampled_from(BinaryType), texts)
@@ -64,3 +65,10 @@ def test_a_strategy_that_is_named_is_kept(strategy):
 def test_a_source_that_is_none_is_refused_with_what_to_use():
     with pytest.raises(ValueError, match="use 'materialize'"):
         choose("source", None)
+
+
+def test_the_frozen_origin_of_a_source_keeps_its_settings():
+    source = origin_of((FOLDER / "source_origin_1.json").read_text()).source
+    assert source == Source(
+        "csv", ("hdfs://nn/sales",), {}, "0123", {"spark.sql.session.timeZone": "Asia/Tokyo"}
+    )

@@ -202,7 +202,8 @@ class Names:
         """Spark does not tell for which of a session's jobs it asks: all of them count as users of the version."""
         held = found.get(word)
         if held is None:
-            for attempt in attempts or [None]:
+            held = None if attempts else find(word)
+            for attempt in attempts:
                 work_for(attempt)
                 held = find(word)
         return None if held is None else plan_of(found.setdefault(word, held).value)

@@ -27,7 +27,8 @@ import scala.Option;
 import scala.Product;
 
 public final class WriteGuard extends Rule {
-    private static final String WRITES = "(Create|Replace|Insert|Append|Overwrite|SaveAsV1|LoadData).*";
+    private static final String WRITES =
+            "(Create|Replace|Insert|Append|Overwrite|SaveAsV1|LoadData|Drop(Table|Database|Namespace|Partitions)|Truncate|AlterTable|Rename|Delete|Update|Merge).*";
 
     private final String message;
     private final boolean wholeCatalog;
@@ -81,7 +82,7 @@ public final class WriteGuard extends Rule {
     }
 
     private void check(String command, List fields) {
-        boolean named = command.equals("CreateDatabaseCommand");
+        boolean named = command.endsWith("DatabaseCommand");
         boolean located = false;
         boolean temporary = command.contains("Temp");
         for (Object field : fields) {

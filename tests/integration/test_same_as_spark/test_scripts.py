@@ -152,6 +152,9 @@ for number, write in enumerate([
     lambda: spark.sql("insert overwrite kept select 1"),
     lambda: spark.sql("create table misplaced like kept"),
     lambda: spark.sql("create database misplaced"),
+    lambda: spark.sql("drop table if exists kept"),
+    lambda: spark.sql("truncate table kept"),
+    lambda: spark.sql("alter table kept rename to moved"),
     lambda: spark.newSession().sql("create table misplaced using parquet as select 1 as a"),
 ]):
     try:
