@@ -154,11 +154,13 @@ def run(
     """Serve requests until the JVM has ended."""
     from jobserver.driver.commands import Commands
     from jobserver.driver.driver import Driver
-    from jobserver.driver.spark import stage_turns
+    from jobserver.driver.spark import session_upkeep, stage_turns
     from jobserver.driver.spark.root import shut_down, spark_runs
 
+    session_upkeep.install(spark)
     now = time.monotonic()
     driver = Driver(config, spark, Lifetime(config.orphan_timeout, config.unbound_timeout, now, now))
+    driver.names.install()
     if template is not None:
         driver.processes.use_template(template)
     silence = watch_spark(lambda: spark_runs(spark), ending.ask)

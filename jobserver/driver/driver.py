@@ -98,7 +98,7 @@ class Driver:
         )
         self.processes = self._jobs.processes
         self.processes.gone = lambda: self.end("the process that starts those of jobs has ended")
-        self.endpoints, self.recall = self._jobs.endpoints, self._jobs.recall
+        self.endpoints, self.recall, self.names = self._jobs.endpoints, self._jobs.recall, self._jobs.names
         self.killer = Killer(Kills(spark, self.processes), config.kill_grace)
         self.runner = Runner(self.attempts, self.killer, self, config.driver_id)
 

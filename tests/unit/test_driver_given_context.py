@@ -53,7 +53,7 @@ def test_a_sqlcontext_is_one_of_the_jobs_session_and_nobody_elses(kind):
 def test_jobs_share_a_session_only_where_a_factory_is_named():
     spark = SimpleNamespace(new_session=lambda: "java session")
     named = {"context-factory": "spark.jobserver.context.SessionContextFactory"}
-    assert shared_session(named, spark).java == "java session"
+    assert shared_session(named, spark) == "java session"
     assert shared_session({"num-cpu-cores": 2}, spark) is None
 
 

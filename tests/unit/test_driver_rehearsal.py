@@ -62,6 +62,7 @@ def test_only_executors_on_this_machine_are_given_its_files(spark, monkeypatch, 
     """Others do not see them, and the driver would never get ready."""
     spark.java.scala_context.isLocal.return_value = local
     monkeypatch.setattr(rehearsal, "f", MagicMock())
+    monkeypatch.setattr("jobserver.driver.spark.root.stored_rows", spark.stored_rows)
     monkeypatch.setattr(rehearsal, "queries", lambda: [lambda rows: None])
     made = Rehearsal(spark, Path("/driver"), None)
     made.begin().join(LIMIT)

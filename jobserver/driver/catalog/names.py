@@ -45,10 +45,7 @@ class _Busy:
 
 
 class Names:
-    """Answers Spark's questions. Create it before the driver's first query.
-
-    `enter` lets the calling thread use Spark for an attempt.
-    """
+    """Answers Spark's questions. `enter` lets the calling thread use Spark for an attempt."""
 
     def __init__(self, spark: Spark, enter: Callable[[RunningAttempt], None]) -> None:
         self._spark = spark
@@ -56,13 +53,19 @@ class Names:
         self._registry: Registry
         self._catalog: Catalog
         self._serving = False
+        self._global: str
+        self.java: Any
+        self._lock = threading.Lock()
+        self._busy: dict[str, _Busy] = {}
+
+    def install(self) -> None:
+        """Add the extension to Spark and start responding to it. Call it before the driver's first query."""
+        spark = self._spark
         self._global = spark.root.conf.get("spark.sql.globalTempDatabase")
         self.java = java_classes.new(
             spark.context, java_classes.compiled(spark.context, "NamedTables"), self._global
         )
         self.java.install(spark.java.scala_context, spark.root._jsparkSession.extensions())
-        self._lock = threading.Lock()
-        self._busy: dict[str, _Busy] = {}
         threading.Thread(target=self._listen, name="names", daemon=True).start()
 
     def serve(self, registry: Registry, catalog: Catalog) -> None:

@@ -114,9 +114,11 @@ class Catalog:
 
     def _lasting_warehouse(self) -> tuple[str, str] | None:
         """See `moved`. A metastore in the driver's folder gets its warehouse now: it cannot move `default` after its start."""
+        if self._journal is None:
+            return None
         settings, session = self._spark.root.conf, self._spark.root._jsparkSession
         own = settings.get("spark.sql.warehouse.dir")
-        if self._journal is None or not own.endswith(f"/{self._folder.name}/warehouse"):
+        if not own.endswith(f"/{self._folder.name}/warehouse"):
             return None
         warehouse = self._journal.folder.url(layout.TABLES)
         if settings.get("spark.sql.catalogImplementation") == "hive":

@@ -96,11 +96,11 @@ class ContextJobs:
         self._data_file = data_file
         self._served: Served | None = None
         self.sessions: Sessions
-        self._names = Names(spark, self._enter)
+        self.names = Names(spark, self._enter)
         self._judge = Judge(spark)
         self._reuse: Reuse | None = None
         self.repeats = Repeats()
-        self.endpoints = Endpoints(spark, self._names)
+        self.endpoints = Endpoints(spark, self.names)
         self.kinds: dict[str, Callable[[RunningAttempt, RunOrder], RunnableJob]] = {}
         """Jobs that have neither an upload nor a query, by their main class."""
         self.kinds |= dict.fromkeys(ENDPOINTS, self.endpoints.job)
@@ -144,7 +144,7 @@ class ContextJobs:
             served.journal,
             self._python.context.paths,
         )
-        self._names.serve(served.registry, self.sessions.catalog)
+        self.names.serve(served.registry, self.sessions.catalog)
         self.kinds |= {CELL: self.sessions.cell, CLOSING: self.sessions.closing}
         # in a shared session any job may change what a text means, by its views, functions and settings
         if shared is None and (memory := memory_for_answers(settings)):

@@ -59,7 +59,6 @@ class SessionPool:
     """Keeps `size` sessions ready. Thread-safe."""
 
     def __init__(self, spark: Spark, size: int) -> None:
-        session_upkeep.install(spark)
         self._spark = spark
         self._size = size
         self._ready: SimpleQueue[PooledSession] = SimpleQueue()
