@@ -85,7 +85,9 @@ async def test_a_global_view_is_named_data_and_others_follow_its_updates_and_rem
     await client.rows("create or replace global temp view passed as select 'x' as b, array(2) as c")
     assert await other.rows("select * from passed") == [("x", "[2]")]
     assert sql(live, context, "select * from passed").json["result"]["rows"] == [["x", [2]]]
-    assert sql(live, context, "show tables in default like 'amount*'").json["result"]["rows"] == []
+    assert sql(live, context, "show tables like 'passed'").json["result"]["rows"] == [
+        ["default", "passed", False]
+    ]
     await client.rows("drop view global_temp.passed")
     with pytest.raises(HiveError, match="TABLE_OR_VIEW_NOT_FOUND"):
         await other.rows("select * from passed")
