@@ -3,7 +3,7 @@
 import json
 
 from tests.clients.balancer import Fault
-from tests.clients.cluster import PASSWORD
+from tests.clients.cluster import PASSWORD, login
 
 PROJECT = {
     "dbt_project.yml": "{name: shop, profile: shop, flags: {send_anonymous_usage_stats: false}}",
@@ -86,7 +86,7 @@ def test_a_view_a_table_and_an_incremental_model_are_built_on_named_data(live, b
     context, code = live.context(), live.upload(NAMING)
     live.value(code, f"{code}:name", context, {"first": 0, "end": 3})
     body = json.dumps({"kind": "sql", "conf": {"spark.jobserver.context": context}})
-    session = live.ask("POST", "/sessions", body, headers={"Content-Type": "application/json"}).json["id"]
+    session = live.ask("POST", "/sessions", body, headers=login("ann")).json["id"]
     live.eventually(lambda: live.get(f"/sessions/{session}")["state"], "idle".__eq__)
     write_project(tmp_path, balancer, {**ON_NAMED_DATA, "livy-session-id.txt": str(session)})
     shell = client("dbt", DO_NOT_TRACK="1")
