@@ -6,6 +6,7 @@ import os
 import signal
 from pathlib import Path
 
+import pyspark
 from live_cluster import Live
 
 CODE = """
@@ -59,7 +60,7 @@ def write(spark, env, config):
 
 def refuse(spark, env, config):
     starts = []
-    for columns in ("1 a, 2 A", "struct() c", "make_interval(1, 2) c"):
+    for columns in config["selections"]:
         try:
             env.named_objects.update("naming_refused", lambda: spark.sql(f"select {columns}"))
         except ValueError as error:
@@ -91,8 +92,10 @@ def test_named_rows_stay_as_built_and_cannot_be_written(live: Live, context: str
 
 
 def test_a_frame_that_cannot_be_stored_is_refused_with_the_remedy_first(live: Live, context: str) -> None:
-    assert live.value(live.upload(CODE, name="naming"), "naming:refuse", context) == [
-        "Rename",
-        "Drop",
-        "Cast",
-    ]
+    remedies = {"1 a, 2 A": "Rename", "make_interval(1, 2) c": "Cast"}
+    if not pyspark.__version__.startswith("3."):  # Spark 3.5 cannot select an empty struct
+        remedies["struct() c"] = "Drop"
+    code = live.upload(CODE, name="naming")
+    assert live.value(code, "naming:refuse", context, {"selections": list(remedies)}) == list(
+        remedies.values()
+    )
