@@ -62,7 +62,7 @@ shutdown   ``reason``; the driver answers, ends its JVM and itself
 =========  =====================================================================================================
 
 Events (`Event`): ``accepted`` (job_id, attempt: code loaded and `validate` passed), ``finished`` (job_id, attempt,
-``kind`` of `OutcomeKind`, ``result`` JSON text or null, ``error`` or null, ``reused`` if the result is a kept answer,
+``kind`` of `OutcomeKind`, ``result`` JSON text or null, ``error`` or null, ``reused`` if the result is from the cache,
 ``warnings`` if there are any),
 ``progress`` (job_id, attempt, fraction or null, message),
 ``superseded`` (epoch: there is a higher one, so this driver acknowledges nothing more), ``ending`` (the last event, if

@@ -106,7 +106,7 @@ public final class NamedTables {
         return globals == null || globals.changes.isEmpty() ? null : globals;
     }
 
-    /** Waits for a question: JSON of its id, who asks, what is asked, and of which name. */
+    /** Waits for the next request: a JSON array of its id, the caller, the operation and the name. */
     public String question() throws InterruptedException {
         return (String) this.questions.take();
     }
