@@ -206,7 +206,7 @@ def test_output_and_events_outlive_the_driver_and_its_server_and_a_client_that_c
     watching, cut_off = Events(live, job_id, other), Events(live, job_id, owner)
     live.eventually(lambda: output(live, job_id, other).body, lambda body: body == b"before\n")
     live.eventually(lambda: cut_off.seen, lambda seen: any(kind == "progress" for _, kind, _ in seen))
-    stored = live.cluster.layout.root
+    stored = live.cluster.layout.root / "checkpoints"
     live.eventually(lambda: list(stored.rglob(f"logs/{job_id}/*/*")), len)
     live.cluster.servers[owner].handle.kill()
     assert cut_off.ended.wait(10)

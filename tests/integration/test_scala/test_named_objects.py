@@ -250,7 +250,7 @@ def test_a_context_sleeps_with_its_objects_and_a_damaged_one_is_never_deserializ
     jobs.rdd("update", "fragile")
     before = [jobs.rdd("update", "items"), jobs.object("model", "model")]
     live.eventually(lambda: live.get("/contexts/sleepy"), lambda context: context["asleep"])
-    (file, *_) = sorted(live.cluster.plan.directory.rglob("objects/fragile/*/rdd-0-*"))
+    (file, *_) = sorted((live.cluster.plan.directory / "checkpoints").rglob("objects/fragile/*/rdd-0-*"))
     data = file.read_bytes()
     file.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
     settings = str(live.cluster.layout.settings_file(live.ids[0]))
