@@ -35,10 +35,6 @@ from jobserver.api import (
     visitors,
 )
 from jobserver.api.envelopes import Answer, Streamed, error_answer, internal_error, text_answer
-from jobserver.api.jdbc import calls as jdbc
-from jobserver.api.jdbc.results import Results
-from jobserver.api.livy import handlers as livy
-from jobserver.api.livy.answers import error as livy_error
 from jobserver.api.metrics import COUNTERS, Metrics
 from jobserver.api.openapi.operations import OPERATIONS
 from jobserver.api.requests.calls import Call
@@ -47,6 +43,10 @@ from jobserver.api.requests.principals import Everybody, Principals
 from jobserver.api.requests.queries import METHOD, plain_query
 from jobserver.api.requests.routes import NEEDS, Route, Target, effective_method, target
 from jobserver.model.errors import JobServerError
+from jobserver.protocols.jdbc import handlers as jdbc
+from jobserver.protocols.jdbc.results import Results
+from jobserver.protocols.livy import handlers as livy
+from jobserver.protocols.livy.responses import error as livy_error
 from jobserver.service.saved import note
 from jobserver.service.service import Service
 

@@ -27,7 +27,7 @@ from prometheus_client.registry import Collector
 from jobserver.api.envelopes import TEXT, Answer, encoded
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.routes import Route
-from jobserver.service.vitals import Vitals
+from jobserver.service.health import Vitals
 
 PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
 WEB = "spark.jobserver.WebApi"

@@ -28,6 +28,7 @@ from jobserver.owner.fail_points import Reach, nowhere
 from jobserver.owner.parts import KeeperParts, KeeperTimes, Run, TakeoverParts, new_token
 from jobserver.owner.registry import ContextRegistry
 from jobserver.peers.questions import Peers
+from jobserver.protocols.livy.sessions import Livy
 from jobserver.service.addresses import Fetch, refuse
 from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
@@ -35,9 +36,9 @@ from jobserver.service.data_files import DataFiles
 from jobserver.service.drain import Drainer, Rebalancer
 from jobserver.service.drills import Scorecards
 from jobserver.service.endpoints import Endpoints
+from jobserver.service.health import Vitals, WriteWatch
 from jobserver.service.jobs import Jobs
 from jobserver.service.kept_checkpoints import KeptCheckpoints
-from jobserver.service.livy.sessions import Livy
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.owners import Owners
@@ -45,7 +46,6 @@ from jobserver.service.saved import Saved
 from jobserver.service.service import Service
 from jobserver.service.sessions import Sessions
 from jobserver.service.tokens import Tokens
-from jobserver.service.vitals import Vitals, WriteWatch
 from jobserver.service.watching import JobWatch
 from jobserver.settings import Settings
 from jobserver.standby.announcer import Announcer

@@ -28,8 +28,8 @@ async def connect_port(settings: Settings, service: Service) -> AsyncIterator[No
     if server.connect_port is None:
         yield
         return
-    from jobserver.api.connect.calls import Calls
-    from jobserver.api.connect.port import listening
+    from jobserver.protocols.connect.handlers import Calls
+    from jobserver.protocols.connect.listener import listening
 
     principals = Everybody() if users is None else UsersFile(users, tokens=service.tokens)
     limits = ApiLimits(

@@ -21,8 +21,8 @@ from jobserver.model.launch_spec import LaunchSpec, flatten, launch_spec, whole_
 from jobserver.model.reuse import reuse_memory
 from jobserver.model.sleep_settings import IDLE_TIMEOUT, START_ASLEEP, SleepSettings, sleep_settings
 from jobserver.owner.jobs.context_jobs import JobsSettings
-from jobserver.service.livy.files import FileRules
-from jobserver.service.livy.sessions import LivySettings
+from jobserver.protocols.livy.files import FileRules
+from jobserver.protocols.livy.sessions import LivySettings
 from jobserver.settings import Settings, secret_of
 from jobserver.settings.checks import ANY_ADDRESS
 from jobserver.standby.hot import MODES

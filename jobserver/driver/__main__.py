@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from jobserver.driver.config import BrokenConfig, DriverConfig
-from jobserver.driver.job_process.output import worth_telling
 from jobserver.driver.jvm import archive, java_classes
 from jobserver.driver.jvm.java import find_java
 from jobserver.driver.jvm.jvm import HEAP_FULL, Jvm, JvmFailed, cause_of
@@ -28,6 +27,7 @@ from jobserver.driver.lifetime import Lifetime
 from jobserver.driver.listener import Listener
 from jobserver.driver.spark.masters import wait_for_master
 from jobserver.driver.startup import read_config, start_spark_jvm, write_private
+from jobserver.job_process.output import worth_telling
 from jobserver.model.protocol import HURRY, MOVED
 from jobserver.model.tls import accepting
 

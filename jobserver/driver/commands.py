@@ -12,11 +12,11 @@ from typing import Any
 
 from jobserver.driver.binding import BindingRefused, ContextRef, Role
 from jobserver.driver.driver import Driver
-from jobserver.driver.endpoints.endpoints import EndpointRefused
 from jobserver.driver.jobs.attempts import AttemptRefused
 from jobserver.driver.jobs.orders import attempt_ref, run_order
 from jobserver.driver.listener import Connection
 from jobserver.driver.objects.orders import ObjectOrderRefused
+from jobserver.driver.sessions.endpoints import EndpointRefused
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import ErrorInfo, ObjectDeed, ObjectOrder, SqlQuery
 from jobserver.model.protocol import Message, ProtocolError, Refused, Request

@@ -24,9 +24,8 @@ from checkpoint.writer import CheckpointWriter
 from jobserver.driver import binding
 from jobserver.driver.binding import Binding, BindingRefused, ContextRef, Role
 from jobserver.driver.config import DriverConfig
-from jobserver.driver.job_process.frames import Produced
+from jobserver.driver.job_factory import ContextJobs, Served
 from jobserver.driver.jobs.attempts import Attempts
-from jobserver.driver.jobs.context_jobs import ContextJobs, Served
 from jobserver.driver.jobs.data_files import DataFiles
 from jobserver.driver.jobs.execution import Runner
 from jobserver.driver.jobs.job_log import JobLogs
@@ -50,6 +49,7 @@ from jobserver.driver.standby.rehearsal import Rehearsal
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.driver.threads.killing import Killer
 from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.job_process.frames import Produced
 from jobserver.model import AttemptOutcome, AttemptRef, ObjectOrder
 from jobserver.model.cells import SAVED
 from jobserver.model.progress import progress_fields

@@ -5,19 +5,19 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ha.coordination import Coordination
+from jobserver.protocols.livy.sessions import Livy
 from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
 from jobserver.service.data_files import DataFiles
 from jobserver.service.drills import Faults, Scorecards
 from jobserver.service.endpoints import Endpoints
+from jobserver.service.health import Vitals
 from jobserver.service.jobs import Jobs
-from jobserver.service.livy.sessions import Livy
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.saved import Saved
 from jobserver.service.sessions import Sessions
 from jobserver.service.tokens import Tokens
-from jobserver.service.vitals import Vitals
 from jobserver.service.watching import JobWatch
 from jobserver.store.metadata import Metadata
 

@@ -2,7 +2,7 @@
 
 import aiohttp
 
-from jobserver.api.jdbc import thrift
+from jobserver.protocols.jdbc import thrift
 
 
 class HiveError(Exception):

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 
 from pyspark.sql import DataFrame
 
-from jobserver.driver.job_process import process, template
-from jobserver.driver.job_process.cells import session
+from jobserver.job_process import fork_server, process
+from jobserver.job_process.livy import session
 
 
 class NoSpark:
@@ -85,4 +85,4 @@ if __name__ == "__main__":
         sys.modules["numpy.random"] = Chance()
     process.SparkObjects = NoSpark
     session.SessionSpark = NoSessionSpark
-    template.main()
+    fork_server.main()

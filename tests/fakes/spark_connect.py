@@ -15,11 +15,11 @@ from grpclib.client import Channel
 from grpclib.const import Cardinality, Handler, Status
 from grpclib.server import Server
 
-from jobserver.api.connect import messages
-from jobserver.api.connect.statuses import NOT_FOUND, RawDetails, RawMessages, failure
-from jobserver.api.connect.wire import Message, written
 from jobserver.model import ErrorInfo, OutcomeKind
 from jobserver.model.protocol import Refused
+from jobserver.protocols.connect import messages
+from jobserver.protocols.connect.statuses import NOT_FOUND, RawDetails, RawMessages, failure
+from jobserver.protocols.connect.wire import Message, written
 from tests.fakes.driver import FakeDriver
 
 CODECS = {"codec": RawMessages(), "status_details_codec": RawDetails()}

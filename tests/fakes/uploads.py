@@ -10,8 +10,8 @@ from unittest import mock
 
 from checkpoint.errors import Missing
 from jobserver.driver.code.uploads import DriverBinary, Uploads
-from jobserver.driver.job_process.loading import load, main_class
-from jobserver.driver.job_process.own_code import put_first
+from jobserver.job_process.loading import load, main_class
+from jobserver.job_process.module_isolation import put_first
 from jobserver.model import BinaryType
 
 

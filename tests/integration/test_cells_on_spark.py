@@ -242,7 +242,9 @@ def test_a_session_is_saved_while_its_default_catalog_is_not_defined(sessions):
 
 def test_the_frozen_plan_opens_in_the_spark_that_wrote_it_and_no_other_takes_it(sessions):
     data = lzma.decompress((FOLDER / "cells_1_plan.xz").read_bytes())
-    code = f"from jobserver.driver.job_process.cells import spark_values\nspark_values.java_object({data!r}, []).count()"
+    code = (
+        f"from jobserver.job_process.livy import spark_values\nspark_values.java_object({data!r}, []).count()"
+    )
     if pyspark.__version__.startswith("4.3."):
         assert sessions.answer(code) == "3"
     else:

@@ -7,13 +7,13 @@ import random
 import aiohttp
 import pytest
 
-from jobserver.api.jdbc import results, thrift
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.principals import UsersFile
 from jobserver.model import AttemptRef, JobState, OutcomeKind
 from jobserver.model.errors import BadRequest, StoreUnavailable
 from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.operations import operation_of
+from jobserver.protocols.jdbc import results, thrift
 from tests.contract.conftest import served
 from tests.contract.test_rest_access import basic, users
 from tests.fakes.cluster import FakeCluster, until
@@ -46,7 +46,7 @@ class Answering(FakeDriver):
 
 @pytest.fixture
 async def cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr("jobserver.api.jdbc.connection.WAIT", 0.05)
+    monkeypatch.setattr("jobserver.protocols.jdbc.connection.WAIT", 0.05)
     made = FakeCluster(tmp_path, max_jobs=2, start_timeout=5.0, launcher=FakeLauncher(Answering))
     made.first = await made.start("s1")
     await made.first.contexts.create("ctx", {})

@@ -18,15 +18,15 @@ from checkpoint.epoch import begin_epoch
 from checkpoint.errors import StoreUnavailable
 from checkpoint.stores.local import LocalFiles
 from checkpoint.writer import CheckpointWriter
-from jobserver.driver.cells import session, store
-from jobserver.driver.cells.session import Session, Shared
-from jobserver.driver.cells.store import StateStore
-from jobserver.driver.job_process.cells.losses import Losses, NameLost
-from jobserver.driver.job_process.cells.saved import Loss
 from jobserver.driver.jobs import processes
 from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.objects.journal import Journal
+from jobserver.driver.sessions import livy_session, store
+from jobserver.driver.sessions.livy_session import Session, Shared
+from jobserver.driver.sessions.store import StateStore
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.livy.losses import Losses, NameLost
+from jobserver.job_process.livy.saved import Loss
 from jobserver.model import AttemptRef
 from jobserver.model.cells import Cell, Language
 from tests.frozen import FOLDER
@@ -311,7 +311,7 @@ def test_a_value_that_ends_each_process_does_not_end_the_session(notebook):
 
 @pytest.mark.parametrize("deaf", [False, True])
 def test_a_cancel_is_ctrl_c_and_a_process_that_ignores_it_is_replaced(notebook, monkeypatch, deaf):
-    monkeypatch.setattr(session, "DEAF", 0.1 if deaf else LIMIT)
+    monkeypatch.setattr(livy_session, "DEAF", 0.1 if deaf else LIMIT)
     notebook("import os, signal\nx = 1")
     running = notebook.start(
         f"if {deaf}: signal.signal(2, signal.SIG_IGN)\nx = 2\nos.write(2, b'begun')\nwhile True: signal.pause()"
@@ -327,7 +327,7 @@ def test_closing_ends_a_running_cell_and_leaves_nothing(notebook):
     running = notebook.start("os.write(2, b'begun')\nsignal.pause()")
     notebook.await_log("begun")
     notebook.sessions[-1].close()
-    assert running.exception(LIMIT).error == session.CLOSED
+    assert running.exception(LIMIT).error == livy_session.CLOSED
     assert (notebook.folder.exists(), notebook.journal.progress_keys()) == (False, [])
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)

@@ -12,13 +12,13 @@ import yaml
 from grpclib.const import Status
 from grpclib.exceptions import GRPCError
 
-from jobserver.api.connect import kept_requests, messages, operations, port, sessions
-from jobserver.api.connect.wire import written
 from jobserver.daemon.connect_port import connect_port
 from jobserver.local import certificates
 from jobserver.local.ports import free_ports
 from jobserver.model import JobState
 from jobserver.model.users import PasswordHash
+from jobserver.protocols.connect import listener, messages, operations, sessions, stored_requests
+from jobserver.protocols.connect.wire import written
 from jobserver.settings import settings_of
 from tests.fakes import cluster as fakes
 from tests.fakes.driver import FakeLauncher
@@ -36,7 +36,7 @@ async def until(condition):
 async def shop(tmp_path, monkeypatch):
     """A context with one slot. `listen` opens a port with these settings, at the two servers in turn."""
     monkeypatch.setattr(operations, "PROGRESS_AFTER", 0)
-    monkeypatch.setattr(port, "LEAVE_TIMEOUT", 0.01)
+    monkeypatch.setattr(listener, "LEAVE_TIMEOUT", 0.01)
     cluster = fakes.FakeCluster(tmp_path, max_jobs=1, start_timeout=30, launcher=FakeLauncher(ConnectDriver))
     patient = cluster.settings.driver.model_copy(update={"driver_timeout": 60.0, "adopt_timeout": 60.0})
     cluster.settings = cluster.settings.model_copy(update={"driver": patient})
@@ -99,7 +99,7 @@ async def test_an_operation_is_a_job_whose_end_is_committed_before_the_client_he
 
 
 async def test_a_new_driver_repeats_what_made_the_session_in_its_order_and_nothing_else(shop, monkeypatch):
-    monkeypatch.setattr(kept_requests, "PIECE", 50_000)
+    monkeypatch.setattr(stored_requests, "PIECE", 50_000)
     client, chunks = shop.client, [nested(5, 1, value="x" * 30_000)] * 5
     await client.set("zone")
     await client.call(messages.ADD_ARTIFACTS, nested(4, 1, value="pyfiles/a.zip"), *chunks)

@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from jobserver.api.connect import messages, plans
-from jobserver.api.connect.plans import Catalog, Command
-from jobserver.api.connect.steps import Step, loss_sentence, losses
-from jobserver.api.connect.wire import Message, written
 from jobserver.model.errors import BadRequest, SettingsRefused
+from jobserver.protocols.connect import messages, plans
+from jobserver.protocols.connect.plans import Catalog, Command
+from jobserver.protocols.connect.replay import Step, loss_sentence, losses
+from jobserver.protocols.connect.wire import Message, written
 from jobserver.settings import settings_of
 from tests.fakes.spark_connect import nested
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from jobserver.driver.job_process.statements import archive_name, file_name, paths_in
 from jobserver.driver.spark.added_files import AddedFiles
+from jobserver.job_process.statements import archive_name, file_name, paths_in
 
 
 @pytest.fixture

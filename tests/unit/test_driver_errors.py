@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from jobserver.driver.job_process.loading import MESSAGE_LIMIT, STACK_LIMIT, error_info
+from jobserver.job_process.loading import MESSAGE_LIMIT, STACK_LIMIT, error_info
 
 
 class Unprintable(Exception):

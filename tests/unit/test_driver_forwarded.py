@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from jobserver.driver.endpoints.forwarded import ABANDONED, Forwarded
 from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.listener import Listener
+from jobserver.driver.sessions.forwarded import ABANDONED, Forwarded
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.local.certificates import make
 from jobserver.model import AttemptRef, DriverRecord, ErrorInfo

@@ -10,10 +10,10 @@ import pytest
 from pyspark.sql.types import CalendarIntervalType, LongType, StringType, StructField, StructType
 
 from checkpoint.stores.local import LocalFiles
-from jobserver.driver.job_process.frames import Columns, is_frame, rows_of
-from jobserver.driver.job_process.partitions import at_once
-from jobserver.driver.job_process.results import ResultTooLarge, UnusableResult
 from jobserver.driver.jobs.result_store import keep_result
+from jobserver.job_process.frames import Columns, is_frame, rows_of
+from jobserver.job_process.partitions import at_once
+from jobserver.job_process.results import ResultTooLarge, UnusableResult
 from jobserver.model import AttemptRef, ResultFormat
 from jobserver.model.stored_results import stored_result
 

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 from pyspark.sql import HiveContext, SQLContext
 
-from jobserver.driver.job_process.given_context import given_context
 from jobserver.driver.jobs.python_jobs import facts_of
 from jobserver.driver.spark.sessions import shared_session
+from jobserver.job_process.legacy_context import given_context
 
 SPARK = SimpleNamespace(_gateway="gateway", getConf=lambda: "conf")
 JAVA = SimpleNamespace(sqlContext=lambda: "java sql")

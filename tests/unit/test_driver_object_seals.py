@@ -10,11 +10,11 @@ import pytest
 
 from checkpoint.errors import StoreUnavailable
 from checkpoint.records import Records
-from jobserver.driver.job_process.channel import Ended
 from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.warming import NOTED_FROM, rank_of
 from jobserver.driver.threads import jobthreads
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.channel import Ended
 from jobserver.model import AttemptRef
 from tests.fakes.files import Fault, FaultyFiles
 from tests.fakes.named_objects import LIMIT, SYNC, Context, in_thread, over_and_over

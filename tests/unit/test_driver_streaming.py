@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from jobserver.driver.job_process.environment import run_to_end
 from jobserver.driver.jobs.streaming import StreamingJobs
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.environment import run_to_end
 from jobserver.model import AttemptRef
 
 RIVAL = RuntimeError(

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from jobserver.driver.code.uploads import DriverBinary, Source
-from jobserver.driver.job_process.loading import LoadRefused, constructed, main_class
-from jobserver.driver.job_process.own_code import put_first
+from jobserver.job_process.loading import LoadRefused, constructed, main_class
+from jobserver.job_process.module_isolation import put_first
 from jobserver.model import BinaryType, OutcomeKind
 from tests.fakes.named_objects import in_thread
 from tests.fakes.uploads import Place, zipped

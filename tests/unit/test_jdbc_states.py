@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from jobserver.driver.endpoints.jdbc_session import JdbcSession
+from jobserver.driver.sessions.jdbc_session import JdbcSession
 from tests.frozen import FOLDER
 
 STATES = json.loads((FOLDER / "jdbc_states.json").read_text())
@@ -40,7 +40,7 @@ class Session:
     ],
 )
 def test_a_stored_state_is_restored_in_one_driver_after_another(monkeypatch, sample, created):
-    monkeypatch.setattr("jobserver.driver.endpoints.jdbc_session.MAJOR", 3)  # which has no variables
+    monkeypatch.setattr("jobserver.driver.sessions.jdbc_session.MAJOR", 3)  # which has no variables
     state = STATES[sample]
     for _ in range(2):
         java = Session()

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from jobserver.driver.job_process.channel import Channel, Ended
+from jobserver.job_process.channel import Channel, Ended
 from tests.fakes.named_objects import LIMIT, in_thread
 
 JSON = st.recursive(

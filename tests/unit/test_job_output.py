@@ -13,8 +13,8 @@ from py4j.java_gateway import GatewayParameters, JavaGateway
 from checkpoint.errors import AlreadyExists, StoreUnavailable
 from checkpoint.segments import Segment, put_segment, read_range, segments
 from jobserver.api.job_views import wanted_range
-from jobserver.driver.job_process.output import worth_telling
 from jobserver.driver.jobs.job_log import END, GAP, JobLog, JobLogs
+from jobserver.job_process.output import worth_telling
 from jobserver.model import AttemptRef
 from jobserver.model.errors import BadRequest
 from jobserver.service.watching import Tail, parts

@@ -18,7 +18,6 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from jobserver.driver.job_process.loading import LoadRefused
 from jobserver.driver.jobs import processes
 from jobserver.driver.jobs.orders import JobFailed, RunOrder
 from jobserver.driver.jobs.processes import JobProcesses, Kills
@@ -26,6 +25,7 @@ from jobserver.driver.jobs.python_jobs import PythonJobs, facts_of
 from jobserver.driver.jobs.requests import Requests
 from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.driver.threads.killing import Killer
+from jobserver.job_process.loading import LoadRefused
 from jobserver.model import AttemptRef, BinaryType, OutcomeKind, Pool
 from sparkjobserver.api import JobEnvironment
 from tests.fakes.named_objects import LIMIT, in_thread
@@ -421,8 +421,8 @@ def test_the_end_of_the_template_is_that_of_the_driver_whose_jobs_run_again_then
 def test_the_template_starts_although_what_it_imports_ahead_fails(tmp_path):
     (tmp_path / "broken.py").write_text("raise AttributeError('np.NaN was removed')")
     code = (
-        f"import sys; sys.path.append({str(tmp_path)!r}); from jobserver.driver.job_process import template; "
-        "template._FIRST_CALL = 'broken'; template.main()"
+        f"import sys; sys.path.append({str(tmp_path)!r}); from jobserver.job_process import fork_server; "
+        "fork_server._FIRST_CALL = 'broken'; fork_server.main()"
     )
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with (

@@ -7,12 +7,12 @@ from types import SimpleNamespace
 import pytest
 from pyspark.errors import AnalysisException
 
-from jobserver.driver.job_process.asking import Driver
-from jobserver.driver.job_process.channel import Channel, Ended
-from jobserver.driver.job_process.environment import environment
 from jobserver.driver.jobs.requests import Desk, Requests
 from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.channel import Channel, Ended
+from jobserver.job_process.driver_client import Driver
+from jobserver.job_process.environment import environment
 from jobserver.model import AttemptRef
 from sparkjobserver.api import ObjectDamaged
 from tests.fakes.named_objects import LIMIT, SYNC, Context, in_thread

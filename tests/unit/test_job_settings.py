@@ -2,8 +2,8 @@
 
 import pytest
 
-from jobserver.driver.job_process import settings
-from jobserver.driver.job_process.settings import Known, Scope
+from jobserver.job_process import settings
+from jobserver.job_process.settings import Known, Scope
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,8 @@ from checkpoint import binaries, catalog, layout
 from checkpoint.manifest import Kind
 from checkpoint.stores.local import LocalFiles
 from jobserver.driver.code.uploads import Source
-from jobserver.driver.job_process.own_code import put_first
-from jobserver.driver.job_process.values import LARGE, Exchange, read, write
+from jobserver.job_process.module_isolation import put_first
+from jobserver.job_process.values import LARGE, Exchange, read, write
 from jobserver.model import BinaryType
 from tests.fakes.uploads import Place, zipped
 from tests.frozen import SAMPLES

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from jobserver.driver.job_process.frames import Columns
 from jobserver.driver.jobs.sql_jobs import memory_for_answers
-from jobserver.driver.reuse import repeats
-from jobserver.driver.reuse.answers import SHARE, KeptAnswers, Question
+from jobserver.driver.result_cache import hit_counts
+from jobserver.driver.result_cache.entries import SHARE, KeptAnswers, Question
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.frames import Columns
 from jobserver.model import AttemptRef, ResultFormat, SqlQuery
 from jobserver.model.errors import BadRequest
 from jobserver.model.reuse import reuse_memory
@@ -162,7 +162,7 @@ def test_each_question_gets_its_own_answer_and_the_memory_is_never_exceeded(aske
 
 
 def test_repeats_are_told_once_and_only_the_last_plans_are_remembered():
-    counted, queries = repeats.Repeats(), [SqlQuery(str(number)) for number in range(repeats.MOST + 1)]
+    counted, queries = hit_counts.Repeats(), [SqlQuery(str(number)) for number in range(hit_counts.MOST + 1)]
     for query in queries:
         counted.ran(query, query.text)
     for query in queries[:2] * 3:

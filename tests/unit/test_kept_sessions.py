@@ -1,6 +1,6 @@
 """A session is released exactly once, when it is neither kept nor in use."""
 
-from jobserver.driver.endpoints.kept_sessions import KeptSessions
+from jobserver.driver.sessions.session_cache import KeptSessions
 
 
 def test_evicted_replaced_and_unkept_sessions_are_released():

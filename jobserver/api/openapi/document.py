@@ -8,12 +8,12 @@ from typing import Any
 
 from jobserver import __version__
 from jobserver.api.envelopes import JSON
-from jobserver.api.openapi import livy
 from jobserver.api.openapi.operations import OPERATIONS, PLAIN
 from jobserver.api.openapi.replies import Operation, Reply
 from jobserver.api.openapi.schemas import BODIES, SCHEMAS, Schema
 from jobserver.api.requests.parameters import Parameter, Word
 from jobserver.api.requests.routes import NEEDS, Route, listed
+from jobserver.protocols.livy import openapi
 
 COMMON = (400, 404, 500, 503)
 """Errors of every route: bad request, not found, driver failed or wait over, a part of the cluster is away."""
@@ -81,7 +81,7 @@ def document() -> dict[str, Any]:
         },
         "servers": [{"url": "."}],
         "paths": paths,
-        "components": {"schemas": {**SCHEMAS, **BODIES, **livy.SCHEMAS}},
+        "components": {"schemas": {**SCHEMAS, **BODIES, **openapi.SCHEMAS}},
     }
 
 

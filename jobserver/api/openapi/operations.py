@@ -19,13 +19,14 @@ from jobserver.api import (
     tokens,
 )
 from jobserver.api.envelopes import JSON, TEXT
-from jobserver.api.openapi import livy, schemas
+from jobserver.api.openapi import schemas
 from jobserver.api.openapi.replies import Operation, Reply
 from jobserver.api.openapi.schemas import array, posted, ref
 from jobserver.api.requests import submissions
 from jobserver.api.requests.binary_formats import MEDIA_TYPES
 from jobserver.api.requests.routes import Route
 from jobserver.model import ResultFormat
+from jobserver.protocols.livy import openapi
 
 PLAIN = TEXT.split(";", maxsplit=1)[0]
 ANYTHING = "*/*"
@@ -392,7 +393,7 @@ OPERATIONS: dict[Route, Operation] = {
         (408, 413),
         body=_THRIFT | _BYTES,
     ),
-    **livy.OPERATIONS,
+    **openapi.OPERATIONS,
     Route.LIST_DATA: Operation(
         "data",
         "Lists data files by the paths that jobs use to open them.",

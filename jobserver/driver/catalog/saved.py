@@ -17,15 +17,15 @@ from typing import Any
 
 from checkpoint import layout
 from checkpoint.errors import CheckpointError
-from jobserver.driver.cells.store import StateStore
-from jobserver.driver.job_process.cells.definitions import Definitions
-from jobserver.driver.job_process.cells.saved import ALL, Loss, Saving
-from jobserver.driver.job_process.statements import words_in
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.journal import Journal
+from jobserver.driver.sessions.store import StateStore
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.stored_rows import loader_for_saved_plans
 from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.job_process.livy.definitions import Definitions
+from jobserver.job_process.livy.saved import ALL, Loss, Saving
+from jobserver.job_process.statements import words_in
 from jobserver.model import ErrorInfo
 
 log = logging.getLogger(__name__)

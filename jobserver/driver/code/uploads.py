@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from checkpoint.errors import CheckpointError, Missing
-from jobserver.driver.job_process.loading import LoadRefused, MainClass
+from jobserver.job_process.loading import LoadRefused, MainClass
 from jobserver.model import BinaryType, OutcomeKind
 from jobserver.model.archives import MAX_UNPACKED, fault_of
 

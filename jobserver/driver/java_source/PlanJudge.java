@@ -1,6 +1,6 @@
 /*
  * Judges whether the answer of a query depends on nothing but the versions of the named DataFrames that it reads.
- * All that is not on a list (reuse/plan_parts.py, reuse/functions.py) is an objection. The analyzed plan tells what names mean.
+ * All that is not on a list (result_cache/plan_nodes.py, result_cache/functions.py) is an objection. The analyzed plan tells what names mean.
  * The parsed one is read, too, because analysis replaces some expressions by their values, such as those of a PIVOT.
  * Compiled like JobCalls.java. Works with Spark 3.5 and 4.
  */

@@ -21,13 +21,13 @@ from pyspark.errors import PySparkException
 
 from jobserver.driver.code.uploads import DriverBinary
 from jobserver.driver.config import DriverConfig, properties_text, spark_settings
-from jobserver.driver.job_process import spark_submit
-from jobserver.driver.job_process.loading import SCRIPT, LoadRefused
 from jobserver.driver.jobs.orders import RunOrder
 from jobserver.driver.jvm import archive
 from jobserver.driver.jvm.java import command, find_java
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.startup import jvm_environment, write_private
+from jobserver.job_process import spark_submit
+from jobserver.job_process.loading import SCRIPT, LoadRefused
 from jobserver.model import BinaryType, OutcomeKind
 from jobserver.model.applications import Application
 from jobserver.model.launch_spec import launch_spec

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import Any
 
-from jobserver.driver.job_process.channel import Channel, Message
+from jobserver.job_process.channel import Channel, Message
 
 
 class BuildFailed(Exception):

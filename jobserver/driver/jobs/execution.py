@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Protocol
 
-from jobserver.driver.job_process.frames import Produced
-from jobserver.driver.job_process.loading import LoadRefused, error_info
-from jobserver.driver.job_process.results import UnusableResult
 from jobserver.driver.jobs.attempts import Attempts
 from jobserver.driver.jobs.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.driver.threads.killing import Killer
+from jobserver.job_process.frames import Produced
+from jobserver.job_process.loading import LoadRefused, error_info
+from jobserver.job_process.results import UnusableResult
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind
 
 

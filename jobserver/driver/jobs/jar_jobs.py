@@ -9,7 +9,6 @@ from typing import Any
 
 from jobserver.driver.code.uploads import DriverBinary, Stored
 from jobserver.driver.config import DriverConfig
-from jobserver.driver.job_process.loading import SCRIPT, LoadRefused
 from jobserver.driver.jobs.applications import main_as_script
 from jobserver.driver.jobs.jvm_jobs import JvmCall, JvmJob
 from jobserver.driver.jobs.jvm_requests import JvmListener, JvmServices
@@ -19,6 +18,7 @@ from jobserver.driver.spark.jar_scopes import JarScopes
 from jobserver.driver.spark.root import Spark, note_jvm_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.jars.scala_api import scala_version
+from jobserver.job_process.loading import SCRIPT, LoadRefused
 from jobserver.model import BinaryType, OutcomeKind
 from jobserver.model.jar_contents import EntryKind, missing_class, version_problem
 

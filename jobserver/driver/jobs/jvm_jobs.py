@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from jobserver.driver.job_process.loading import LoadRefused
 from jobserver.driver.jobs.orders import JobFailed, RunOrder
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.loading import LoadRefused
 from jobserver.model import ErrorInfo, OutcomeKind
 from jobserver.model.jar_contents import missing_class
 

@@ -20,7 +20,6 @@ from pyspark.sql import DataFrame
 
 from checkpoint.manifest import Kind
 from jobserver.driver.code.uploads import DriverBinary
-from jobserver.driver.job_process.channel import Channel, Ended, Message
 from jobserver.driver.jobs.conversation import Conversation
 from jobserver.driver.jobs.environment import checked_name
 from jobserver.driver.objects.held import Held
@@ -31,6 +30,7 @@ from jobserver.driver.objects.origins import Upload
 from jobserver.driver.objects.shelf import key_of
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
+from jobserver.job_process.channel import Channel, Ended, Message
 
 LOGIN_TIMEOUT = 10.0
 """Seconds that a new connection has to send the secret."""

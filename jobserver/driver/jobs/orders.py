@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Protocol
 
 from jobserver.driver.code.uploads import DriverBinary
-from jobserver.driver.job_process.frames import Produced
+from jobserver.job_process.frames import Produced
 from jobserver.model import AttemptRef, BinaryType, ErrorInfo, Pool, ResultFormat, SqlQuery
 from jobserver.model.protocol import Message, ProtocolError
 

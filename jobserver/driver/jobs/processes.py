@@ -26,17 +26,17 @@ from typing import Any
 
 from py4j.protocol import Py4JError
 
-from jobserver.driver.job_process.channel import Channel, Ended
-from jobserver.driver.job_process.spark_objects import CONFIGURATIONS
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.jvm.java import HASH_SEED
 from jobserver.driver.spark.root import MAJOR, Spark, SparkKills, cancel_group
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.channel import Channel, Ended
+from jobserver.job_process.spark_objects import CONFIGURATIONS
 from jobserver.model import ErrorInfo
 
 log = logging.getLogger(__name__)
 
-TEMPLATE = "jobserver.driver.job_process.template"
+TEMPLATE = "jobserver.job_process.fork_server"
 """The module that forks the processes."""
 IDLE = 30.0
 """Seconds after which a process that no job uses ends."""

@@ -9,12 +9,12 @@ from functools import partial
 from typing import Any
 
 from jobserver.driver.code.uploads import Uploads
-from jobserver.driver.job_process.channel import Ended, Message
-from jobserver.driver.job_process.frames import Columns, Produced
-from jobserver.driver.job_process.loading import LoadRefused, main_class
 from jobserver.driver.jobs.orders import JobFailed, RunOrder
 from jobserver.driver.jobs.processes import JobProcess, JobProcesses
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.channel import Ended, Message
+from jobserver.job_process.frames import Columns, Produced
+from jobserver.job_process.loading import LoadRefused, main_class
 from jobserver.model import ErrorInfo, OutcomeKind, ResultFormat
 from jobserver.model.launch_spec import flatten
 from sparkjobserver.api import JobEnvironment

@@ -15,12 +15,12 @@ from typing import Any
 
 from checkpoint.manifest import Kind
 from jobserver.driver.code.uploads import Source
-from jobserver.driver.job_process.channel import Channel, Ended, Message
 from jobserver.driver.jobs.conversation import Conversation
 from jobserver.driver.jobs.processes import JobProcess, JobProcesses
 from jobserver.driver.objects.exchange import Exchange
 from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
+from jobserver.job_process.channel import Channel, Ended, Message
 from jobserver.model import BinaryType
 
 

@@ -12,8 +12,8 @@ from checkpoint.errors import CheckpointError
 from checkpoint.files import FileStore
 from checkpoint.sealing import persist
 from checkpoint.segments import put_segment
-from jobserver.driver.job_process.frames import Columns, Produced
-from jobserver.driver.job_process.results import ResultTooLarge, UnusableResult
+from jobserver.job_process.frames import Columns, Produced
+from jobserver.job_process.results import ResultTooLarge, UnusableResult
 from jobserver.model import AttemptRef
 from jobserver.model.stored_results import INLINE_LIMIT, StoredResult
 

@@ -11,11 +11,11 @@ from typing import Any
 
 from pyspark.errors import AnalysisException, IllegalArgumentException, ParseException
 
-from jobserver.driver.job_process.frames import Produced, rows_of
-from jobserver.driver.reuse.answers import KeptAnswers, Question
-from jobserver.driver.reuse.judge import Judge
-from jobserver.driver.reuse.repeats import QUICK, Repeats
+from jobserver.driver.result_cache.eligibility import Judge
+from jobserver.driver.result_cache.entries import KeptAnswers, Question
+from jobserver.driver.result_cache.hit_counts import QUICK, Repeats
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.frames import Produced, rows_of
 from jobserver.model import ALL_ROWS, ResultFormat, SqlQuery
 from jobserver.model.errors import BadRequest
 from jobserver.model.launch_spec import flatten

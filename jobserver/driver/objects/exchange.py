@@ -15,8 +15,8 @@ from typing import IO, Any
 from pyspark.sql import DataFrame
 
 from checkpoint.manifest import Kind
-from jobserver.driver.job_process.channel import Message
 from jobserver.driver.spark.root import Spark
+from jobserver.job_process.channel import Message
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,14 +19,14 @@ from pyspark.sql import DataFrame
 from checkpoint import layout
 from checkpoint.data import seal_data
 from checkpoint.manifest import Kind, NamedObject
-from jobserver.driver.job_process.channel import Message
-from jobserver.driver.job_process.loading import LoadRefused
 from jobserver.driver.objects.held import Held, Making
 from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.origins import JVM_FORMAT, JvmOrigin, Origin, Upload, origin_of
 from jobserver.driver.objects.records import record_of
 from jobserver.driver.objects.shelf import SparkShelf
 from jobserver.driver.threads.jobthreads import current
+from jobserver.job_process.channel import Message
+from jobserver.job_process.loading import LoadRefused
 
 log = logging.getLogger(__name__)
 

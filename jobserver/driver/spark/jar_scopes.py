@@ -19,12 +19,12 @@ from py4j.protocol import Py4JError
 
 from jobserver.driver.code.uploads import DriverBinary, Stored, read_binary
 from jobserver.driver.config import DriverConfig
-from jobserver.driver.job_process.loading import LoadRefused
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.jvm.java import find_java
 from jobserver.driver.spark.root import MAJOR, Spark, is_local
 from jobserver.driver.spark.shipping import tell_of_many_versions
 from jobserver.jars import scala_api
+from jobserver.job_process.loading import LoadRefused
 from jobserver.model import BinaryType, OutcomeKind
 from jobserver.model.errors import LocalPartFailed
 from jobserver.model.jar_contents import Entry, entry_of

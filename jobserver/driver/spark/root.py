@@ -21,7 +21,6 @@ from pyspark import SparkContext, SparkFiles
 from pyspark.sql import SparkSession
 
 from jobserver.driver.config import DriverConfig
-from jobserver.driver.job_process import java_lookups
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.jvm.jvm import Jvm, JvmFailed
 from jobserver.driver.spark import stored_rows
@@ -29,6 +28,7 @@ from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.spark.executors import Executors, executors_of
 from jobserver.driver.spark.isolation import Isolation, isolate_jobs
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process import java_lookups
 
 log = logging.getLogger(__name__)
 

@@ -19,10 +19,10 @@ from typing import Any
 
 from py4j.protocol import Py4JError
 
-from jobserver.driver.job_process.partitions import MOST_AT_ONCE
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import Spark
+from jobserver.job_process.partitions import MOST_AT_ONCE
 
 log = logging.getLogger(__name__)
 

@@ -13,10 +13,10 @@ from typing import Any
 
 from pyspark.sql import DataFrame, SparkSession
 
-from jobserver.driver.job_process.statements import may_add_files, paths_in
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.spark.session_pool import PooledSession, SessionPool
 from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_entered
+from jobserver.job_process.statements import may_add_files, paths_in
 from jobserver.model.context_factories import factory_of
 from jobserver.model.launch_spec import flatten
 

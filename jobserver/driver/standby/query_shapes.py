@@ -31,7 +31,7 @@ from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import Held
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.objects.records import SAMPLE
-from jobserver.driver.reuse.repeats import Repeats
+from jobserver.driver.result_cache.hit_counts import Repeats
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.standby.rehearsal import Rehearsed

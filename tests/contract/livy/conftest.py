@@ -12,10 +12,10 @@ import pytest
 from checkpoint import layout
 from checkpoint.segments import put_segment
 from jobserver.api import ApiLimits
-from jobserver.api.openapi import livy as described
 from jobserver.api.requests.routes import target
 from jobserver.model import AttemptRef, ErrorInfo, JobState, OutcomeKind
-from jobserver.service.livy import logs
+from jobserver.protocols.livy import logs
+from jobserver.protocols.livy import openapi as described
 from tests.contract.conftest import served
 from tests.fakes.cluster import FakeCluster, until
 from tests.fakes.database import Link

@@ -6,13 +6,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from jobserver.api.livy.answers import log_page
-from jobserver.driver.job_process.loading import LoadRefused, main_class
+from jobserver.job_process.loading import LoadRefused, main_class
 from jobserver.model import ContextState, JobState
 from jobserver.model.applications import Application
 from jobserver.model.errors import BadRequest, TooLarge
-from jobserver.service.livy import logs
-from jobserver.service.livy.files import FileRules
+from jobserver.protocols.livy import logs
+from jobserver.protocols.livy.files import FileRules
+from jobserver.protocols.livy.responses import log_page
 from tests.contract.livy.conftest import IN_SHOP, SCRIPT
 from tests.fakes.files import Fault
 

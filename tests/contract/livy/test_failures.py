@@ -8,7 +8,7 @@ import pytest
 from jobserver.model import ContextState
 from jobserver.model.errors import OutcomeUnknown, StoreUnavailable
 from jobserver.model.sessions import Dialect
-from jobserver.service.livy.work import POSTED
+from jobserver.protocols.livy.submission import POSTED
 from tests.contract.livy.conftest import IN_SHOP, PATIENCE, SCRIPT
 from tests.fakes.cluster import until
 

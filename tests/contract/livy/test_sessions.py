@@ -8,11 +8,11 @@ from datetime import timedelta
 
 import pytest
 
-from jobserver.api.livy import bodies
 from jobserver.model import ContextState
 from jobserver.model.cells import cell_of
 from jobserver.model.errors import BadRequest
 from jobserver.model.sessions import Dialect, TimeLimits
+from jobserver.protocols.livy import bodies
 from tests.contract.livy.conftest import IN_SHOP, PATIENCE
 from tests.fakes.cluster import until
 

@@ -5,7 +5,7 @@ import re
 from py4j.protocol import Py4JJavaError
 from pyspark.errors import PySparkException
 
-from jobserver.driver.reuse.judge import java_judge
+from jobserver.driver.result_cache.eligibility import java_judge
 
 
 def run(spark, env, config):

@@ -6,7 +6,7 @@ import pyarrow as pa
 import pytest
 from grpclib.exceptions import GRPCError
 
-from jobserver.api.connect import messages
+from jobserver.protocols.connect import messages
 from tests.fakes.spark_connect import ROWS, Client
 
 OWN_PORT = """

@@ -6,7 +6,7 @@ from pathlib import Path
 import pyspark
 import pytest
 
-from jobserver.driver.reuse import functions
+from jobserver.driver.result_cache import functions
 
 SPARK_4 = not pyspark.__version__.startswith("3.")
 EXAMPLES = 99 if os.environ.get("REUSE_QUERIES") else 1

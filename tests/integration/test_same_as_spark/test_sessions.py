@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyspark
 import pytest
 
-from jobserver.api.connect import messages
+from jobserver.protocols.connect import messages
 from tests.fakes.hive_client import HiveClient
 from tests.fakes.spark_connect import ROWS, Client
 

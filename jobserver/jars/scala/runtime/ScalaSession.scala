@@ -1,4 +1,4 @@
-// The Scala interpreter of one Livy session. The session's Python process calls it (`job_process/cells/scala.py`).
+// The Scala interpreter of one Livy session. The session's Python process calls it (`job_process/livy/scala.py`).
 package spark.jobserver.runtime
 
 import java.io.{File, PrintWriter}

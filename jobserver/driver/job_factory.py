@@ -1,0 +1,275 @@
+"""Turns orders into jobs of the driver's context, and answers what these ask from their processes."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from checkpoint.errors import Missing
+from checkpoint.manifest import Kind
+from jobserver.driver.catalog.names import Names
+from jobserver.driver.code.uploads import Source, Uploads
+from jobserver.driver.config import DriverConfig
+from jobserver.driver.jobs.applications import as_script
+from jobserver.driver.jobs.environment import JobNamedObjects, recipe_of, sealer
+from jobserver.driver.jobs.jar_jobs import JarJobs
+from jobserver.driver.jobs.jvm_requests import JvmServices
+from jobserver.driver.jobs.orders import RunnableJob, RunOrder
+from jobserver.driver.jobs.processes import JobProcess, JobProcesses
+from jobserver.driver.jobs.python_jobs import PythonJobs, facts_of
+from jobserver.driver.jobs.rebuilding import ProcessRebuilder, Rebuilds
+from jobserver.driver.jobs.requests import Desk, Requests
+from jobserver.driver.jobs.sql_jobs import Reuse, ReusingJob, SqlJob, memory_for_answers
+from jobserver.driver.jobs.streaming import StreamingJobs
+from jobserver.driver.objects.exchange import SESSION, Exchange, JavaRdd
+from jobserver.driver.objects.journal import ContextFolder, Journal
+from jobserver.driver.objects.jvm_shelf import JvmShelf
+from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.objects.progress import JobProgress
+from jobserver.driver.objects.shelf import SparkShelf
+from jobserver.driver.result_cache.eligibility import Judge
+from jobserver.driver.result_cache.entries import KeptAnswers, Question
+from jobserver.driver.result_cache.hit_counts import Repeats
+from jobserver.driver.sessions.endpoints import Endpoints
+from jobserver.driver.sessions.livy import Sessions
+from jobserver.driver.spark import session_upkeep, unsaved
+from jobserver.driver.spark.root import Spark, prepare_thread
+from jobserver.driver.spark.session_pool import SessionPool
+from jobserver.driver.spark.sessions import JobSession, shared_session
+from jobserver.driver.spark.shipping import Shipping
+from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_entered
+from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.job_process.channel import Channel
+from jobserver.job_process.statements import words_in
+from jobserver.model import BinaryType, ResultFormat, SqlQuery
+from jobserver.model.applications import APPLICATION
+from jobserver.model.cells import CELL, CLOSING
+from jobserver.model.operations import ENDPOINTS
+from sparkjobserver.api import JobEnvironment
+
+_SCALA_API = "scala api"
+"""The key under which the processes of Livy sessions find the JVM's ApiRuntime object."""
+
+
+@dataclass(frozen=True, slots=True)
+class Served:
+    """The context that the driver serves.
+
+    * `epoch`: returns the driver's epoch now. `report`: keeps what an attempt reports of its progress.
+    * `shared`: the Java session that all its jobs share; None where each has its own.
+    """
+
+    registry: Registry
+    journal: Journal | None
+    epoch: Callable[[], int]
+    report: Callable[[RunningAttempt, float | None, str], None]
+    shared: Any = None
+
+    @property
+    def folder(self) -> ContextFolder | None:
+        """Where the context's data is; None if it has no checkpoint."""
+        return self.journal.folder if self.journal else None
+
+
+class ContextJobs:
+    """All that jobs need. `stored`: reads an upload from the checkpoint store; `data_file`: finds a data file on this machine."""
+
+    def __init__(
+        self,
+        config: DriverConfig,
+        spark: Spark,
+        pool: SessionPool,
+        sealers: UnkillableThreads,
+        stored: Callable[[str], bytes],
+        data_file: Callable[[str], str],
+    ) -> None:
+        self._config = config
+        self._spark = spark
+        self._pool = pool
+        self._sealers = sealers
+        self._stored = stored
+        self._data_file = data_file
+        self._served: Served | None = None
+        self.sessions: Sessions
+        self.names = Names(spark, self._enter)
+        self._judge = Judge(spark)
+        self._reuse: Reuse | None = None
+        self.repeats = Repeats()
+        self.endpoints = Endpoints(spark, self.names)
+        self.kinds: dict[str, Callable[[RunningAttempt, RunOrder], RunnableJob]] = {}
+        """Jobs that have neither an upload nor a query, by their main class."""
+        self.kinds |= dict.fromkeys(ENDPOINTS, self.endpoints.job)
+        self.streaming = StreamingJobs()
+        settings, values = dict(spark.context.getConf().getAll()), config.dir / "values"
+        self.processes = JobProcesses(spark, values, settings, self._answer)
+        self.exchange = Exchange(spark, lambda: self.processes.places, values)
+        self.uploads = Uploads(config.dir / "code", Shipping(spark, config.dir / "shipped").ship, stored)
+        self._python = PythonJobs(self.uploads, self.processes, config.result_limit, config.orphan_timeout)
+        services = JvmServices(
+            spark, lambda: self.served.registry, lambda: self.processes.places, self.exchange.share, data_file, {},
+        )  # fmt: skip
+        self._jars = JarJobs(spark, config, stored, services)
+        self._desk = Desk(
+            self.exchange, self.processes, spark.added, self._enter, self.code_folder,
+            lambda attempt, name: self.streaming.checkpoint(attempt, self.served.folder, name), self._scala,
+        )  # fmt: skip
+
+    @property
+    def served(self) -> Served:
+        """The context. Jobs run in an active driver only."""
+        assert self._served is not None
+        return self._served
+
+    def prepare(self) -> None:
+        """Make ready what the first jobs will need. Returns at once."""
+        self.processes.prepare()
+        self._sealers.submit(self._judge.load)
+
+    def serve(self, served: Served, settings: Mapping[str, Any]) -> None:
+        """The driver serves this context from now on, which was created with these settings."""
+        shared = shared_session(settings, self._spark)
+        self._served = Served(served.registry, served.journal, served.epoch, served.report, shared)
+        self._python.context = facts_of(settings, "" if shared is None else SESSION)
+        self._jars.scopes.configure(json.dumps(settings))
+        self.sessions = Sessions(
+            self._config,
+            self._spark,
+            self.processes,
+            served.registry,
+            served.journal,
+            self._python.context.paths,
+        )
+        self.names.serve(served.registry, self.sessions.catalog)
+        self.kinds |= {CELL: self.sessions.cell, CLOSING: self.sessions.closing}
+        # in a shared session any job may change what a text means, by its views, functions and settings
+        if shared is None and (memory := memory_for_answers(settings)):
+            folder = served.folder.url("objects") if served.folder else None
+            self._reuse = Reuse(KeptAnswers(memory), self._judge, self.repeats, folder)
+
+    def answers(self) -> dict[str, int] | None:
+        """Numbers about kept answers; None where the context reuses none."""
+        return self._reuse.answers.summary() if self._reuse else None
+
+    def recall(self, query: SqlQuery) -> str | None:
+        """The kept answer of a query in JSON, if there is a short one. Runs and restores nothing."""
+        reuse, registry = self._reuse, self.served.registry
+        if reuse is None or not (found := registry.frames_at_hand(words_in(query.text))):
+            return None
+        rows = reuse.answers.recall(
+            Question(query, ResultFormat.JSON, frozenset(held.serial for held in found))
+        )
+        if rows is not None:
+            registry.count_use(found)
+            reuse.repeats.reused(query)
+        return rows
+
+    def shelf(self, folder: ContextFolder | None) -> JvmShelf:
+        """Where the values of named objects are made and kept."""
+        return JvmShelf(SparkShelf(self._spark, self.exchange, folder, self._sealers), self._jars)
+
+    def rebuilds(self, left: Callable[[RunningAttempt], None]) -> Rebuilds:
+        """What makes named objects again. `left` is called when a rebuild uses nothing any more."""
+        return Rebuilds(
+            ProcessRebuilder(self._python, self._config.driver_id, left, self._data_file), JobNamedObjects
+        )
+
+    def job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
+        """Load the ordered job, or begin it in its process. Raises LoadRefused."""
+        if self.sessions.catalog_waits:
+            self.sessions.restore_catalog()
+        if not order.binaries and order.main_class in self.kinds:
+            return self.kinds[order.main_class](attempt, order)
+        return self.sessions.saving_catalog(self._ordinary_job(attempt, order), attempt, order)
+
+    def _ordinary_job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
+        served = self.served
+        if served.shared is not None:
+            session_upkeep.refresh(self._spark, served.shared)
+        if order.sql is not None:
+            return self._sql_job(attempt, order, order.sql)
+        if not order.binaries and order.main_class.startswith(APPLICATION):
+            order = as_script(order, self._config, self._spark)
+        if any(binary.type is BinaryType.JAR for binary in order.binaries):
+            program = self._jars.as_program(order)
+            if program is None:
+                return self._jars.job(attempt, order, served.shared)
+            order = program
+        if served.shared is not None:
+            self.exchange.share_session(served.shared)
+        return self._python.begin(order, attempt, self._environment(attempt, order))
+
+    def unsaved(self) -> list[str]:
+        """What jobs have left here and the next driver would not have, in phrases. Waits for the JVM."""
+        registry, shared = self.served.registry, self.served.shared
+        held = [one for name in registry.names() if (one := registry.held(name))]
+        frames = [one.value for one in held if one.kind == Kind.DATAFRAME]
+        rdds = [one.value.java for one in held if isinstance(one.value, JavaRdd)]
+        unkept = [one.name for one in held if not one.options.kept]
+        return [
+            *unsaved.phrases({"named objects with strategy none": unkept}),
+            *(() if shared is None else unsaved.in_session(self._spark, shared)),
+            *unsaved.in_catalog(self._spark, self._config.dir, self.sessions.saved_catalog()),
+            *unsaved.phrases({"names of Livy sessions that are not saved": self.sessions.unsaved()}),
+            *unsaved.in_caches(self._spark, frames, rdds, self._jars.cached_datasets()),
+        ]
+
+    def code_folder(self, source: Source) -> Path:
+        """Where the code of an upload is. Raises LoadRefused, or RuntimeError if it is no longer stored."""
+        try:
+            return self.uploads.provide(source, partial(self._stored, source.digest)).folder
+        except Missing as error:
+            text = f"a stored object needs the code of binary {source.digest}, which is no longer stored"
+            raise RuntimeError(text) from error
+
+    def _sql_job(self, attempt: RunningAttempt, order: RunOrder, query: SqlQuery) -> RunnableJob:
+        job = SqlJob(
+            partial(self._sql_session, attempt), query, order.result_format, self._config.result_limit
+        )
+        if self._reuse is None or not order.reuse:
+            return job
+        find = self.served.registry.find_frame
+        found = {word: held for word in words_in(query.text) if (held := find(word))}
+        attempt.frames = dict(found)  # the query reads these, also if an update comes before Spark begins
+        question = Question(query, order.result_format, frozenset(held.serial for held in found.values()))
+        written = all(
+            (held.strategy, held.options.durability) == ("materialize", "sync") for held in found.values()
+        )
+        return ReusingJob(job, question, attempt, self._reuse, written=written) if found else job
+
+    def _sql_session(self, attempt: RunningAttempt) -> JobSession:
+        session = attempt.session = JobSession(self._spark, attempt, self._pool, self.served.shared)
+        return session
+
+    def _environment(self, attempt: RunningAttempt, order: RunOrder) -> JobEnvironment:
+        """What the requests of a Python job are answered with."""
+        ref, served, recipe = attempt.ref, self.served, recipe_of(order)
+        progress = JobProgress(
+            ref, served.journal, partial(served.report, attempt), self.shelf(served.folder).others,
+            lambda path: served.registry.hold(path, ref), partial(self.sessions.save_catalog, attempt),
+        )  # fmt: skip
+        return JobEnvironment(
+            ref.job_id, JobNamedObjects(served.registry, recipe), None, attempt=ref.attempt, epoch=served.epoch(),
+            progress=progress, sealer=sealer(ref, progress, served.registry, recipe), data_files=self._data_file,
+        )  # fmt: skip
+
+    # what Python jobs ask from their processes (requests.Desk)
+
+    def _answer(self, process: JobProcess, channel: Channel) -> None:
+        Requests(self._desk, process, channel).serve()
+
+    def _enter(self, attempt: RunningAttempt) -> None:
+        """Let the calling thread use Spark for an attempt whose code runs elsewhere."""
+        if entered() is not attempt:
+            root = self._spark.root._jsparkSession
+            prepare_thread(self._spark, attempt, threading.get_ident(), root, None)
+            set_entered(attempt)
+
+    def _scala(self, attempt: RunningAttempt) -> str:
+        self._jars.register(attempt)
+        self.processes.places.share(_SCALA_API, self._jars.scopes.api)
+        return _SCALA_API

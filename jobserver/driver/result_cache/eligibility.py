@@ -1,0 +1,56 @@
+"""Asks the JVM whether the answer of a query may be kept. The rules are in `java_source/PlanJudge.java`."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from functools import lru_cache
+from typing import Any
+
+from jobserver.driver.jvm import java_classes
+from jobserver.driver.result_cache import functions, plan_nodes
+from jobserver.driver.spark.root import Spark
+
+log = logging.getLogger(__name__)
+
+
+class Judge:
+    """One for a driver. Thread-safe."""
+
+    def __init__(self, spark: Spark) -> None:
+        self._spark = spark
+        self._loading = threading.Lock()
+        self._java: Any = None
+
+    def load(self) -> Any:
+        """The judge in the JVM. The first call takes a moment."""
+        with self._loading:
+            if self._java is None:
+                self._java = java_judge(self._spark.context)
+            return self._java
+
+    def allows(self, text: str, plans: Any, folder: str | None) -> bool:
+        """Whether an answer depends only on the named DataFrames that its query reads. Logs each reason against that once.
+
+        `plans`: the query's QueryExecution. `folder`: the URL of the files of the context's named objects.
+        """
+        try:
+            objection = self.load().objection(text, plans, folder)
+        except Exception as error:
+            # Spark's failures have no common class; the query itself must not suffer
+            objection = f"a plan that cannot be judged ({type(error).__name__})"
+            log.debug("the plan of a query cannot be judged", exc_info=error)
+        if objection:
+            _log_once(objection)
+        return not objection
+
+
+def java_judge(context: Any) -> Any:
+    """A new PlanJudge in the JVM of a SparkContext."""
+    compiled = java_classes.compiled(context, "PlanJudge")
+    return java_classes.new(context, compiled, functions.REPEATABLE, plan_nodes.ALLOWED)
+
+
+@lru_cache(maxsize=256)
+def _log_once(objection: str) -> None:
+    log.info("answers of queries with %s are not reused", objection)

@@ -1,0 +1,102 @@
+"""Starts each endpoint of a driver when its first client comes, and makes the jobs of their operations."""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from jobserver.driver.catalog.names import Names
+from jobserver.driver.jobs.orders import RunOrder
+from jobserver.driver.sessions.connect import ConnectEndpoint
+from jobserver.driver.sessions.forwarded import Endpoint, Forwarded, Listening
+from jobserver.driver.sessions.jdbc import JdbcEndpoint
+from jobserver.driver.spark.root import Spark
+from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.model.operations import CONNECT, JDBC, operation_of
+from jobserver.model.protocol import Refused
+from jobserver.model.sql_effects import Effect
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+LISTENING: dict[str, Callable[[Spark, str, Names], Listening]] = {CONNECT: ConnectEndpoint}
+"""What starts the endpoints that have a port, given the secret that they must ask of their clients."""
+
+
+class EndpointRefused(Exception):
+    """The endpoint cannot start. The text says why."""
+
+    code = Refused.CANNOT
+
+
+@dataclass(frozen=True, slots=True)
+class OperationJob:
+    """See `orders.RunnableJob`. All its work is done while the pieces of its result are taken."""
+
+    pieces: Iterator[str]
+
+    def validate(self) -> list[str]:
+        """See `orders.RunnableJob`."""
+        return []
+
+    def run(self) -> Iterator[str]:
+        """See `orders.RunnableJob`."""
+        return self.pieces
+
+
+class Endpoints:
+    """Thread-safe."""
+
+    def __init__(self, spark: Spark, names: Names) -> None:
+        self._spark = spark
+        self._names = names
+        self._starting = threading.RLock()
+        self._started: dict[str, Any] = {}
+        self.secret = secrets.token_hex(32)
+        self.forwarded = Forwarded()
+
+    def listening(self, name: str) -> Endpoint:
+        """The endpoint of that name. Raises EndpointRefused."""
+        return self._jdbc() if name == JDBC else self._with_port(name)
+
+    def _jdbc(self) -> JdbcEndpoint:
+        return self._once(JDBC, lambda: JdbcEndpoint(self._spark, self._names))
+
+    def _with_port(self, name: str) -> Listening:
+        if name not in LISTENING:
+            raise EndpointRefused(f"this driver has no endpoint {name}")
+        try:
+            return self._once(name, lambda: LISTENING[name](self._spark, self.secret, self._names))
+        except Exception as error:  # Spark's failures have no common class
+            log.exception("endpoint %s could not start", name)
+            raise EndpointRefused(str(error)) from error
+
+    def job(self, attempt: RunningAttempt, order: RunOrder) -> OperationJob:
+        """The job of an operation."""
+        return OperationJob(self._pieces(attempt, order))
+
+    def _pieces(self, attempt: RunningAttempt, order: RunOrder) -> Iterator[str]:
+        operation, names = operation_of(order.config), self._names
+        with names.used_by(attempt, operation.session):
+            if order.main_class == JDBC:
+                yield from self._jdbc().run(attempt, operation)
+            else:
+                endpoint = self._with_port(order.main_class)
+                endpoint.refresh(operation.session)
+                self.forwarded.run(endpoint, attempt, operation)
+                endpoint.refresh(operation.session)  # requests for a schema come without a job
+                yield "null"
+        if operation.details.get("effect") == Effect.WRITE:
+            names.save_tables()
+
+    def _once(self, name: str, start: Callable[[], T]) -> T:
+        if name not in self._started:
+            with self._starting:
+                if name not in self._started:
+                    self._started[name] = start()
+        started: T = self._started[name]
+        return started

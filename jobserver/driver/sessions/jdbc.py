@@ -1,0 +1,136 @@
+"""Runs the statements and listings of JDBC connections; `jobserver/model/jdbc.py` says what comes and what is returned.
+
+This endpoint has no port: servers speak the protocol, and the rows are the job's result, which outlives the driver. Each job
+brings the state of its connection, so the sessions here are only a cache.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import threading
+from collections.abc import Iterator
+from typing import Any
+
+from jobserver.driver.catalog.names import Names
+from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.jvm import java_classes
+from jobserver.driver.sessions.jdbc_metadata import listing
+from jobserver.driver.sessions.jdbc_session import SPARK_ERRORS, JdbcSession, message_of
+from jobserver.driver.sessions.session_cache import KeptSessions
+from jobserver.driver.spark import session_upkeep
+from jobserver.driver.spark.root import Spark, prepare_thread
+from jobserver.driver.threads.jobthreads import RunningAttempt, set_entered
+from jobserver.job_process.loading import MESSAGE_LIMIT, error_info
+from jobserver.model import ErrorInfo
+from jobserver.model.jdbc import LAST_LINE, first_line
+from jobserver.model.operations import Operation
+from jobserver.model.sql_effects import Effect
+
+KEPT_SESSIONS = 128
+"""Sessions of so many connections are kept; that of another one is made again from its state."""
+LARGEST_STATE = 500_000
+"""Characters of JSON. The state is stored with each job of its connection."""
+
+
+class JdbcEndpoint:
+    """Thread-safe."""
+
+    def __init__(self, spark: Spark, names: Names) -> None:
+        self._spark = spark
+        self._names = names
+        self._rows = java_classes.compiled(spark.context, "JdbcRows")
+        self._catalog = java_classes.compiled(spark.context, "JdbcCatalog", names.class_loader)
+        self._user = spark.context._jvm.org.apache.spark.sql.catalyst.CurrentUserContext.CURRENT_USER()
+        self._sessions: KeptSessions[JdbcSession] = KeptSessions(
+            KEPT_SESSIONS, lambda session: session_upkeep.release(spark, session.java)
+        )
+
+    @property
+    def port(self) -> int:
+        """See `forwarded.Endpoint`."""
+        raise ValueError("the JDBC endpoint has no port")
+
+    def answer(self, question: dict[str, Any]) -> None:
+        """See `forwarded.Endpoint`."""
+        if question["do"] != "close":
+            raise ValueError(f"this driver cannot {question['do']} a JDBC connection")
+        self._sessions.drop(question["session"])
+
+    def run(self, attempt: RunningAttempt, operation: Operation) -> Iterator[str]:
+        """The pieces of the operation's result. Raises JobFailed."""
+        try:
+            with contextlib.ExitStack() as uses:
+                session = self._session(attempt, operation, uses)
+                self._user.set(operation.details["user"])
+                yield from (self._listing if "patterns" in operation.details else self._statement)(
+                    session, operation
+                )
+            yield LAST_LINE
+        except SPARK_ERRORS as error:
+            info = error_info(error)
+            raise JobFailed(
+                ErrorInfo(message_of(error)[:MESSAGE_LIMIT], info.error_class, info.stack)
+            ) from error
+        finally:
+            self._user.remove()
+
+    def _listing(self, session: JdbcSession, operation: Operation) -> Iterator[str]:
+        schema, rows = listing(operation.text, session.catalog, operation.details["patterns"])
+        yield first_line({"schema": schema}) + ",".join(f"\n{json.dumps(row)}" for row in rows)
+
+    def _statement(self, session: JdbcSession, operation: Operation) -> Iterator[str]:
+        settings = operation.details["settings"]
+        with session.using(settings):
+            frame = session.sql(operation.text)
+        if operation.details["effect"] != Effect.QUERY:
+            session.note(operation.text)
+        yield first_line(
+            {"schema": json.loads(session.catalog.columns(frame)), **self._news(session, operation)}
+        )
+        with session.using(settings):
+            yield from iter(java_classes.new(self._spark.context, self._rows, frame).piece, "")
+
+    def _news(self, session: JdbcSession, operation: Operation) -> dict[str, Any]:
+        state = session.state
+        if state["version"] == operation.details["state"]["version"]:
+            return {}
+        if len(json.dumps(state)) > LARGEST_STATE:
+            self._sessions.drop(operation.session)
+            text = f"The views and settings of this connection would take over {LARGEST_STATE} characters: drop some first"
+            raise JobFailed(ErrorInfo(text, "jobserver.StateTooLarge"))
+        return {"state": state}
+
+    def _session(
+        self, attempt: RunningAttempt, operation: Operation, uses: contextlib.ExitStack
+    ) -> JdbcSession:
+        """The connection's session, for which the calling thread is prepared. It is not released before `uses` is closed."""
+        state = operation.details["state"]
+        session = uses.enter_context(self._sessions.using(operation.session))
+        if session is not None and session.state["version"] >= state["version"]:
+            self._enter(attempt, session)
+            return session
+        session = uses.enter_context(self._sessions.using_new(self._new_session(operation.session)))
+        self._enter(attempt, session)
+        lost = session.restore(state)
+        if not attempt.killing:  # a kill makes steps fail that the next statement can do
+            self._sessions.keep(operation.session, session)
+        if lost:
+            text = f"The statement did not run, because the connection lacks what could not be set up: {'; '.join(lost)}"
+            raise JobFailed(ErrorInfo(text, "jobserver.StateLost"))
+        return session
+
+    def _new_session(self, key: str) -> JdbcSession:
+        java = self._spark.new_session()
+        java.conf().set(
+            "spark.sql.datetime.java8API.enabled", "true"
+        )  # the older classes shift days before 1582
+        self._names.attach(java, key)
+        return JdbcSession(
+            self._spark, java, java_classes.new(self._spark.context, self._catalog, java.sessionState())
+        )
+
+    def _enter(self, attempt: RunningAttempt, session: JdbcSession) -> None:
+        prepare_thread(self._spark, attempt, threading.get_ident(), session.java, None)
+        set_entered(attempt)
+        session_upkeep.refresh(self._spark, session.java)

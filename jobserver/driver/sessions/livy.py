@@ -1,0 +1,217 @@
+"""All Livy sessions of the driver's context, and their two kinds of job: a cell, and the end of a session."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from functools import partial
+
+from py4j.protocol import Py4JError
+
+from checkpoint.errors import CheckpointError
+from jobserver.driver.catalog.saved import KEY, Catalog
+from jobserver.driver.config import DriverConfig
+from jobserver.driver.jobs.orders import JobFailed, RunnableJob, RunOrder
+from jobserver.driver.jobs.processes import JobProcesses
+from jobserver.driver.objects.journal import Journal
+from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.sessions.livy_session import CLOSED, LOOK, Session, Shared
+from jobserver.driver.sessions.store import StateStore
+from jobserver.driver.spark.root import Spark, prepare_thread
+from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.channel import Message
+from jobserver.job_process.frames import Produced
+from jobserver.job_process.livy.saved import DEFINITIONS
+from jobserver.model import AttemptRef, ErrorInfo
+from jobserver.model.cells import OLDER_RELEASE, SAVED, Cell, cell_of
+from jobserver.model.sql_effects import Effect, effect_of
+
+log = logging.getLogger(__name__)
+
+
+class Sessions:
+    """`paths`: folders from which the context's jobs may import. `catalog_waits`: an earlier driver has saved a catalog."""
+
+    def __init__(
+        self, config: DriverConfig, spark: Spark, processes: JobProcesses, registry: Registry, journal: Journal | None,
+        paths: tuple[str, ...],
+    ) -> None:  # fmt: skip
+        self._config = config
+        self._spark = spark
+        self._processes = processes
+        self._registry = registry
+        self._journal = journal
+        self._paths = paths
+        self._lock = threading.Lock()
+        self._sessions: dict[str, Session] = {}
+        self._closed: set[str] = set()
+        self._holders: dict[str, AttemptRef] = {}
+        self.catalog = Catalog(
+            spark, config.dir, journal, lambda name: registry.frame_columns(name.lower()) is not None
+        )
+        self._shared = Shared(processes, self.catalog, self._opening, self._cancel)
+        saved = [
+            key.removeprefix(SAVED)
+            for key in (journal.progress_keys() if journal else ())
+            if key.startswith(SAVED)
+        ]
+        self.catalog_waits = KEY in saved
+        for key in saved:
+            self._hold_files(key)
+
+    def cell(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
+        """The job of a cell. Raises JobFailed."""
+        if not order.in_turn:
+            raise JobFailed(ErrorInfo(OLDER_RELEASE, "OlderRelease"))
+        # so that a kill cancels the attempt's Spark jobs, also those that are submitted late
+        prepare_thread(self._spark, attempt, threading.get_ident(), self._spark.root._jsparkSession, None)
+        return SessionJob(
+            partial(self._run, cell_of(order.config), attempt), attempt, self._config.kill_grace / 3
+        )
+
+    def closing(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
+        """The job that ends a session."""
+        return SessionJob(partial(self._close, json.loads(order.config)["session"]), attempt, 0)
+
+    def restore_catalog(self) -> None:
+        """Before a job of any kind. If that fails the job runs all the same: most need no table."""
+        try:
+            self.catalog.use()
+            self.catalog_waits = False
+        except (CheckpointError, JobFailed, Py4JError) as error:
+            log.warning("the catalog cannot be restored now: %s", error)
+
+    def saving_catalog(self, job: RunnableJob, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
+        """The job, which also saves the catalog if it may have changed it."""
+        return SavingJob(job, partial(self._save_after, attempt, order))
+
+    def save_catalog(self, attempt: RunningAttempt) -> None:
+        """Save what the attempt may have changed so far. Raises CheckpointError."""
+        if attempt.uses_catalog:
+            self.catalog.save()
+            self._hold_files(KEY)
+
+    def _save_after(self, attempt: RunningAttempt, order: RunOrder) -> None:
+        if not attempt.uses_catalog or (order.sql and effect_of(order.sql.text) is Effect.QUERY):
+            return
+        try:
+            self.save_catalog(attempt)
+        except CheckpointError as error:
+            text = f"The job ran to its end, but its changes to the catalog could not be saved: {error}."
+            raise JobFailed(ErrorInfo(text, "NotSaved")) from error
+
+    def unsaved(self) -> list[str]:
+        """The names that sessions would lose with this driver."""
+        return [name for session in list(self._sessions.values()) for name in session.unsaved()]
+
+    def saved_catalog(self) -> set[str]:
+        """Save the catalog if jobs have used it. Returns the names in it that the next driver will have."""
+        try:
+            self.catalog.save()
+        except CheckpointError:
+            return set()
+        return {name for item in self.catalog.store.saved.items for name in item.names}
+
+    def _run(self, cell: Cell, attempt: RunningAttempt) -> str:
+        with self._lock:
+            if cell.session in self._closed:
+                raise JobFailed(CLOSED)
+            session = self._session(cell.session)
+        try:
+            return session.run(cell, attempt)
+        finally:
+            self._hold_files(cell.session)
+            self._hold_files(KEY)
+
+    def _close(self, key: str) -> str:
+        with self._lock:
+            self._closed.add(key)
+            session = self._session(key)
+            del self._sessions[key]
+        session.close()
+        self._hold_files(key)
+        return "null"
+
+    def _session(self, key: str) -> Session:
+        if key not in self._sessions:
+            self._sessions[key] = Session(self._shared, StateStore(self._journal, key))
+        return self._sessions[key]
+
+    def _hold_files(self, key: str) -> None:
+        """Keep sweeps from the versions of named DataFrames that a state reads, and let go of those that it read before."""
+        with self._lock:
+            before = self._holders.pop(key, None)
+            for version in StateStore(self._journal, key).versions:
+                self._holders[key] = AttemptRef(SAVED + key, before.attempt + 1 if before else 1)
+                self._registry.hold(version, self._holders[key])
+            if before is not None:
+                self._registry.released_by(before)
+
+    def _opening(self) -> Message:
+        self.catalog.use()
+        self._processes.places.share(DEFINITIONS, self.catalog.java_class)
+        return {
+            "paths": self._paths,
+            "result_limit": self._config.result_limit,
+        }
+
+    def _cancel(self, attempt: RunningAttempt) -> None:
+        with contextlib.suppress(Py4JError):  # by the tag, as the cell may have named a job group of its own
+            self._spark.java.scala_context.cancelJobsWithTag(attempt.group)
+
+
+class SavingJob:
+    """See `orders.RunnableJob`. Calls `save` after the job, also if that has failed."""
+
+    def __init__(self, job: RunnableJob, save: Callable[[], None]) -> None:
+        self._job = job
+        self._save = save
+
+    def validate(self) -> list[str]:
+        """See `orders.RunnableJob`."""
+        return self._job.validate()
+
+    def run(self) -> Produced:
+        """See `orders.RunnableJob`."""
+        try:
+            produced = self._job.run()
+        except Exception:
+            with contextlib.suppress(JobFailed, Py4JError):  # the job's own error is the one to tell
+                self._save()
+            raise
+        self._save()
+        return produced
+
+
+class SessionJob:
+    """See `orders.RunnableJob`. `work` runs in a thread that no kill reaches: a cancelled cell still saves its names.
+
+    `patience`: seconds that a killed job waits for that, before it gives up its slot.
+    """
+
+    def __init__(self, work: Callable[[], str], attempt: RunningAttempt, patience: float) -> None:
+        self._work = work
+        self._attempt = attempt
+        self._patience = patience
+        self._result: Future[str] = Future()
+
+    def validate(self) -> list[str]:
+        """See `orders.RunnableJob`."""
+        return []
+
+    def run(self) -> str:
+        """See `orders.RunnableJob`."""
+        threading.Thread(target=self._carry_out, name="cell", daemon=True).start()
+        while not (self._result.done() or self._attempt.killing):
+            wait([self._result], LOOK)
+        return self._result.result(self._patience)
+
+    def _carry_out(self) -> None:
+        try:
+            self._result.set_result(self._work())
+        except Exception as error:  # noqa: BLE001 - it becomes the job's outcome
+            self._result.set_exception(error)

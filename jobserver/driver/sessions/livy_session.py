@@ -1,0 +1,190 @@
+"""One Livy session in the driver: its process, and the way of a cell there and back. `job_process/livy/session.py` answers."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import signal
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from checkpoint.errors import CheckpointError
+from jobserver.driver.catalog.saved import Catalog
+from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.jobs.processes import JobProcess, JobProcesses
+from jobserver.driver.sessions.store import StateStore
+from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.job_process.channel import Ended, Message
+from jobserver.job_process.livy.saved import NAME, saved_of
+from jobserver.model import ErrorInfo
+from jobserver.model.cells import Cell, interrupted
+
+LOOK = 0.05
+"""Seconds between two looks whether a cell is cancelled."""
+AGAIN = 2.0
+"""Seconds after which a cancelled cell gets another Ctrl-C."""
+DEAF = 10.0
+"""Seconds after which its process is ended."""
+DEATHS = 2
+"""If so many processes in a row end while they restore a session, the next one leaves out its Python names."""
+CLOSED = ErrorInfo("The session was closed.", "SessionClosed")
+
+
+@dataclass(frozen=True, slots=True)
+class Shared:
+    """What all sessions of a context use.
+
+    `opening` returns what a new process is told of the context. `cancel` ends the Spark jobs of an attempt.
+    """
+
+    processes: JobProcesses
+    catalog: Catalog
+    opening: Callable[[], Message]
+    cancel: Callable[[RunningAttempt], None]
+
+
+class Session:
+    """Thread-safe. A cell waits for the one before it, which may still be ending after its cancel."""
+
+    def __init__(self, shared: Shared, store: StateStore) -> None:
+        self._shared = shared
+        self._turn = threading.Lock()
+        self._process: JobProcess | None = None
+        self._closed = False
+        self._deaths = 0
+        self._unsealed = False
+        self.store = store
+
+    def run(self, cell: Cell, attempt: RunningAttempt) -> str:
+        """Run a cell, seal what it has left, and return its answer. Raises JobFailed."""
+        with self._turn:
+            try:
+                process = self._ready(cell, attempt)
+                done, answer, parts = self._converse(process, cell, attempt)
+            except Ended:
+                raise JobFailed(self._lost_process()) from None
+            except CheckpointError as error:
+                text = f"The statement did not run, because the session's names cannot be read now: {error}. Run it again."
+                raise JobFailed(ErrorInfo(text, "StoreUnavailable")) from error
+            failure = done["error"] and self._shared.catalog.explained(ErrorInfo(**done["error"]))
+            self._seal(done, parts, failure)
+            if failure:
+                raise JobFailed(failure)
+            return answer.decode()
+
+    def close(self) -> None:
+        """End the process and remove what was saved. Raises CheckpointError."""
+        self._closed = True
+        with self._turn:
+            if self._process is not None:
+                self._shared.processes.give_back(self._process)
+                self._process = None
+            self.store.remove()
+
+    def unsaved(self) -> list[str]:
+        """What would be lost with the driver."""
+        if self._unsealed or self._turn.locked():
+            return ["those of a last statement"]
+        return [one.name for one in self.store.saved.unsaved] if self._process else []
+
+    def _ready(self, cell: Cell, attempt: RunningAttempt) -> JobProcess:
+        if self._closed or attempt.killing:
+            raise JobFailed(CLOSED)  # a cell that is killed has its outcome already
+        if self._process is not None and self._process.control.has_news(0):  # it has ended between two cells
+            attempt.log.write(f"Since the last statement, {self._end_process()}.\n".encode())
+        process = self._process or self._open(cell, attempt)
+        process.attempt = attempt
+        return process
+
+    def _open(self, cell: Cell, attempt: RunningAttempt) -> JobProcess:
+        """Start a process, and let it restore what was saved."""
+        opening = {"t": "session", **self._shared.opening(), **_job(attempt), "settings": cell.settings}
+        saved, parts = self.store.load()
+        if self._deaths >= DEATHS:
+            saved = saved.without(
+                {item.part for item in saved.items if item.kind == NAME}, "restoring ended the process"
+            )
+        process = self._process = self._shared.processes.take("session")
+        process.attempt = attempt
+        process.control.send({**opening, "saved": saved.fields(), "parts": len(parts)})
+        for digest, data in parts.items():
+            process.control.send({"t": "part", "digest": digest}, data)
+        while not (process.control.has_news(LOOK) or attempt.killing or self._closed):
+            pass
+        if attempt.killing or self._closed:  # what the cancel has broken must not count as lost
+            raise Ended
+        self._deaths += 1
+        told, _ = process.control.receive()
+        self._deaths = 0
+        if told["t"] == "refused":
+            self._end_process()
+            raise JobFailed(ErrorInfo(**told["error"]))
+        for one in self._shared.catalog.lost:
+            attempt.log.write(f"{one.sentence}\n".encode())
+        return process
+
+    def _converse(
+        self, process: JobProcess, cell: Cell, attempt: RunningAttempt
+    ) -> tuple[Message, bytes, dict[str, bytes]]:
+        """Returns the last message, the answer, and the new parts."""
+        order = {"t": "cell", "number": cell.number, "language": cell.language, "code": cell.code}
+        process.control.send({**order, **_job(attempt), "stored": self.store.stored})
+        parts: dict[str, bytes] = {}
+        running = False
+        while True:
+            self._wait(process, attempt, running=running)
+            message, data = process.control.receive()
+            running = message["t"] == "running"
+            if message["t"] == "part":
+                parts[message["digest"]] = data
+            elif message["t"] == "done":
+                process.read_output()
+                return message, data, parts
+
+    def _wait(self, process: JobProcess, attempt: RunningAttempt, *, running: bool) -> None:
+        """Wait for the next message, and carry out a cancel meanwhile. Raises Ended if the process has to end."""
+        first, last = math.inf, -math.inf
+        while not process.control.has_news(LOOK):
+            now = time.monotonic()
+            if self._closed or now - first > DEAF:
+                raise Ended
+            if attempt.killing:
+                first = min(first, now)
+            if attempt.killing and running and now - last > AGAIN:
+                last = now
+                process.control.send({"t": "cancel"})
+                self._shared.processes.signal(process, signal.SIGINT)
+                self._shared.cancel(attempt)
+
+    def _seal(self, done: Message, parts: dict[str, bytes], failure: ErrorInfo | None) -> None:
+        self._unsealed = True
+        try:
+            self._shared.catalog.save()
+            self.store.save(saved_of(done["saved"]), parts)
+        except CheckpointError as error:
+            how = f"failed ({failure.message})" if failure else "ran to its end"
+            text = f"The statement {how}, but what it has changed could not be saved: {error}. The next statement saves it."
+            raise JobFailed(ErrorInfo(text, "NotSaved")) from error
+        self._unsealed = False
+
+    def _lost_process(self) -> ErrorInfo:
+        why = self._end_process()
+        with contextlib.suppress(CheckpointError):  # the next cell saves the tables that this one has made
+            self._shared.catalog.save()
+        return CLOSED if self._closed else ErrorInfo(interrupted(why), "JobProcessEnded")
+
+    def _end_process(self) -> str:
+        """Returns how it has ended."""
+        process, self._process = self._process, None
+        if process is None:
+            return "no process could be started for it"
+        self._shared.processes.signal(process, signal.SIGKILL)
+        process.closed.result()  # else it could free the caches of the next one
+        self._shared.processes.give_back(process)
+        return process.end_told.message.replace("job's", "session's")
+
+
+def _job(attempt: RunningAttempt) -> Message:
+    return {"job_id": attempt.ref.job_id, "group": attempt.group, "pool": attempt.pool}

@@ -1,0 +1,158 @@
+"""Keeps the state of a session, or of the catalog, in the checkpoint. The driver copies its parts and never opens them.
+
+    <context>/cells/<key>/<epoch>-<seq>   a part, or an index: JSON with the state, and where each of its parts is
+    <context>/cells/<key>/sealed          a state was sealed here
+
+The manifest names the index and its digest, in an entry like a job's progress. So a state counts only behind the fence, and the
+manifest's proof covers every byte of it.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import hashlib
+import json
+import re
+from collections.abc import Mapping
+from functools import partial
+
+from checkpoint import layout
+from checkpoint.contents import Changes
+from checkpoint.errors import CheckpointError, Corrupt, Missing
+from checkpoint.manifest import Progress
+from checkpoint.sealing import persist, seal
+from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.objects.journal import Journal
+from jobserver.job_process.livy.saved import ALL, Loss, Saved, saved_of
+from jobserver.model import ErrorInfo
+from jobserver.model.cells import OLDER_RELEASE, SAVED
+
+FORMAT = 1
+IN_INDEX = 1024
+"""Most bytes of a part that the index itself holds."""
+_SEALED = "sealed"
+_VERSION = re.compile(r"/objects/[^/]+/(\d{12}-\d{12})")
+_DAMAGED = "its file in the checkpoint is damaged"
+
+
+class StateStore:
+    """One state; `saved` is what was sealed last. Call `load` first. Methods raise CheckpointError.
+
+    Without a journal nothing is kept.
+    """
+
+    def __init__(self, journal: Journal | None, key: str) -> None:
+        self._journal = journal
+        self._key = SAVED + key
+        self._folder = layout.cells_path(key)
+        self._places: dict[str, dict[str, str]] = {}  # by digest: `file`, or `data` in base64
+        self._unsure = False  # the last commit has failed, and a later driver may find it all the same
+        self.saved = Saved()
+
+    @property
+    def stored(self) -> list[str]:
+        """The digests of the parts that need not be written again."""
+        return list(self._places)
+
+    @property
+    def versions(self) -> list[str]:
+        """The versions of named objects whose files the state reads. Needs no `load`."""
+        entry = self._journal and self._journal.progress_of(self._key)
+        return list(json.loads(entry.inline)["versions"]) if entry and entry.inline else []
+
+    def load(self) -> tuple[Saved, dict[str, bytes]]:
+        """The state and its parts. What is damaged is among its losses. Raises JobFailed if a later release wrote it."""
+        journal = self._journal
+        if journal is None:
+            return self.saved.without({item.part for item in self.saved.items}, "there is no checkpoint"), {}
+        self._load_index(journal)
+        found = {digest: self._read(journal, place, digest) for digest, place in self._places.items()}
+        parts = {digest: data for digest, data in found.items() if data is not None}
+        self._places = {digest: self._places[digest] for digest in parts}
+        return self.saved.without(found.keys() - parts.keys(), _DAMAGED), parts
+
+    def save(self, saved: Saved, parts: Mapping[str, bytes]) -> None:
+        """Seal a state, unless it is the last one again. `parts`: those that are not `stored`. Waits while superseded."""
+        journal = self._journal
+        if journal is None or (saved == self.saved and not parts and not self._unsure):
+            self.saved = saved
+            return
+        known = self._places | {digest: self._place(journal, data) for digest, data in parts.items()}
+        places = {item.part: known[item.part] for item in saved.items}
+        index = json.dumps({"saved": saved.fields(), "parts": places}).encode()
+        file = self._write(journal, index)
+        versions = sorted({version for url in saved.reads for version in _VERSION.findall(url)})
+        entry = json.dumps(
+            {"format": FORMAT, "file": file, "digest": _digest(index), "versions": versions}
+        ).encode()
+        self._unsure = True
+        journal.commit(Changes(progress={self._key: Progress(1, entry, None, len(entry), _digest(entry))}))
+        self.saved, self._places, self._unsure = saved, places, False
+        with contextlib.suppress(CheckpointError):  # the next save does it
+            self._tidy(journal, file)
+
+    def remove(self) -> None:
+        """Remove all of it."""
+        if self._journal is not None:
+            self._journal.commit(Changes(forget=(self._key,)))
+            self._journal.folder.files.remove(self._journal.folder.path(self._folder))
+
+    def _load_index(self, journal: Journal) -> None:
+        entry = journal.progress_of(self._key)
+        if entry is None or entry.inline is None:
+            dropped = _SEALED in persist(
+                partial(journal.folder.files.names, journal.folder.path(self._folder))
+            )
+            self._lose_all(
+                "an older release has served the context, or a manifest was damaged" if dropped else ""
+            )
+            return
+        told = json.loads(entry.inline)
+        if told["format"] > FORMAT:
+            raise JobFailed(ErrorInfo(OLDER_RELEASE, "OlderRelease"))
+        data = self._read(journal, told, told["digest"])
+        if data is None:
+            self._lose_all(_DAMAGED)
+        else:
+            index = json.loads(data)
+            self.saved, self._places = saved_of(index["saved"]), index["parts"]
+
+    def _lose_all(self, why: str) -> None:
+        self.saved, self._places = Saved(lost=[Loss(ALL, "", why)] if why else []), {}
+
+    def _read(self, journal: Journal, place: Mapping[str, str], digest: str) -> bytes | None:
+        if "data" in place:
+            return base64.b64decode(place["data"])
+        try:
+            data = persist(
+                partial(journal.folder.files.read, journal.folder.path(f"{self._folder}/{place['file']}"))
+            )
+        except (Missing, Corrupt):
+            return None
+        return data if _digest(data) == digest else None
+
+    def _place(self, journal: Journal, data: bytes) -> dict[str, str]:
+        small = len(data) <= IN_INDEX
+        return {"data": base64.b64encode(data).decode()} if small else {"file": self._write(journal, data)}
+
+    def _write(self, journal: Journal, data: bytes) -> str:
+        name = journal.next_version()
+        journal.release(name)  # sweeps do not come here
+        seal(journal.folder.files, journal.folder.path(f"{self._folder}/{name}"), data)
+        return name
+
+    def _tidy(self, journal: Journal, index: str) -> None:
+        """Remove older files that an acknowledged index does not name. A later driver builds on it, and gives higher names."""
+        files, folder = journal.folder.files, journal.folder.path(self._folder)
+        names = files.names(folder)
+        if _SEALED not in names:
+            seal(files, f"{folder}/{_SEALED}", b"")
+        needed = {place.get("file") for place in self._places.values()}
+        for name in names:
+            if name < index and name not in needed:
+                files.remove(f"{folder}/{name}")
+
+
+def _digest(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()

@@ -1,0 +1,168 @@
+"""What a job gets as `env`: named objects, progress and streams, all of which the driver keeps."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from jobserver.job_process.channel import Message
+from jobserver.job_process.driver_client import Driver
+from jobserver.job_process.loading import MESSAGE_LIMIT, shortened
+from jobserver.job_process.values import Exchange
+from sparkjobserver.api import JobEnvironment, NamedObjects, Progress, Streams
+
+log = logging.getLogger(__name__)
+
+RETRY = 1.0
+"""Seconds between two tries to start a streaming query whose state another driver still writes."""
+_CONCURRENT = (
+    "CONCURRENT_STREAM_LOG_UPDATE",
+    "Multiple streaming jobs detected",
+    "Multiple streaming queries are concurrently using",
+)
+
+Build = Callable[[], Any]
+
+
+class ContextObjects(NamedObjects):
+    """See the base class."""
+
+    def __init__(self, driver: Driver, exchange: Exchange) -> None:
+        self._driver = driver
+        self._exchange = exchange
+
+    def get_or_create(self, name: str, build: Build, **options: Any) -> Any:
+        """See the base class."""
+        return self._made("get_or_create", name, build, options)
+
+    def get(self, name: str, timeout: float = 60.0) -> Any:
+        """See the base class."""
+        return self._exchange.take(self._driver.ask("get", name=name, timeout=timeout)["object"])
+
+    def update(self, name: str, build: Build, **options: Any) -> Any:
+        """See the base class."""
+        return self._made("update", name, build, options)
+
+    def forget(self, name: str) -> None:
+        """See the base class."""
+        self._driver.ask("forget", name=name)
+
+    def destroy(self, name: str) -> None:
+        """See the base class."""
+        self._driver.ask("destroy", name=name)
+
+    def names(self) -> list[str]:
+        """See the base class."""
+        return list(self._driver.ask("names")["names"])
+
+    def _made(self, request: str, name: str, build: Build, options: Mapping[str, Any]) -> Any:
+        builds = Builds({name: build}, self._exchange)
+        told = self._driver.ask(request, builds.answers, name=name, options=dict(options))
+        return self._exchange.take(told["object"], builds.made.get(name))
+
+
+class Builds:
+    """Answers the driver when it asks to build objects. `made`: what was built, by name."""
+
+    def __init__(self, builds: Mapping[str, Build], exchange: Exchange) -> None:
+        self._builds = builds
+        self._exchange = exchange
+        self.made: dict[str, Any] = {}
+        self.answers = {"build": self._build, "count": self._count}
+
+    def _build(self, asked: Message) -> Message:
+        value = self.made[asked["name"]] = self._builds[asked["name"]]()
+        return {"value": None if value is None else self._exchange.give(value)}
+
+    def _count(self, asked: Message) -> Message:
+        return {"count": self._exchange.count(asked["key"])}
+
+
+class AttemptProgress(Progress):
+    """See the base class."""
+
+    def __init__(self, driver: Driver, exchange: Exchange) -> None:
+        self._driver = driver
+        self._exchange = exchange
+
+    def report(self, fraction: float | None, message: str = "") -> None:
+        """See the base class."""
+        known = (
+            None if fraction is None or math.isnan(float(fraction)) else min(max(float(fraction), 0.0), 1.0)
+        )
+        self._driver.tell("report", fraction=known, message=shortened(str(message), MESSAGE_LIMIT))
+
+    def save(self, value: Any) -> None:
+        """See the base class."""
+        self._driver.ask("save", value=self._exchange.give(value))
+
+    def load(self, default: Any = None) -> Any:
+        """See the base class."""
+        told = self._driver.ask("load")["value"]
+        return default if told is None else self._exchange.take(told)
+
+
+class AttemptStreams(Streams):
+    """See the base class. `patience`: seconds after which a driver that was superseded must have ended."""
+
+    def __init__(self, driver: Driver, patience: float) -> None:
+        self._driver = driver
+        self._patience = patience
+
+    def checkpoint(self, name: str) -> str:
+        """See the base class."""
+        return str(self._driver.ask("checkpoint", name=name)["url"])
+
+    def run(self, name: str, start: Callable[[str], Any]) -> Any:
+        """See the base class."""
+        return run_to_end(start, self.checkpoint(name), self._patience)
+
+
+def environment(driver: Driver, exchange: Exchange, order: Message, context_config: Any) -> JobEnvironment:
+    """The `env` of an attempt."""
+
+    def commit(value: Any, updates: Mapping[str, Build]) -> None:
+        builds = Builds(updates, exchange)
+        driver.ask("commit", builds.answers, value=exchange.give(value), names=list(updates))
+
+    return JobEnvironment(
+        order["job_id"],
+        ContextObjects(driver, exchange),
+        context_config,
+        attempt=order["attempt"],
+        epoch=order["epoch"],
+        progress=AttemptProgress(driver, exchange),
+        sealer=commit,
+        data_files=lambda path: str(driver.ask("data_file", path=path)["path"]),
+        streams=AttemptStreams(driver, order["patience"]),
+    )
+
+
+def run_to_end(
+    start: Callable[[str], Any],
+    path: str,
+    patience: float,
+    clock: Callable[[], float] = time.monotonic,
+    sleep: Callable[[float], None] = time.sleep,
+) -> Any:
+    """Start a query, wait for its end, and return it. While another driver writes its state, try again for `patience` seconds."""
+    since: float | None = None
+    while True:
+        begun = clock()
+        try:
+            query = start(path)
+            query.awaitTermination()
+            return query
+        except Exception as error:
+            if not any(sign in str(error) for sign in _CONCURRENT):
+                raise
+            # the query ran for a while: this is a new conflict
+            if since is None or clock() - begun > patience:
+                since = clock()
+            if clock() - since > patience:
+                raise
+            log.warning("another driver still writes the streaming state at %s: trying again", path)
+            sleep(RETRY)

@@ -1,0 +1,136 @@
+"""The template: one process that has imported PySpark, forks the job processes, and waits for their ends.
+
+It has one thread and no connection to Spark, so a fork copies nothing half done. It alone kills job processes: who waits for a
+process knows that its number is still its own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import gc
+import importlib
+import json
+import logging
+import os
+import select
+import signal
+import socket
+import sys
+from pathlib import Path
+
+from jobserver.job_process import process
+
+_PR_SET_PDEATHSIG = 1
+_HARMLESS = 500
+"""How readily the kernel ends a job process when memory is short, above the driver and its JVM: from 0 to 1000."""
+_FIRST_CALL = "pyspark.testing.utils"
+"""PySpark 4 imports this, and with it pandas, at its first call to the JVM."""
+
+
+class Template:
+    """`orders`: the connection by which the driver asks for forks and kills, and hears of ends."""
+
+    def __init__(self, orders: socket.socket) -> None:
+        self._orders = orders
+        self._living: set[int] = set()
+        self._wake, self._wake_end = socket.socketpair()
+        for end in (self._wake, self._wake_end):
+            end.setblocking(False)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.set_wakeup_fd(self._wake_end.fileno())
+
+    def serve(self) -> None:
+        """Carry out orders until the driver is gone."""
+        self._tell({"ready": True})
+        while True:
+            readable, _, _ = select.select([self._orders, self._wake], [], [])
+            if self._wake in readable:
+                self._wake.recv(4096)
+                self._tell_ends()
+            if self._orders in readable and not self._carry_out():
+                return
+
+    def _carry_out(self) -> bool:
+        try:
+            data, descriptors, _, _ = socket.recv_fds(self._orders, 4096, 3)
+        except ConnectionResetError:  # the driver was killed before it read all that it was told
+            data, descriptors = b"", []
+        if not data:
+            for pid in self._living:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(pid, signal.SIGKILL)
+            return False
+        order = json.loads(data)
+        if "signal" in order:
+            if order["pid"] in self._living:
+                os.killpg(order["pid"], order["signal"])
+            return True
+        try:
+            pid = os.fork()
+        except OSError as error:  # too many processes, or no memory
+            self._tell({"refused": str(error)})
+        else:
+            if pid == 0:
+                self._become_job_process(*descriptors)
+            os.setpgid(pid, pid)
+            self._living.add(pid)
+            self._tell({"forked": pid})
+        for descriptor in descriptors:
+            os.close(descriptor)
+        return True
+
+    def _become_job_process(self, control: int, door: int, output: int) -> None:
+        """In the child: a job process, in a group of its own, that ends with the template."""
+        template = os.getppid()
+        os.setpgid(0, 0)
+        signal.set_wakeup_fd(-1)
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        for one in (self._orders, self._wake, self._wake_end):
+            one.close()
+        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        if os.getppid() != template:
+            os._exit(1)
+        for number in (1, 2):
+            os.dup2(output, number)
+        os.close(output)
+        code = 1
+        try:
+            if chance := sys.modules.get("numpy.random"):
+                chance.seed()  # else all processes would draw the same numbers; Python's own `random` does this itself
+            Path("/proc/self/oom_score_adj").write_text(str(_HARMLESS))
+            process.run(socket.socket(fileno=control), socket.socket(fileno=door))
+            code = 0
+        except BaseException:
+            logging.exception("the job process ends")
+        finally:
+            os._exit(code)
+
+    def _tell_ends(self) -> None:
+        while self._living:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+            if pid == 0:
+                return
+            self._living.discard(pid)
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(pid, signal.SIGKILL)  # what the job has forked and left
+            self._tell({"ended": pid, "status": os.waitstatus_to_exitcode(status)})
+
+    def _tell(self, event: dict[str, int | str]) -> None:
+        with contextlib.suppress(ConnectionError):  # the driver is gone, which the next read tells
+            self._orders.send(json.dumps(event).encode())
+
+
+def main() -> None:
+    """Import what jobs need, and serve. The argument: the descriptor of the connection to the driver."""
+    orders = socket.socket(fileno=int(sys.argv[1]))
+    # it needs packages that only some jobs have; that of PySpark 3.5 raises AttributeError beside NumPy 2
+    with contextlib.suppress(Exception):
+        importlib.import_module(_FIRST_CALL)
+    gc.collect()
+    gc.freeze()  # otherwise a collection in a job process would copy every page that it marks
+    Template(orders).serve()
+
+
+if __name__ == "__main__":
+    main()

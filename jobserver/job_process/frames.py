@@ -1,0 +1,187 @@
+"""Turns a DataFrame that a job returns into a result: JSON, or Arrow or Parquet if the client asked for that.
+
+* JSON: ``{"schema": [{"name", "type", "nullable"}], "rows": [[…]], "truncated": bool}``. Rows are arrays, because two columns may
+  have the same name.
+* Arrow and Parquet: the bytes of the format. A client that asks for JSON nevertheless gets the same object with ``format`` and
+  ``rowCount`` in place of ``rows``.
+
+Rows are fetched and written piece by piece, so that a large result is in memory only once. A result is
+kept in one form: with both, a query of some milliseconds would also write a file that hardly anybody reads.
+"""
+
+from __future__ import annotations
+
+import inspect
+import io
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any
+
+from jobserver.job_process.partitions import all_rows
+from jobserver.job_process.results import UnusableResult, rows_to_json, to_json
+from jobserver.job_process.text_conversion import fetchable, first_rows
+from jobserver.model import ResultFormat
+
+CHUNK = 10_000
+"""Rows in one piece of JSON text. With a limit up to this, as queries have by default, Spark stops as soon as it has the rows."""
+
+
+@dataclass(frozen=True, slots=True)
+class Columns:
+    """Rows in another format than JSON. `shown` returns the JSON that describes them; call it after the last of the `pieces`."""
+
+    format: ResultFormat
+    pieces: Iterator[bytes]
+    shown: Callable[[], str]
+
+
+Produced = str | Iterator[str] | Columns
+"""What a job produced: JSON text, whole or in pieces, or rows in another format."""
+
+
+def is_frame(value: Any) -> bool:
+    """Whether a value is a Spark DataFrame. Compares names, because Spark has several such classes."""
+    return type(value).__name__ == "DataFrame" and type(value).__module__.startswith("pyspark.sql.")
+
+
+def is_pandas(value: Any) -> bool:
+    """Whether a value is a pandas DataFrame. Compares names, because most jobs do not need pandas."""
+    return type(value).__name__ == "DataFrame" and type(value).__module__.partition(".")[0] == "pandas"
+
+
+def rows_of(frame: Any, form: ResultFormat, result_limit: int, most: int | None = None) -> Produced:
+    """The first `most` rows (None: all) as a result. Raises UnusableResult, or what Spark raises."""
+    if form is not ResultFormat.JSON:
+        return _columns(frame, form, most)
+    head = f'{{"schema":{to_json(_schema(frame))},"rows":['
+    if most is not None and most <= CHUNK:
+        rows = first_rows(frame, most + 1)
+        texts = rows_to_json(rows[:most], result_limit)[1:-1]
+        return f"{head}{texts}{_tail(len(rows) > most)}"
+    return _texts(fetchable(frame), head, result_limit, most)
+
+
+def _texts(frame: Any, head: str, result_limit: int, most: int | None) -> Iterator[str]:
+    yield head
+    count = 0
+    rows = all_rows(_limited(frame, most))
+    while chunk := list(islice(rows, CHUNK if most is None else min(CHUNK, most - count))):
+        text = rows_to_json(chunk, result_limit)[1:-1]
+        yield text if count == 0 else "," + text
+        count += len(chunk)
+    yield _tail(count == most and next(rows, None) is not None)
+
+
+def _limited(frame: Any, most: int | None) -> Any:
+    """The first `most` rows and one more, which tells whether the result is truncated."""
+    return frame if most is None else frame.limit(most + 1)
+
+
+def pandas_rows(frame: Any, result_limit: int) -> str:
+    """A pandas DataFrame as a result of the same form."""
+    columns = [
+        {"name": str(name), "type": str(kind), "nullable": True} for name, kind in frame.dtypes.items()
+    ]
+    rows = list(frame.itertuples(index=False, name=None))
+    return f'{{"schema":{to_json(columns)},"rows":{to_json(rows, result_limit)},"truncated":false}}'
+
+
+def _schema(frame: Any) -> list[dict[str, Any]]:
+    return [
+        {"name": field.name, "type": field.dataType.simpleString(), "nullable": field.nullable}
+        for field in frame.schema.fields
+    ]
+
+
+def _tail(truncated: bool) -> str:
+    return f'],"truncated":{"true" if truncated else "false"}}}'
+
+
+def _columns(frame: Any, form: ResultFormat, most: int | None) -> Columns:
+    try:
+        import pyarrow  # noqa: F401 - imported here, because most jobs do not need it
+        from pyspark.sql.pandas.types import to_arrow_schema
+    except ImportError as error:
+        raise UnusableResult(
+            f"the result cannot be written as {form.value}: this driver's Python has no pyarrow ({error})"
+        ) from error
+    zone = {"timezone": "UTC"} if "timezone" in inspect.signature(to_arrow_schema).parameters else {}
+    try:
+        schema = to_arrow_schema(frame.schema, **zone)
+    except TypeError as error:  # PySparkTypeError is a TypeError, and older releases raise a plain one
+        raise UnusableResult(f"the result cannot be written as {form.value}: {error}") from error
+    written = _Written(form, schema)
+    described = {"schema": _schema(frame), "format": form.media_type}
+    return Columns(
+        form,
+        written.pieces(_batches(_limited(frame, most), schema), most),
+        lambda: to_json({**described, "rowCount": written.rows, "truncated": written.truncated}),
+    )
+
+
+def _batches(frame: Any, schema: Any) -> Iterator[Any]:
+    """The rows as Arrow record batches from Spark's JVM, one partition after the other."""
+    import pyarrow
+
+    messages = frame._jdf.toArrowBatchRdd().toLocalIterator()
+    while messages.hasNext():
+        message = pyarrow.ipc.read_message(pyarrow.py_buffer(messages.next()))
+        yield pyarrow.ipc.read_record_batch(message, schema)
+
+
+class _Written:
+    """Turns record batches into the bytes of a stream or file. `rows` and `truncated` are right after the last piece."""
+
+    def __init__(self, form: ResultFormat, schema: Any) -> None:
+        self._form = form
+        self._schema = schema
+        self.rows = 0
+        self.truncated = False
+
+    def pieces(self, batches: Iterator[Any], most: int | None) -> Iterator[bytes]:
+        """The bytes of at most `most` rows, each piece as soon as it is made."""
+        sink = _Growing()
+        writer = self._writer(sink)
+        for batch in batches:
+            if most is not None and self.rows + batch.num_rows > most:
+                batch, self.truncated = batch.slice(0, most - self.rows), True
+            self.rows += batch.num_rows
+            writer.write_batch(batch)
+            yield sink.taken()
+        writer.close()
+        yield sink.taken()
+
+    def _writer(self, sink: _Growing) -> Any:
+        import pyarrow
+        import pyarrow.parquet
+
+        if self._form is ResultFormat.ARROW:
+            return pyarrow.ipc.new_stream(sink, self._schema)
+        return pyarrow.parquet.ParquetWriter(sink, self._schema)
+
+
+class _Growing(io.RawIOBase):
+    """A file in memory that a writer fills from its beginning to its end, while `taken` removes what is there."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._held = bytearray()
+        self._at = 0
+
+    def writable(self) -> bool:
+        return True
+
+    def tell(self) -> int:
+        return self._at
+
+    def write(self, data: Any) -> int:
+        self._held += data
+        self._at += len(data)
+        return len(data)
+
+    def taken(self) -> bytes:
+        """The bytes written since the last call."""
+        data = bytes(self._held)
+        self._held.clear()
+        return data

@@ -1,0 +1,75 @@
+"""Makes the table writes of a job fail that an ignored setting would send to the wrong place (`java_source/WriteGuard.java`)."""
+
+from __future__ import annotations
+
+import functools
+from typing import TYPE_CHECKING, Any
+
+from pyspark.sql import DataFrameWriter
+from pyspark.sql.streaming import DataStreamWriter
+
+from jobserver.job_process.driver_client import Driver
+
+if TYPE_CHECKING:
+    from jobserver.job_process.spark_objects import SparkObjects
+
+
+class GuardedWrites:
+    """The guards of the running job. Also replaces the two methods that change a table before Spark plans a command."""
+
+    def __init__(self, spark: SparkObjects, driver: Driver) -> None:
+        self._spark = spark
+        self._driver = driver
+        self._guards: dict[str, Any] = {}
+        self._replace_writers()
+
+    def refuse(self, message: str, *, whole_catalog: bool) -> None:
+        """Refuse writes to managed tables from now on, or to all tables of the session catalog."""
+        if message not in self._guards:
+            key = self._driver.ask("write_guard")["key"]
+            guard = self._guards[message] = self._spark.place.make(key, [message, whole_catalog])
+            self._spark.traced = True
+            guard.install(self._spark.session._jsparkSession.sessionState())
+
+    def guard(self, java_session: Any) -> None:
+        """Refuse the same in a further session."""
+        for guard in self._guards.values():
+            guard.install(java_session.sessionState())
+
+    def forget(self) -> None:
+        """Refuse nothing in later sessions."""
+        self._guards = {}
+
+    def _existing(self, writer: Any, name: str) -> Any:
+        """The table of that name if writes are guarded and the session catalog has it; otherwise None."""
+        if not self._guards or not writer._spark.catalog.tableExists(name):
+            return None
+        table = writer._spark.catalog.getTable(name)
+        return table if table.catalog == "spark_catalog" else None
+
+    def _replace_writers(self) -> None:
+        plain_save, plain_stream = DataFrameWriter.saveAsTable, DataStreamWriter.toTable
+
+        @functools.wraps(plain_save)
+        def save(
+            writer: Any,
+            name: str,
+            format: Any = None,
+            mode: Any = None,
+            partitionBy: Any = None,
+            **options: Any,
+        ) -> None:
+            if self._existing(writer, name) is not None:
+                writer.mode(mode).options(**options)
+                for guard in self._guards.values():
+                    guard.checkReplacing(writer._jwrite)
+            plain_save(writer, name, format, mode, partitionBy, **options)
+
+        @functools.wraps(plain_stream)
+        def stream(writer: Any, tableName: str, *args: Any, **kwargs: Any) -> Any:
+            if (table := self._existing(writer, tableName)) is not None:
+                for guard in self._guards.values():
+                    guard.checkTable(table.tableType == "MANAGED")
+            return plain_stream(writer, tableName, *args, **kwargs)
+
+        DataFrameWriter.saveAsTable, DataStreamWriter.toTable = save, stream

@@ -1,0 +1,77 @@
+"""Saves and restores what SQL knows by a name, through `java_source/Definitions.java`. Only what has changed is written again."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from py4j.protocol import Py4JJavaError
+from pyspark.errors import PySparkException
+
+from jobserver.job_process.livy.saved import Item, Loss, Saving, reason
+
+
+@dataclass(frozen=True, slots=True)
+class Written:
+    """A Java object as bytes, or `why` there are none within `limit`. `reads`: URLs of the files that it reads."""
+
+    data: bytes
+    reads: list[str]
+    why: str = ""
+    limit: int = 0
+
+    def holds_for(self, limit: int) -> bool:
+        """Whether another try with this limit would give the same."""
+        return not self.why or limit <= self.limit
+
+
+def written_of(answer: str, limit: int) -> Written:
+    """Read an answer of `PlanWriter.write`."""
+    told = json.loads(answer)
+    return Written(base64.b64decode(told.get("data", "")), told["reads"], told.get("why", ""), limit)
+
+
+class Definitions:
+    """Those of a session or of a context. `is_ours` tells by kind and name which of them only show named DataFrames."""
+
+    def __init__(self, java: Any, is_ours: Callable[[str, str], bool]) -> None:
+        self._java = java
+        self._is_ours = is_ours
+        self._written: dict[int, Written] = {}
+
+    def listed(self) -> dict[tuple[str, str], int]:
+        """By kind and name, a number that changes with the definition."""
+        found = json.loads(self._java.list())
+        return {(kind, name): serial for kind, name, serial in found if not self._is_ours(kind, name)}
+
+    def save(self, saving: Saving) -> None:
+        """Add all of them."""
+        before, self._written = self._written, {}
+        for (kind, name), serial in self.listed().items():
+            written = before.get(serial)
+            if written is None or not written.holds_for(saving.limit):
+                written = written_of(self._java.write(kind, name, saving.limit), saving.limit)
+            self._written[serial] = written
+            saving.saved.reads += written.reads
+            if written.why:
+                saving.leave_out(kind, [name], written.why)
+            else:
+                saving.add(kind, [name], written.data)
+
+    def restore(self, items: Iterable[Item], parts: Mapping[str, bytes]) -> list[Loss]:
+        """Put them back. Returns those that cannot be."""
+        lost, back = [], {}
+        for item in items:
+            try:
+                self._java.restore(item.kind, base64.b64encode(parts[item.part]).decode())
+                back[item.kind, item.names[0]] = parts[item.part]
+            except (Py4JJavaError, PySparkException) as error:
+                lost.append(Loss(item.kind, item.names[0], reason(error)))
+        for key, serial in self.listed().items():
+            # views are written again: only that tells which files they read
+            if key in back and not key[0].endswith("view"):
+                self._written[serial] = Written(back[key], [])
+        return lost

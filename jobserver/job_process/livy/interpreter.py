@@ -1,0 +1,174 @@
+"""Runs Python code by Livy's rules: the answer is what it prints, and the `repr` of its last expression unless that is None.
+
+A line `%json x`, `%table x` or `%matplot plt` gives an answer of another media type. Only `sys.stdout` is part of an answer,
+because clients parse it; all other output goes to the log.
+"""
+
+from __future__ import annotations
+
+import ast
+import base64
+import datetime
+import decimal
+import io
+import linecache
+import re
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from jobserver.job_process.livy.pickling import namespace
+from jobserver.job_process.results import ResultTooLarge, to_json
+
+SHOWN_SOURCE = 100_000
+"""Most characters of a statement whose lines are kept for tracebacks."""
+_MAGIC = re.compile(r"(\s*)%(\w+)(.*)")
+_TYPES: dict[type | tuple[type, ...], str] = {
+    type(None): "NULL", bool: "BOOLEAN", int: "INT", float: "DOUBLE", decimal.Decimal: "DECIMAL",
+    datetime.datetime: "TIMESTAMP", datetime.date: "DATE", (list, tuple): "ARRAY", dict: "MAP", object: "STRING",
+}  # fmt: skip
+
+
+class UnknownMagic(Exception):
+    """A line begins with % and a word that means nothing here."""
+
+
+def too_large(limit: int) -> ResultTooLarge:
+    """The error for an answer over its limit."""
+    return ResultTooLarge(
+        f"The output of the statement has more than {limit} bytes (contexts.result_limit), and none of it is shown: ask for "
+        "less, or write a file, as with df.write.parquet(…)"
+    )
+
+
+class _Printed(io.BufferedIOBase):
+    """The bytes of `sys.stdout`. It is one stream for all statements, because loggers and threads keep it."""
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self.data: bytearray | None = None  # None between statements
+        self.over = False
+
+    def writable(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return 1
+
+    def close(self) -> None:
+        """Stays open for the next statement."""
+
+    def write(self, piece: Any) -> int:
+        data = self.data
+        if data is None:
+            to_log(bytes(piece))
+        elif len(data) + len(piece) > self._limit:
+            self.over = True
+            raise too_large(self._limit)
+        else:
+            data += piece
+        return len(piece)
+
+
+def to_log(data: bytes) -> None:
+    """Write into the log, whatever the user has made of `sys.stderr`."""
+    with open(2, "wb", closefd=False) as log:
+        log.write(data)
+
+
+class Interpreter:
+    """`limit`: most bytes of an answer."""
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._printed = _Printed(limit)
+        self._shown: dict[str, Any] | None = None
+        sys.stdout = self._stdout = io.TextIOWrapper(
+            self._printed, "utf-8", "backslashreplace", write_through=True
+        )  # type: ignore[type-var]  # the stubs want a `name` of the buffer, which is never needed
+        namespace().update(__builtins__=sys.modules["builtins"], __magic__=self._magic)
+
+    def run(self, tree: ast.Module, file: str) -> str:
+        """Run the code and return its answer as JSON. Raises what the code raises, and ResultTooLarge."""
+        printed = self._printed.data = bytearray()
+        self._printed.over, self._shown = False, None
+        try:
+            self._execute(tree, file)
+            if self._printed.over:  # the code has caught the error
+                raise too_large(self._limit)
+            if self._shown is None:
+                self._shown = {"text/plain": printed.decode(errors="replace").rstrip("\n")}
+                printed.clear()
+            answer = to_json(self._shown, sys.maxsize)
+        finally:
+            self._printed.data = self._shown = None
+            if not self._printed.over:
+                to_log(bytes(printed))  # an error or a picture has no place for it
+        if len(answer) > self._limit:
+            raise too_large(self._limit)
+        return answer
+
+    def _execute(self, tree: ast.Module, file: str) -> None:
+        body, last = tree.body, None
+        if body and isinstance(end := body[-1], ast.Expr):
+            body, last = body[:-1], compile(ast.Expression(end.value), file, "eval", dont_inherit=True)
+        exec(compile(ast.Module(body, []), file, "exec", dont_inherit=True), namespace())
+        if last is not None and (value := eval(last, namespace())) is not None:
+            self._stdout.write(repr(value))
+
+    def _magic(self, name: str, value: Any) -> None:
+        media_type, show = _MAGICS[name]
+        self._shown = {media_type: show(value)}
+
+
+def parsed(code: str, file: str) -> ast.Module:
+    """The code, with calls in place of its magics. Raises SyntaxError, UnknownMagic."""
+    if len(code) <= SHOWN_SOURCE:
+        linecache.cache[file] = (len(code), None, [f"{line}\n" for line in code.split("\n")], file)
+    while True:
+        try:
+            return ast.parse(code, file)
+        except SyntaxError as error:  # only the parser knows whether a line is inside a text or brackets
+            lines, at = code.split("\n"), (error.lineno or 1) - 1
+            magic = _MAGIC.fullmatch(lines[at]) if at < len(lines) else None
+            if magic is None:
+                raise
+        indent, name, value = magic[1], magic[2], magic[3].partition(" #")[0].strip()
+        if name not in _MAGICS or not value:
+            raise UnknownMagic(
+                f"{lines[at].strip()[:100]!r} is none of %json NAME, %table NAME and %matplot plt"
+            )
+        lines[at] = f"{indent}__magic__({name!r}, {value})"
+        code = "\n".join(lines)
+
+
+def _table(value: Any) -> dict[str, Any]:
+    rows = [_columns(row) for row in (value if isinstance(value, (list, tuple)) else [value])]
+    types: dict[str, str] = {}
+    for row in rows:
+        for name, field in row.items():
+            if types.get(name, "NULL") == "NULL":
+                types[name] = next(word for kind, word in _TYPES.items() if isinstance(field, kind))
+    headers = [{"name": name, "type": f"{word}_TYPE"} for name, word in types.items()]
+    return {"headers": headers, "data": [[row.get(name) for name in types] for row in rows]}
+
+
+def _columns(row: Any) -> dict[str, Any]:
+    row = row.asDict() if hasattr(row, "__fields__") else row
+    fields = (
+        row.items() if isinstance(row, dict) else enumerate(row if isinstance(row, (list, tuple)) else [row])
+    )
+    return {str(name): field for name, field in fields}
+
+
+def _picture(figure: Any) -> str:
+    file = io.BytesIO()
+    figure.savefig(file, format="png")
+    return base64.b64encode(file.getvalue()).decode()
+
+
+_MAGICS: dict[str, tuple[str, Callable[[Any], Any]]] = {
+    "json": ("application/json", lambda value: value),
+    "table": ("application/vnd.livy.table.v1+json", _table),
+    "matplot": ("image/png", _picture),
+}

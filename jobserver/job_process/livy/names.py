@@ -1,0 +1,212 @@
+"""Saves and restores the Python names of a session.
+
+Any statement may change any value, so after each one all are pickled and compared by their digests. Names that share an object
+go into one pickle, else two names of one list would become two lists. All others have their own: so only what has changed is
+stored, and a value that fails takes no other with it.
+"""
+
+from __future__ import annotations
+
+import ast
+import datetime
+import decimal
+import enum
+import hashlib
+import pickle
+import types
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from jobserver.job_process.livy.pickling import Pickler, Reducer, namespace
+from jobserver.job_process.livy.saved import NAME, Item, Loss, Saving, reason
+
+LARGE = 2**20
+"""Bytes from which the objects in a value are looked for again only if it has changed: that takes longer than to pickle it."""
+_UNCHANGING = (
+    *(str, bytes, tuple, frozenset, datetime.date, decimal.Decimal, enum.Enum),
+    *(types.CodeType, types.ModuleType, types.BuiltinFunctionType),
+)
+
+
+class _NoRoom(Exception):
+    """The pickle is over its limit."""
+
+
+class _Sink:
+    """Takes a pickle of at most `limit` bytes. Without `keep` only its size and digest stay."""
+
+    def __init__(self, limit: int, *, keep: bool) -> None:
+        self._limit = limit
+        self._keep = keep
+        self.size = 0
+        self.digest = hashlib.sha256()
+        self.pieces: list[bytes] = []
+
+    def write(self, data: Any) -> None:
+        piece = pickle.PickleBuffer(data).raw()
+        self.size += piece.nbytes
+        if self.size > self._limit:
+            raise _NoRoom
+        if self._keep:
+            self.pieces.append(bytes(piece))
+        else:
+            self.digest.update(piece)
+
+
+@dataclass(frozen=True, slots=True)
+class _Seen:
+    """A name's pickle. `objects`: those in it that others could share, by id; they are held, so that no id is used twice."""
+
+    value_id: int
+    digest: str
+    size: int
+    objects: dict[int, Any]
+
+
+class Names:
+    """The names that come into the namespace from now on. What is there already is there in each process."""
+
+    def __init__(self, of_spark: Reducer) -> None:
+        self._of_spark = of_spark
+        self._given = dict(namespace())
+        self._seen: dict[str, _Seen] = {}
+        self._too_large: dict[
+            str, tuple[tuple[Any, ...], int]
+        ] = {}  # the mark of the value, and its least size
+
+    def note_use(self, tree: ast.AST) -> None:
+        """Code may make the values that it names smaller: those that had no room get another try."""
+        for node in ast.walk(tree) if self._too_large else ():
+            if isinstance(node, ast.Name):
+                self._too_large.pop(node.id, None)
+
+    def save(self, saving: Saving) -> None:
+        """Add all names; if there is not room for all, the small ones."""
+        values = {
+            name: value
+            for name, value in list(namespace().items())
+            if not (name in self._given and self._given[name] is value) and name != "__warningregistry__"
+        }
+        # what had no room is not pickled after each statement, only when it is used or replaced, or there is room now
+        known = self._too_large.items()
+        self._too_large = {
+            name: was for name, was in known if name in values and was[0] == _mark(values[name])
+        }
+        before, self._seen = self._seen, {}
+        for name in sorted(values, key=lambda one: one in self._too_large):
+            if name in self._too_large and self._too_large[name][1] > saving.room - self._size(self._seen):
+                saving.leave_out(NAME, [name])
+            else:
+                self._look_at(name, values[name], before.get(name), saving)
+        for group in sorted(sharing({name: one.objects for name, one in self._seen.items()}), key=self._size):
+            self._add({name: values[name] for name in group}, saving)
+
+    def restore(self, items: list[Item], parts: Mapping[str, bytes]) -> list[Loss]:
+        """Put the names back. Returns those that cannot be. A value may need other names, so those that fail are tried again."""
+        while True:
+            failed = []
+            for item in items:
+                try:
+                    namespace().update(pickle.loads(parts[item.part]))
+                except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's classes may raise anything
+                    failed.append((item, reason(error)))
+            if len(failed) == len(items):
+                return [Loss(NAME, name, why) for item, why in failed for name in item.names]
+            items = [item for item, _ in failed]
+
+    def _size(self, names: Iterable[str]) -> int:
+        return sum(self._seen[name].size for name in names)
+
+    def _look_at(self, name: str, value: Any, before: _Seen | None, saving: Saving) -> None:
+        self._too_large.pop(name, None)
+        sink = _Sink(saving.room, keep=False)
+        try:
+            pickler = self._pickled({name: value}, sink, saving)
+        except _NoRoom:
+            self._leave_out(name, value, sink.size, saving)
+            return
+        if pickler is None:
+            return
+        digest = sink.digest.hexdigest()
+        if (
+            before is not None
+            and sink.size > LARGE
+            and (before.value_id, before.digest) == (id(value), digest)
+        ):
+            self._seen[name] = before
+            return
+        objects = {key: one for key, (_, one) in pickler.memo.copy().items() if _can_be_shared(one)}
+        if id(namespace()) in objects:
+            saving.leave_out(NAME, [name], "it holds globals()")
+            return
+        for given in self._given.values():
+            objects.pop(id(given), None)
+        self._seen[name] = _Seen(id(value), digest, sink.size, objects)
+
+    def _add(self, values: dict[str, Any], saving: Saving) -> None:
+        names = list(values)
+        first = self._seen[names[0]]
+        if len(names) == 1 and first.digest in saving.stored and first.size <= saving.room:
+            saving.keep(Item(NAME, names, first.digest), first.size)
+            return
+        for largest in sorted(names, key=lambda name: -self._seen[name].size):
+            sink = _Sink(saving.room, keep=True)
+            try:
+                if self._pickled(values, sink, saving) is not None:
+                    saving.add(NAME, list(values), b"".join(sink.pieces))
+            except _NoRoom:
+                self._leave_out(largest, values.pop(largest), self._seen[largest].size, saving)
+            else:
+                return
+
+    def _leave_out(self, name: str, value: Any, size: int, saving: Saving) -> None:
+        self._too_large[name] = (_mark(value), size)
+        saving.leave_out(NAME, [name])
+
+    def _pickled(self, values: dict[str, Any], sink: _Sink, saving: Saving) -> Pickler | None:
+        """The pickler that has written the values into the sink; None if they cannot be pickled. Raises _NoRoom."""
+        pickler = Pickler(sink, self._of_spark)
+        try:
+            pickler.dump(values)
+        except _NoRoom:
+            raise
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's classes may raise anything
+            saving.leave_out(NAME, list(values), reason(error))
+        else:
+            return pickler
+        return None
+
+
+def sharing(objects: Mapping[str, Mapping[int, Any]]) -> list[list[str]]:
+    """The names in groups, so that no two groups have an object in common. `objects`: of each name, by id."""
+    groups = {name: [name] for name in objects}
+    holders: dict[int, str] = {}
+    smallest_first = sorted(objects, key=lambda name: len(objects[name]))
+    for name in smallest_first:
+        for other in {holders[key] for key in holders.keys() & objects[name].keys()}:
+            if groups[other] is not groups[name]:
+                joined = sorted(groups[other] + groups[name])
+                groups.update(dict.fromkeys(joined, joined))
+        if name != smallest_first[-1]:
+            holders.update(dict.fromkeys(objects[name], name))
+    return [group for name, group in groups.items() if name == group[0]]
+
+
+def _can_be_shared(value: Any) -> bool:
+    kind = type(value)
+    if issubclass(kind, _UNCHANGING):
+        return False
+    if issubclass(kind, (type, types.FunctionType)):
+        return bool(value.__module__ == "__main__")
+    # all arrays of integers have the same object as their type, and so have all such columns
+    return not str(kind.__module__).startswith(("numpy.dtypes", "pyspark.sql.types", "pyspark.serializers"))
+
+
+def _mark(value: Any) -> tuple[Any, ...]:
+    """Tells at no cost whether a name has another value, or a collection was emptied."""
+    return (
+        id(value),
+        type(value),
+        len(value) if type(value) in (list, dict, set, str, bytes, bytearray) else 0,
+    )

@@ -1,0 +1,149 @@
+"""Pickles the values of a session so that its next process can go on with them.
+
+Beyond cloudpickle: functions get the session's names back as their globals, closures stay shared, and open files are refused.
+Stored pickles name the public functions of this module, so these keep their names and parameters.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import importlib.util
+import io
+import marshal
+import sys
+import types
+from collections.abc import Callable
+from typing import Any
+
+from pyspark.cloudpickle import CloudPickler
+
+from jobserver.job_process.livy.saved import Unsavable
+
+Reducer = Callable[[Any], Any]
+"""Returns for a value what its `__reduce__` would, or None to leave the value to others."""
+
+_OF_FUNCTIONS = (
+    *("__name__", "__qualname__", "__module__", "__doc__"),
+    *("__defaults__", "__kwdefaults__", "__annotations__", "__dict__"),
+)
+_CACHED = type(functools.cache(len))
+_MARKS = {
+    id(getattr(dataclasses, name)): name
+    for name in ("MISSING", "_HAS_DEFAULT_FACTORY", "_FIELD", "_FIELD_CLASSVAR", "_FIELD_INITVAR")
+}
+"""Objects that dataclasses compare by identity."""
+_OF_MODULES = {
+    "_Environ": ("os", "environ"),
+    "Random": ("random", "_inst"),
+    "RandomState": ("numpy.random.mtrand", "_rand"),
+    "RcParams": ("matplotlib", "rcParams"),
+}
+"""The state of modules, by its class. With a copy, `random.seed` would no longer reach a `shuffle` that was imported by name."""
+_STEADY = 2
+"""The last version of marshal that gives the same bytes for the same code each time."""
+
+
+def keep_stored_names(module_name: str, *functions: Callable[..., Any]) -> None:
+    """Makes pickles refer to the functions by the module path of version 0.1.0, which every version can load."""
+    stored = f"jobserver.driver.job_process.cells.{module_name.rpartition('.')[2]}"
+    sys.modules[stored] = sys.modules[module_name]
+    for one in functions:
+        one.__module__ = stored
+
+
+def namespace() -> dict[str, Any]:
+    """The names of the session."""
+    return vars(sys.modules["__main__"])
+
+
+class Pickler(CloudPickler):  # type: ignore[misc]
+    """`of_spark` reduces Spark's objects."""
+
+    def __init__(self, file: Any, of_spark: Reducer) -> None:
+        super().__init__(file, protocol=5)
+        self._of_spark = of_spark
+
+    def reducer_override(self, value: Any) -> Any:
+        """See `pickle.Pickler`. Raises Unsavable."""
+        return _reduced(value) or self._of_spark(value) or super().reducer_override(value)
+
+
+def _reduced(value: Any) -> Any:
+    kind = type(value)
+    if kind is types.FunctionType and value.__globals__ is namespace():
+        state = {name: getattr(value, name) for name in _OF_FUNCTIONS}
+        return function, (value.__code__, value.__closure__), state, None, None, set_attributes
+    if kind is types.CellType:
+        return _of_cell(value)
+    if kind is types.CodeType:
+        return code, (importlib.util.MAGIC_NUMBER, marshal.dumps(value, _STEADY))
+    if kind is _CACHED and value.__module__ == "__main__":
+        return cached, (value.__wrapped__, value.cache_parameters())
+    if id(value) in _MARKS:
+        return getattr, (dataclasses, _MARKS[id(value)])
+    return _of_file(value) if issubclass(kind, io.IOBase) else _of_module(value)
+
+
+def _of_module(value: Any) -> Any:
+    place = _OF_MODULES.get(type(value).__name__)
+    if place is not None and getattr(sys.modules.get(place[0]), place[1], None) is value:
+        return getattr, (sys.modules[place[0]], place[1])
+    return None
+
+
+def _of_cell(value: types.CellType) -> Any:
+    try:
+        return cell, (), {"cell_contents": value.cell_contents}, None, None, set_attributes
+    except ValueError:  # it is empty
+        return cell, ()
+
+
+def _of_file(file: Any) -> Any:
+    for name in ("stdin", "stdout", "stderr"):
+        if file is getattr(sys, name):
+            return getattr, (sys, name)
+    if file.closed:
+        return closed_file, (getattr(file, "name", None),)
+    if not isinstance(file, (io.StringIO, io.BytesIO)):
+        raise Unsavable("it holds an open file")
+    return None
+
+
+def function(body: types.CodeType, closure: tuple[types.CellType, ...] | None) -> Any:
+    """A function of the session."""
+    return types.FunctionType(body, namespace(), closure=closure)
+
+
+def cell() -> types.CellType:
+    """An empty variable of a closure."""
+    return types.CellType()
+
+
+def code(python: bytes, data: bytes) -> Any:
+    """Compiled code. Raises Unsavable if it is for another Python, which it could crash."""
+    if python != importlib.util.MAGIC_NUMBER:
+        raise Unsavable("it was compiled by another version of Python")
+    return marshal.loads(data)
+
+
+def cached(plain: Callable[..., Any], parameters: dict[str, Any]) -> Any:
+    """A function with an empty `lru_cache`."""
+    return functools.lru_cache(**parameters)(plain)
+
+
+def closed_file(name: Any) -> io.StringIO:
+    """What `with open(…) as file` leaves behind."""
+    file = io.StringIO()
+    file.name = name
+    file.close()
+    return file
+
+
+def set_attributes(target: Any, values: dict[str, Any]) -> None:
+    """Fill an object after it was made, so that it may refer to itself."""
+    for name, value in values.items():
+        setattr(target, name, value)
+
+
+keep_stored_names(__name__, namespace, function, cell, code, cached, closed_file, set_attributes)

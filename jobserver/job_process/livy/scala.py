@@ -1,0 +1,95 @@
+"""Runs the Scala statements of a Livy session in the driver's JVM (`jars/scala/runtime/ScalaSession.scala`).
+
+They use the same Spark session as its Python and SQL statements. Their variables live in the JVM and are not saved.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+from typing import Any
+
+from jobserver.job_process.driver_client import Driver
+from jobserver.job_process.livy.interpreter import to_log
+from jobserver.job_process.livy.saved import SCALA, Saving
+from jobserver.job_process.results import UnusableResult
+from jobserver.job_process.spark_objects import SparkObjects
+from jobserver.model import ErrorInfo
+
+POLL_MILLIS = 50
+"""How long one call waits for a statement. A cancellation is noticed between two calls."""
+_COMPILER_ERROR = re.compile(r"\s*(<console>:\d+: |On line \d+: )?error: ")
+
+
+class ScalaFailed(Exception):
+    """A statement did not compile, or has thrown an exception. Like Livy, `error` has the interpreter's output."""
+
+    def __init__(self, output: str) -> None:
+        super().__init__(output)
+        lines = output.strip("\n").splitlines(keepends=True) or ["The statement failed"]
+        # Scala 2.13 prints a marker for the position above a compiler's message
+        summary = next((line for line in lines if _COMPILER_ERROR.match(line)), lines[0])
+        lines.remove(summary)
+        self.error = ErrorInfo(summary.strip(), "Error", "".join(lines))
+
+
+class ScalaStatements:
+    """The interpreter is started by the first statement. `limit`: most bytes of a statement's output."""
+
+    def __init__(self, spark: SparkObjects, driver: Driver, limit: int) -> None:
+        self._spark = spark
+        self._driver = driver
+        self._limit = limit
+        self._interpreter: Any = None
+
+    def enter(self) -> None:
+        """Lets the SQL statement that follows use functions and views that Scala has defined."""
+        if self._interpreter is not None:
+            self._driver.ask("scala")
+            self._interpreter.enter()
+
+    def run(self, code: str) -> str:
+        """Runs a statement and returns its output as JSON. Raises ScalaFailed, and KeyboardInterrupt if it was cancelled."""
+        key = self._driver.ask("scala")["key"]
+        if self._interpreter is None:
+            session = self._spark.session._jsparkSession
+            self._interpreter = self._spark.place.shared(key).interpreter(session, self._limit)
+        outcome = json.loads(self._outcome(code))
+        if outcome["error"] is not None:
+            to_log(outcome["output"].encode())
+            raise ScalaFailed(outcome["error"])
+        if outcome["truncated"]:
+            raise UnusableResult(
+                f"the statement printed more than {self._limit} bytes: print less, or write a file"
+            )
+        return json.dumps({"text/plain": outcome["output"]})
+
+    def save(self, saving: Saving) -> None:
+        """Notes that the variables would be lost with the driver."""
+        if self._interpreter is not None:
+            saving.leave_out(SCALA, ["Scala variables"], "only named objects, views and settings are saved")
+
+    def _outcome(self, code: str) -> str:
+        """Waits for the end of the statement, also after a cancellation. A signal must not cut a call to the JVM short."""
+        cancelled = False
+
+        def note(number: int, frame: Any) -> None:
+            nonlocal cancelled
+            try:
+                previous(number, frame)
+            except KeyboardInterrupt:
+                cancelled = True
+
+        previous: Any = signal.getsignal(signal.SIGINT)
+        signal.signal(signal.SIGINT, note)
+        try:
+            self._interpreter.start(code)
+            while (outcome := self._interpreter.waitFor(POLL_MILLIS)) is None:
+                if cancelled:
+                    self._interpreter.cancel()
+        finally:
+            signal.signal(signal.SIGINT, previous)
+        if cancelled:
+            raise KeyboardInterrupt
+        return str(outcome)

@@ -1,0 +1,139 @@
+"""Pickles Spark's objects for the session's next process, which may have another driver. Reads no data and runs no Spark job.
+
+Stored pickles name the public functions of this module, so these keep their names and parameters.
+"""
+
+from __future__ import annotations
+
+import base64
+from typing import Any, ClassVar
+from weakref import WeakKeyDictionary
+
+from py4j.java_gateway import JavaClass, JavaMember, JavaObject, JavaPackage, JVMView
+from pyspark import RDD, Accumulator, Broadcast, SparkContext
+from pyspark.sql import Column, DataFrame, SparkSession, SQLContext, WindowSpec
+
+from jobserver.job_process.livy.definitions import Written, written_of
+from jobserver.job_process.livy.pickling import keep_stored_names
+from jobserver.job_process.livy.saved import DEFAULT_LIMIT, Unsavable
+
+_UNCHANGING = (
+    *("Dataset", "Column", "WindowSpec", "RelationalGroupedDataset"),
+    *("JavaRDD", "JavaPairRDD", "UserDefinedPythonFunction"),
+)
+"""Java classes whose objects are written only once. So are those of spark.ml, which get their parameters from Python."""
+
+
+class SparkValues:
+    """One in a process. `given`: `spark`, `sc` and `sqlContext`. `writer`, `reader`: the JVM's PlanWriter and PlanReader."""
+
+    here: ClassVar[SparkValues]
+
+    def __init__(self, given: dict[str, Any], writer: Any, reader: Any) -> None:
+        SparkValues.here = self
+        self.given = given
+        self._writer = writer
+        self.reader = reader
+        self.limit = DEFAULT_LIMIT
+        self.written: WeakKeyDictionary[Any, Written] = WeakKeyDictionary()
+
+    @property
+    def reads(self) -> list[str]:
+        """URLs of the files that the DataFrames of this process read."""
+        return [url for written in list(self.written.values()) for url in written.reads]
+
+    def reduced(self, value: Any) -> Any:
+        """See `pickling.Reducer`. Raises Unsavable."""
+        kind = type(value)
+        if not str(kind.__module__).startswith(("pyspark.", "py4j.")):
+            return None
+        if issubclass(kind, (JavaObject, JavaClass, JavaMember, JavaPackage, JVMView)):
+            written = self._written(value)
+            return java_object, (written.data, written.reads)
+        for name, known in (("spark", SparkSession), ("sc", SparkContext), ("sqlContext", SQLContext)):
+            if issubclass(kind, known):
+                self._refuse_other_session(value)
+                return given, (name,)
+        return _reduced(value)
+
+    def _refuse_other_session(self, value: Any) -> None:
+        ours = self.given["spark"]
+        if (
+            isinstance(value, SparkSession)
+            and value is not ours
+            and not ours._jsparkSession.equals(value._jsparkSession)
+        ):
+            raise Unsavable("it belongs to another SparkSession than `spark`")
+
+    def _written(self, java: Any) -> Written:
+        if type(java) is not JavaObject:
+            raise Unsavable("it holds an object of the JVM")
+        written = self.written.get(java)
+        if written is None or not written.holds_for(self.limit):
+            name = java.getClass().getName()
+            if name.rpartition(".")[2] in _UNCHANGING or name.startswith("org.apache.spark.ml."):
+                written = written_of(self._writer.write(java, self.limit), self.limit)
+            else:
+                written = Written(b"", [], f"it holds a {name}", self.limit)
+            self.written[java] = written
+        if written.why:
+            raise Unsavable(written.why)
+        return written
+
+
+def _reduced(value: Any) -> Any:
+    if isinstance(value, DataFrame):
+        return frame, (value._jdf, value.sparkSession, value.storageLevel if value.is_cached else None)
+    if isinstance(value, Column):
+        return Column, (value._jc,)
+    if isinstance(value, WindowSpec):
+        return WindowSpec, (value._jspec,)
+    if isinstance(value, RDD):
+        # with its Java object, like a UDF: that has the values which the function's names had at its first use
+        return rdd, (type(value), vars(value), value.getStorageLevel() if value.is_cached else None)
+    if isinstance(value, Broadcast):
+        return broadcast, (value.value,)
+    return (
+        (accumulator, (value.aid, value.value, value.accum_param)) if isinstance(value, Accumulator) else None
+    )
+
+
+def given(name: str) -> Any:
+    """This process's `spark`, `sc` or `sqlContext`."""
+    return SparkValues.here.given[name]
+
+
+def java_object(data: bytes, reads: list[str]) -> Any:
+    """The object that `PlanWriter` has written."""
+    java = SparkValues.here.reader.read(base64.b64encode(data).decode())
+    SparkValues.here.written[java] = Written(data, reads)
+    return java
+
+
+def frame(java: Any, session: Any, level: Any) -> Any:
+    """A DataFrame. If it was cached, it will be at its next use."""
+    made = DataFrame(java, session)
+    return made if level is None else made.persist(level)
+
+
+def rdd(kind: type, attributes: dict[str, Any], level: Any) -> Any:
+    """An RDD, likewise."""
+    made: Any = object.__new__(kind)
+    vars(made).update(attributes)
+    if made._id is not None:
+        made._id = made._jrdd.id()
+    return made if level is None else made.persist(level)
+
+
+def broadcast(value: Any) -> Any:
+    """A new broadcast of the value."""
+    return given("sc").broadcast(value)
+
+
+def accumulator(number: int, value: Any, adding: Any) -> Any:
+    """An accumulator with its old number, by which the functions in saved plans know it."""
+    SparkContext._next_accum_id = max(SparkContext._next_accum_id, number + 1)
+    return Accumulator(number, value, adding)
+
+
+keep_stored_names(__name__, given, java_object, frame, rdd, broadcast, accumulator)

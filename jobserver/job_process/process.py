@@ -1,0 +1,330 @@
+"""A job process: runs one Python job after the other, all of the same version of the code.
+
+What a job changes in its process for good, such as its folder, its environment or a thread that goes on, ends with the process:
+then the driver is told not to use it again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import io
+import logging
+import os
+import resource
+import signal
+import socket
+import sys
+import threading
+import types
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, TextIO
+
+from py4j.protocol import Py4JError
+from pyhocon import ConfigFactory
+
+from jobserver.job_process import catalog_errors, restart
+from jobserver.job_process.added_files import AddedFileChecks
+from jobserver.job_process.application import Kind
+from jobserver.job_process.channel import Channel, Ended, Message
+from jobserver.job_process.driver_client import Driver
+from jobserver.job_process.environment import environment
+from jobserver.job_process.frames import Columns, Produced, is_frame, is_pandas, pandas_rows, rows_of
+from jobserver.job_process.legacy_context import given_context
+from jobserver.job_process.loading import LoadRefused, constructed, error_info, load, main_class
+from jobserver.job_process.module_isolation import has_late_numpy, put_first
+from jobserver.job_process.output import job_log_handler
+from jobserver.job_process.results import UnusableResult, to_json
+from jobserver.job_process.script import Script, ScriptFailed, arguments, end_as_program
+from jobserver.job_process.spark_objects import SparkObjects
+from jobserver.job_process.values import Exchange
+from jobserver.model import ErrorInfo, ResultFormat
+from sparkjobserver.configuration import configuration
+
+_C = ctypes.CDLL(None)
+_LINE_BUFFERED = 1
+_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD, signal.SIGALRM)
+_handler_of = sys.modules["_signal"].getsignal
+"""`signal.getsignal` raises and catches an error for each handler that is a function."""
+_LIMITS = [getattr(resource, f"RLIMIT_{name}") for name in ("AS", "DATA", "CPU", "FSIZE", "NOFILE", "NPROC")]
+_SET_BY_IMPORTS = (b"KMP_DUPLICATE_LIB_OK", b"KMP_INIT_AT_FORK")
+"""Harmless variables that scikit-learn sets. If they ended the process, each job would import it anew, for seconds."""
+
+
+class Killed(BaseException):
+    """Raised in a job that is to end. No Exception, so that the job's `except Exception` does not catch it."""
+
+
+class JobProcess:
+    """`control`: the connection by which jobs come. `door`: see `asking.Driver`. `first`: the driver's first message."""
+
+    def __init__(self, control: socket.socket, door: socket.socket, first: Message | None = None) -> None:
+        self._pid = os.getpid()
+        self._control = Channel(control, bytes.fromhex(first.get("unread", "")) if first else b"")
+        self._door = door
+        self._anew = first is not None
+        self._first = first or self._control.receive()[0]
+        _write_line_by_line()
+        _renew_streams()
+        self._driver = Driver(door)
+        self._spark = SparkObjects(self._first, self._driver)
+        AddedFileChecks(self._spark, self._driver).install()
+        catalog_errors.install()
+        self._exchange = Exchange(self._spark, Path(self._first["values"]), self._code_folder)
+        self._code = ""
+        self._context_config: Any = ConfigFactory.from_dict({})
+        self._threads = set(threading.enumerate())
+        self._condition: dict[str, Any] = {}
+        if first is None:
+            self._control.send({"t": "ready"})
+
+    def serve(self, order: Message | None = None) -> None:
+        """Run jobs until the driver closes the connection. `order`: the first of them.
+
+        Then the process ends as a program does: threads that a job has left may finish their work.
+        """
+        with contextlib.suppress(
+            Ended, OSError, Py4JError
+        ):  # the last two: the job has broken its connection to Spark
+            while self._run(order or self._control.receive()[0]):
+                order = None
+                self._spark.leave()
+                self._exchange.drop_old()
+                _renew_streams()
+                self._control.send({"t": "ready"})
+            self._control.receive()
+        end_as_program()
+
+    def _run(self, order: Message) -> bool:
+        """Run a job. Returns whether another may run in this process."""
+        if "paths" in order and not self._anew and has_late_numpy(order["paths"]):
+            restart.begin(self._control, self._door, self._first, order)
+        if order.get("t") == "session":
+            from jobserver.job_process.livy import session
+
+            session.serve(self._control, self._spark, self._driver, order)
+            return False
+        streams = sys.stdout, sys.stderr
+        self._prepare(order)
+        self._spark.begin(order["group"], f"job {order['job_id']}", order["pool"])
+        try:
+            last, data = self._last_message(order)
+        finally:
+            if os.getpid() != self._pid:  # a child of the job has come here, too: only the parent answers
+                os._exit(0)
+        for stream in (*streams, sys.stdout, sys.stderr):
+            with contextlib.suppress(Exception):  # the job may have closed it, or put anything in its place
+                stream.flush()
+        _C.fflush(None)
+        # what has filled the memory may be kept by a module
+        again = last.get("class") != MemoryError.__name__ and self._is_unchanged()
+        self._control.send({**last, "again": again}, data)
+        return again
+
+    def _prepare(self, order: Message) -> None:
+        """Use the job's code and the context's settings. The process gets both with its first job."""
+        if self._code != order["code"]:
+            if not put_first(Path(order["folder"]), anew=self._anew):
+                restart.begin(self._control, self._door, self._first, order)
+            self._code = order["code"]
+            self._exchange.code = {order["code"]: order["source"]}
+            self._spark.use_code(order["code"], order["includes"], own_workers=order["compiled"])
+        if "context" in order:
+            self._context_config = ConfigFactory.from_dict(order["context"])
+            sys.path.extend(
+                order["paths"]
+            )  # last: old clients name the old server's API there, which must not hide ours
+            if order["session"]:
+                self._spark.join_session(order["session"])
+        self._condition = self._condition or _condition()
+
+    def _last_message(self, order: Message) -> tuple[Message, bytes]:
+        """Run the job and return what to tell of its end."""
+        try:
+            job = self._job(order)
+            if problems := job.validate():
+                return {"t": "invalid", "problems": problems}, b""
+            self._control.send({"t": "accepted"})
+            return self._sent(job.run())
+        except LoadRefused as refused:
+            return {"t": "refused", "kind": refused.kind.value, **_plain(refused.error)}, b""
+        except BaseException as error:  # noqa: BLE001
+            # a job may raise anything, even SystemExit and KeyboardInterrupt; all of it becomes the outcome
+            return {"t": "failed", **_plain(_error_of(error))}, b""
+
+    def _job(self, order: Message) -> Script | CodeJob:
+        wanted = main_class(order["main_class"])
+        self._spark.application.begin(Kind.SCRIPT if wanted.is_script else Kind.JOB)
+        if wanted.is_script:
+            return Script(wanted, arguments(order["config"]))
+        config = configuration(order["config"])
+        target = load(wanted, order["binary"])
+        env = environment(self._driver, self._exchange, order, self._context_config)
+        form, limit = ResultFormat(order["result_format"]), order["result_limit"]
+        return CodeJob(target, wanted.is_function, self._spark.session, env, config, (form, limit))
+
+    def _sent(self, produced: Produced) -> tuple[Message, bytes]:
+        """Send a result that comes in pieces; return its last message."""
+        if isinstance(produced, str):
+            return {"t": "result"}, _encoded(produced)
+        if isinstance(produced, Columns):
+            form, pieces = produced.format, produced.pieces
+        else:
+            form, pieces = ResultFormat.JSON, map(_encoded, produced)
+        self._control.send({"t": "pieces", "format": form.value})
+        for piece in pieces:
+            self._control.send({"t": "piece"}, piece)
+        return {"t": "end", "shown": produced.shown() if isinstance(produced, Columns) else ""}, b""
+
+    def _code_folder(self, source: list[str]) -> Path:
+        return Path(self._driver.ask("code", source=source)["folder"])
+
+    def _is_unchanged(self) -> bool:
+        """Whether the process is as before its first job: only then may another job run in it."""
+        if not self._threads.issuperset(threading.enumerate()):
+            return False
+        try:
+            os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            return False  # a child is left
+        except ChildProcessError:
+            pass
+        try:
+            return _condition() == self._condition
+        except OSError:  # its folder or its output is gone
+            return False
+
+
+class CodeJob:
+    """A class with `run_job`, or a function. `results`: the format for DataFrames, and the most bytes in JSON."""
+
+    def __init__(
+        self, target: Callable[..., Any], is_function: bool, session: Any, env: Any, config: Any,
+        results: tuple[ResultFormat, int],
+    ) -> None:  # fmt: skip
+        self._session = session
+        self._env = env
+        self._data = config
+        self._results = results
+        self._is_function = is_function
+        self._target: Any = target if is_function else constructed(target)
+
+    def validate(self) -> list[str]:
+        """Problems with the job's input. What a class's `validate` returns is passed to its `run_job` as `data`."""
+        if self._is_function:
+            return []
+        self._session = given_context(self._target, self._session, self._env.context_config)
+        if not hasattr(self._target, "validate"):
+            return []
+        data = self._target.validate(self._session, self._env, self._data)
+        problems = problems_in(data)
+        self._data = data
+        return problems
+
+    def run(self) -> Produced:
+        """Run the job and return its result. If that is a DataFrame, it stands for all its rows."""
+        call = self._target if self._is_function else self._target.run_job
+        value = call(self._session, self._env, self._data)
+        form, limit = self._results
+        if is_frame(value):
+            return rows_of(value, form, limit)
+        return pandas_rows(value, limit) if is_pandas(value) else to_json(value, limit)
+
+
+def problems_in(data: Any) -> list[str]:
+    """The texts of the problems that `validate` returned. Compares the class's name, as uploads may bring their own API."""
+    items = data if isinstance(data, (list, tuple)) else [data]
+    if not items or type(items[0]).__name__ != "ValidationProblem":
+        return []
+    return [str(getattr(item, "problem", item)) for item in items]
+
+
+def _error_of(error: BaseException) -> ErrorInfo:
+    info = error_info(error)
+    if isinstance(error, (SystemExit, KeyboardInterrupt)):
+        message = f"the job raised {info.error_class} ({info.message}): it ended itself instead of returning a result"
+        return ErrorInfo(message, info.error_class, info.stack)
+    if isinstance(error, Killed):
+        return ErrorInfo("SIGTERM has ended the job", "JobProcessEnded")
+    if isinstance(error, (UnusableResult, ScriptFailed)):
+        return ErrorInfo(str(error), type(error).__name__)
+    return info
+
+
+def _plain(error: ErrorInfo) -> Message:
+    return {"message": error.message, "class": error.error_class, "stack": error.stack}
+
+
+def _encoded(text: str) -> bytes:
+    """JSON text as UTF-8. Half a surrogate pair can only occur inside a JSON string, and is written there as its escape."""
+    return text.encode("utf-8", "backslashreplace")
+
+
+def _condition() -> dict[str, Any]:
+    """What of a process concerns all its later jobs."""
+    umask = os.umask(0o022)
+    os.umask(umask)
+    root = logging.getLogger()
+    variables = vars(os.environ)["_data"].copy()  # as bytes: to decode them takes longer than a small job
+    for name in _SET_BY_IMPORTS:
+        variables.pop(name, None)
+    return {
+        "folder": os.getcwd(),  # noqa: PTH109 - a client waits for this: text is quicker
+        "environment": variables,
+        "path": list(sys.path),
+        "umask": umask,
+        "limits": [resource.getrlimit(kind) for kind in _LIMITS],
+        "timeout of sockets": socket.getdefaulttimeout(),
+        "recursion": sys.getrecursionlimit(),
+        "logging": (root.manager.disable, root.level, list(root.handlers)),
+        "output": [os.fstat(number).st_ino for number in (1, 2)],
+        "main module": sys.modules.get("__main__"),
+        "alarm": signal.getitimer(signal.ITIMER_REAL),
+        "signals": [_handler_of(number) for number in _SIGNALS],
+    }
+
+
+def _end_job(*_: object) -> None:
+    raise Killed
+
+
+def _end_as_others() -> None:
+    """In a child of the job, such as one of a Pool: SIGTERM ends it as any process, also if it came right after the fork."""
+    if signal.getsignal(signal.SIGTERM) is _end_job:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
+
+
+def _renew_streams() -> None:
+    """For each job, as the one before may have closed them."""
+    sys.stdout, sys.stderr = _stream(1), _stream(2)
+
+
+def _stream(number: int) -> TextIO:
+    """Characters that UTF-8 does not have are escaped."""
+    raw = io.BufferedWriter(io.FileIO(number, "w", closefd=False))
+    return io.TextIOWrapper(raw, "utf-8", errors="backslashreplace", line_buffering=True)
+
+
+def _write_line_by_line() -> None:
+    """So that the output of C code and of Python come in the order in which they were written."""
+    _C.setvbuf(ctypes.c_void_p.in_dll(_C, "stdout"), None, _LINE_BUFFERED, 0)
+
+
+def run(
+    control: socket.socket, door: socket.socket, first: Message | None = None, order: Message | None = None
+) -> None:
+    """Be a job process until the driver ends the connection."""
+    sys.modules["__main__"] = types.ModuleType("__main__")  # else spawned children would import ours
+    root = logging.getLogger()
+    root.handlers[:] = [job_log_handler()]
+    root.setLevel(logging.INFO)
+
+    signal.signal(signal.SIGTERM, _end_job)
+    os.register_at_fork(
+        before=partial(signal.pthread_sigmask, signal.SIG_BLOCK, {signal.SIGTERM}),
+        after_in_parent=partial(signal.pthread_sigmask, signal.SIG_UNBLOCK, {signal.SIGTERM}),
+        after_in_child=_end_as_others,
+    )
+    JobProcess(control, door, first).serve(order)

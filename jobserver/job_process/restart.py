@@ -1,0 +1,38 @@
+"""Begins a job process anew, for code that brings packages of its own which the template has loaded already, such as numpy."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import sys
+
+from jobserver.job_process.channel import Channel, Message
+
+
+def begin(control: Channel, door: socket.socket, first: Message, order: Message) -> None:
+    """Replace this process by a new Python that gets the connections, and goes on with the order. Returns never."""
+    told = os.memfd_create("order")
+    os.write(told, json.dumps([{**first, "unread": control.unread.hex()}, order]).encode())
+    os.lseek(told, 0, os.SEEK_SET)
+    descriptors = [control.socket.fileno(), door.fileno(), told]
+    for descriptor in descriptors:
+        os.set_inheritable(descriptor, True)
+    os.execv(sys.executable, [sys.executable, "-P", "-m", __name__, *map(str, descriptors)])
+
+
+def main() -> None:
+    """Put the job's code first on the path, and only then import PySpark and all that it imports."""
+    control, door, told = (int(argument) for argument in sys.argv[1:])
+    with os.fdopen(told, "rb") as file:
+        first, order = json.load(file)
+    if "folder" in order:  # a Livy session has no code
+        sys.path.insert(0, order["folder"])
+    sys.path.extend(order.get("paths", ()))
+    from jobserver.job_process.process import run
+
+    run(socket.socket(fileno=control), socket.socket(fileno=door), first, order)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,212 @@
+"""Hands objects from a job to the driver, and back to the jobs of other processes.
+
+DataFrames and RDDs stay in the JVM and change hands there. All else is pickled into a file, which each process reads once. The
+pickle refers to classes by the names that their author gave them, so a later version of the code reads it, too. Where the reader
+has no such class, it is taken from the code of the writer.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import importlib.util
+import io
+import json
+import mmap
+import os
+import pickle
+import re
+import struct
+import sys
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from types import ModuleType
+from typing import IO, Any
+
+import cloudpickle
+from pyspark import RDD, Broadcast
+from pyspark.sql import DataFrame
+
+from jobserver.job_process.channel import Message
+from jobserver.job_process.spark_objects import SparkObjects
+
+_LENGTH = struct.Struct(">I")
+_ROOT = re.compile(r"(c[0-9a-f]{12})\.(.+)")
+_ROOTS = re.compile(rb"c[0-9a-f]{12}(?![0-9a-f])")
+_PARTS = ""
+"""The key of the header under which the lengths of the pickle and of its buffers stand, if it has any."""
+LARGE = 1024 * 1024
+"""Bytes from which on the memory of an array is a buffer of its own, which all readers on a machine share."""
+_ALIGNED = 64
+
+Source = list[str]
+"""An upload: its digest, its type, and for a single .py file the name of its module."""
+Find = Callable[[str, Source], Path]
+"""Returns the folder with the code of an upload. Raises an error if it is no longer stored."""
+
+
+def write(value: Any, code: Mapping[str, Source], path: Path) -> None:
+    """Write a value to a new file: the length of a header, the header in JSON, the pickle, large arrays as they are in memory.
+
+    `code`: by the names of their folders, the uploads of this process. The first is the job's own.
+    """
+    large: list[Any] = []
+
+    def is_small(buffer: pickle.PickleBuffer) -> bool:
+        raw = buffer.raw()
+        if raw.nbytes >= LARGE:
+            large.append(raw)
+        return raw.nbytes < LARGE
+
+    data: bytes = cloudpickle.dumps(value, protocol=5, buffer_callback=is_small)
+    found = {root.decode() for root in _ROOTS.findall(data)}
+    header: dict[str, Any] = {
+        root: source for at, (root, source) in enumerate(code.items()) if at == 0 or root in found
+    }
+    if large:
+        header[_PARTS] = [len(data), *(raw.nbytes for raw in large)]
+    text = json.dumps(header, separators=(",", ":")).encode()
+    with path.open("xb") as file:
+        file.write(_LENGTH.pack(len(text)) + text + data)
+        for raw in large:
+            file.seek(-file.tell() % _ALIGNED, os.SEEK_CUR)
+            file.write(raw)
+
+
+def read(path: Path, find: Find) -> Any:
+    """The value in a file. Readers share the memory of large arrays until they change them."""
+    with path.open("rb") as file:
+        header = json.loads(file.read(*_LENGTH.unpack(file.read(_LENGTH.size))))
+        parts = header.pop(_PARTS, None)
+        if parts is None:
+            return _Unpickler(file, header, find).load()
+        at = file.tell()
+        memory = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY))
+    buffers = []
+    for length in parts:
+        buffers.append(memory[at : at + length])
+        at += length
+        at += -at % _ALIGNED
+    return _Unpickler(io.BytesIO(buffers[0]), header, find, buffers[1:]).load()
+
+
+class _Unpickler(pickle.Unpickler):
+    """Finds classes by their own names first, then in the code of the writer, and there by names of earlier releases, too."""
+
+    def __init__(
+        self, data: IO[bytes], code: Mapping[str, Source], find: Find, buffers: Sequence[Any] = ()
+    ) -> None:
+        super().__init__(data, buffers=buffers)
+        self._code = code
+        self._find = find
+
+    def find_class(self, module_name: str, global_name: str) -> Any:
+        found = _ROOT.fullmatch(module_name)
+        name = found[2] if found else module_name
+        try:
+            return super().find_class(name, global_name)
+        except (ImportError, AttributeError):
+            for root in [found[1]] if found else self._code:
+                module = self._of_writer(root, name)
+                if module is not None:
+                    return super().find_class(module.__name__, global_name)
+            raise
+
+    def _of_writer(self, root: str, name: str) -> ModuleType | None:
+        known = sys.modules.get(f"{root}.{name}")
+        # `sparkjobserver/old_names.py` may have put the reader's module there
+        if known is not None and known.__name__ != name:
+            return known
+        if root not in self._code:
+            return None
+        folder = self._find(root, self._code[root])
+        if str(folder) not in sys.path:
+            # last: for what the reader does not have, such as modules that the writer's import
+            sys.path.append(str(folder))
+            importlib.invalidate_caches()
+        if name not in sys.modules:
+            with contextlib.suppress(ImportError):  # a package of the reader hides it
+                return importlib.import_module(name)
+        return _imported(root, folder, name)
+
+
+def _imported(root: str, folder: Path, name: str) -> ModuleType | None:
+    """Import a module of other code under a name of its own, as the reader may have another one of that name."""
+    place = folder.joinpath(*name.split("."))
+    file = next((path for path in (place.with_suffix(".py"), place / "__init__.py") if path.is_file()), None)
+    if file is None:
+        return None
+    own = f"{root}.{name}"
+    spec = importlib.util.spec_from_file_location(own, file)
+    if spec is None or spec.loader is None:
+        return None
+    module = sys.modules[own] = importlib.util.module_from_spec(spec)
+    try:
+        spec.loader.exec_module(module)
+    except BaseException:
+        del sys.modules[own]
+        raise
+    return module
+
+
+class Exchange:
+    """Gives values to the driver and takes them from it. `folder`: for the files; `find`: asks the driver for code."""
+
+    def __init__(self, spark: SparkObjects, folder: Path, find: Callable[[Source], Path]) -> None:
+        self._spark = spark
+        self._folder = folder
+        self._ask_for = find
+        self.code: dict[str, Source] = {}
+        """The uploads that this process uses, by the names of their folders; the job's own first."""
+        self._read: dict[str, tuple[str, Any]] = {}
+
+    def give(self, value: Any) -> Message:
+        """Hand a value to the driver; returns what to tell it."""
+        key = uuid.uuid4().hex
+        if isinstance(value, DataFrame):
+            self._spark.place.give(key, value._jdf)
+            return {"kind": "dataframe", "key": key}
+        if isinstance(value, RDD):
+            self._spark.place.give(key, value._reserialize()._jrdd)
+            return {"kind": "rdd", "key": key}
+        shared = isinstance(value, Broadcast)
+        write(value.value if shared else value, self.code, self._folder / key)
+        return {"kind": "broadcast" if shared else "value", "key": key}
+
+    def take(self, told: Message | None, made: Any = None) -> Any:
+        """The value that the driver hands over. `made`: the value that this job has just built, if it built it."""
+        if told is None:
+            return None
+        kind, key = told["kind"], told["key"]
+        if kind == "dataframe":
+            session = self._spark.session
+            return DataFrame(self._spark.place.frame(key, session._jsparkSession), session)
+        if kind == "rdd":
+            return RDD(self._spark.place.shared(key), self._spark.context)
+        known = self._read.get(told["name"])
+        if known is not None and known[0] == key:
+            return known[1]
+        value = read(self._folder / key, self._found) if made is None else made
+        if kind == "broadcast" and made is None:
+            value = self._spark.context.broadcast(value)
+        if told["name"]:
+            self._read[told["name"]] = key, value
+        else:  # saved progress: it belongs to one job, which may change it
+            (self._folder / key).unlink()
+        return value
+
+    def drop_old(self) -> None:
+        """Free the memory of values whose files are gone: their names have other values now, or none."""
+        self._read = {
+            name: (key, value) for name, (key, value) in self._read.items() if (self._folder / key).exists()
+        }
+
+    def count(self, key: str) -> int:
+        """The number of elements of an RDD that this process has given; its elements may need the job's code."""
+        return int(RDD(self._spark.place.shared(key), self._spark.context).count())
+
+    def _found(self, root: str, source: Source) -> Path:
+        folder = self._ask_for(source)
+        self.code.setdefault(root, source)
+        return folder

@@ -1,0 +1,110 @@
+"""Calls to Spark Connect in a driver. All calls of a server to one driver share one tunnel through that driver's listener."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
+from dataclasses import dataclass, field
+
+from grpclib.client import Channel
+from grpclib.config import Configuration
+from grpclib.const import Cardinality, Status
+from grpclib.exceptions import GRPCError, StreamTerminatedError
+from grpclib.protocol import H2Protocol
+
+from jobserver.model.sessions import Entry
+from jobserver.protocols.connect.messages import Method
+from jobserver.protocols.connect.statuses import RawDetails, RawMessages
+from jobserver.protocols.connect.wire import Message
+from jobserver.service.endpoints import Way
+from jobserver.standby.link import LinkBroken
+
+_PIECE = 2**20
+_WINDOWS = Configuration(http2_connection_window_size=2**30)
+"""Only the window of each call limits what waits here. Else one client that stops reading would stop all others."""
+
+
+class DriverChannel(Channel):
+    """The channel to one driver. `sessions`: those that are known to be ready there, by the ids of their records."""
+
+    def __init__(self, way: Way) -> None:
+        super().__init__(codec=RawMessages(), status_details_codec=RawDetails(), config=_WINDOWS)
+        self.way = way
+        self.sessions: dict[str, SparkSession] = {}
+        self._reading: asyncio.Task[None] | None = None
+
+    async def _create_connection(self) -> H2Protocol:
+        reader, writer = await self.way.tunnel()
+        protocol = self._protocol_factory()
+        protocol.connection_made(writer.transport)
+        self._reading = asyncio.create_task(_read(reader, writer, protocol), name="connect-tunnel")
+        return protocol
+
+
+async def _read(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, protocol: H2Protocol) -> None:
+    try:
+        with contextlib.suppress(OSError):
+            while (data := await reader.read(_PIECE)) and not writer.is_closing():
+                protocol.data_received(data)
+    finally:
+        protocol.connection_lost(None)
+
+
+@dataclass(slots=True, eq=False)
+class SparkSession:
+    """What stands for a client's session in one driver. `arrival`: the entry that says so.
+
+    Calls raise GRPCError with Spark's error, and LinkBroken if the driver's answer did not come.
+    """
+
+    channel: DriverChannel = field(repr=False)
+    id: str
+    user: str
+    arrival: Entry
+
+    async def answers(
+        self, method: Method, requests: bytes | AsyncIterable[bytes]
+    ) -> AsyncGenerator[bytes, None]:
+        """The answers to one call, as they come."""
+        secret = {"authorization": f"Bearer {self.channel.way.secret}"}
+        call = self.channel.request(method.path, Cardinality.STREAM_STREAM, bytes, bytes, metadata=secret)
+        single = isinstance(requests, bytes)
+        try:
+            async with call:
+                async for request in _only(requests) if isinstance(requests, bytes) else requests:
+                    await call.send_message(method.to_spark(Message(request), self.id, self.user), end=single)
+                if not single:
+                    await call.end()
+                async for answer in call:
+                    yield answer
+                await (
+                    call.recv_trailing_metadata()
+                )  # else the end of the connection could pass for that of the call
+        # RuntimeError: uvloop's for a write to a connection that has just ended
+        except (StreamTerminatedError, OSError, RuntimeError) as error:
+            _uncancel()
+            raise LinkBroken(f"the connection to the driver has ended: {error}") from error
+        except GRPCError as error:
+            _uncancel()
+            if error.status is Status.UNAVAILABLE:
+                raise LinkBroken(f"Spark Connect in the driver has ended: {error.message}") from error
+            raise
+
+    async def ask(self, method: Method, requests: bytes | AsyncIterable[bytes]) -> bytes:
+        """The last answer to a call; most have only one."""
+        last = b""
+        async for answer in self.answers(method, requests):
+            last = answer
+        return last
+
+
+def _uncancel() -> None:
+    """grpclib wakes the task of a broken call by cancelling it. The next time-out in that task would take this for its end."""
+    task = asyncio.current_task()
+    while task is not None and task.cancelling():
+        task.uncancel()
+
+
+async def _only(request: bytes) -> AsyncIterator[bytes]:
+    yield request

@@ -1,0 +1,228 @@
+"""Answers the calls of Spark Connect: who asks, in which session, and what each method does there."""
+
+from __future__ import annotations
+
+import contextlib
+import uuid
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from dataclasses import dataclass
+
+from jobserver.api.requests.calls import told_of
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.principals import Principals
+from jobserver.api.requests.routes import NEEDS, Route
+from jobserver.model.errors import BadRequest, NotFound, SessionEnded, SessionExists
+from jobserver.model.proxy_users import stored_name
+from jobserver.model.sessions import Dialect, Document, Session, TimeLimits
+from jobserver.model.users import Caller
+from jobserver.protocols.connect import messages, plans, stored_requests
+from jobserver.protocols.connect.driver_channels import SparkSession
+from jobserver.protocols.connect.messages import (
+    CloneSessionRequest,
+    CloneSessionResponse,
+    ExecutePlanRequest,
+    InterruptResponse,
+    Method,
+    ReattachExecuteRequest,
+    ReleaseExecuteRequest,
+    checked_id,
+)
+from jobserver.protocols.connect.operations import Execution
+from jobserver.protocols.connect.sessions import SparkSessions
+from jobserver.protocols.connect.wire import Message, written
+from jobserver.service.service import Service
+from jobserver.service.sessions import Opening
+
+Send = Callable[[bytes], Awaitable[None]]
+NO_CONTEXT = "The address names no context. Write it like sc://HOST:PORT/;context=NAME"
+
+
+@dataclass(frozen=True, slots=True)
+class _Call:
+    """A call whose session was found. Only an upload has `more` than one request."""
+
+    method: Method
+    caller: Caller
+    session: Session
+    request: Message
+    more: AsyncIterator[bytes]
+    send: Send
+
+    async def answer(self, data: bytes = b"") -> None:
+        await self.send(data + self.method.ids(self.request.text(messages.SESSION_ID), self.session.id))
+
+    async def requests(self) -> AsyncIterator[bytes]:
+        yield bytes(self.request)
+        async for request in self.more:
+            yield request
+
+
+class Calls:
+    """Serves every call. `times`: of new sessions."""
+
+    def __init__(
+        self, service: Service, principals: Principals, limits: ApiLimits, times: TimeLimits
+    ) -> None:
+        self._service = service
+        self._principals = principals
+        self._times = times
+        self._limits = limits
+        self._sparks = SparkSessions(service, limits)
+        self._handlers = {
+            messages.EXECUTE: self._execute,
+            messages.REATTACH: self._reattach,
+            messages.RELEASE: self._release,
+            messages.INTERRUPT: self._interrupt,
+            messages.CLONE: self._clone,
+        }
+
+    def close(self) -> None:
+        """Ends the connections to drivers."""
+        self._sparks.close()
+
+    async def serve(
+        self, method: Method, headers: Mapping[str, str], requests: AsyncIterator[bytes], send: Send
+    ) -> None:
+        """Answers a call. The names of `headers` are in title case. Raises GRPCError and our own errors."""
+        caller = await self._principals.admit(headers, NEEDS[Route.POST_JOB])
+        request = Message(await anext(requests, b""))
+        client_id = checked_id(request.text(messages.SESSION_ID), "session")
+        if method is messages.RELEASE and ReleaseExecuteRequest.RELEASE_ALL not in request:
+            # Comes after each answer. Spark keeps only the last 10 MB of them anyway.
+            return await send(method.ids(client_id, ""))
+        session = await self._find(caller, client_id)
+        if method in (messages.CLOSE, messages.RELEASE) and (session is None or session.ended):
+            return await send(method.ids(client_id, ""))
+        if session is None and request.text(method.seen_id):
+            raise SessionEnded(f"{caller.name} has no session {client_id} any more.")
+        session = await self._living(caller, client_id, session, headers)
+        call = _Call(method, caller, session, request, requests, send)
+        if method is messages.CLOSE:
+            await self._service.sessions.end(caller, session)
+            return await call.answer()
+        self._service.sessions.touch(session, work=True)
+        return await self._handlers.get(method, self._forward)(call)
+
+    async def _find(self, caller: Caller, client_id: str) -> Session | None:
+        try:
+            return await self._service.sessions.find(caller, Dialect.CONNECT, _name(caller, client_id))
+        except NotFound:
+            return None
+
+    async def _living(
+        self, caller: Caller, client_id: str, found: Session | None, headers: Mapping[str, str]
+    ) -> Session:
+        """The session that was found, else a new one, in the context that the address names."""
+        if not (named := headers.get("Context") or headers.get("X-Jobserver-Context")):
+            raise BadRequest(NO_CONTEXT)
+        context = stored_name(self._limits.proxy_users, caller, named)
+        with told_of(named, context):
+            session = found or await self._open(caller, client_id, context)
+        if session.ended:
+            raise SessionEnded(session.reason or "The session has ended.")
+        if session.context_name != context:
+            raise BadRequest(
+                f"Session {client_id} belongs to context {session.context_name}, not to {named}."
+            )
+        return session
+
+    async def _open(
+        self, caller: Caller, client_id: str, context: str, document: Document | None = None
+    ) -> Session:
+        sessions, name = self._service.sessions, _name(caller, client_id)
+        try:
+            return await sessions.open(
+                caller, Opening(Dialect.CONNECT, context, name, document or {}, self._times)
+            )
+        except SessionExists:  # another call of the client was quicker
+            return await sessions.find(caller, Dialect.CONNECT, name)
+
+    async def _forward(self, call: _Call) -> None:
+        """A call that is no job. If it changes the session, it is recorded as a step."""
+        records, session = self._service.sessions, call.session
+        if (
+            step := plans.step_of_call(call.method, call.request)
+        ) is None and call.method is not messages.ADD_ARTIFACTS:
+            return await call.answer(await self._ask(call))
+        kept = await stored_requests.keep(records, session, call.requests())
+
+        async def do(spark: SparkSession) -> bytes:
+            answer = await spark.ask(call.method, stored_requests.read(records, session, kept))
+            if step is not None:
+                await self._sparks.record(session, spark, step, call.method, kept)
+            return answer
+
+        return await call.answer(await self._sparks.using(session, do))
+
+    async def _ask(self, call: _Call) -> bytes:
+        async def do(spark: SparkSession) -> bytes:
+            if call.method is messages.ANALYZE:
+                await self._sparks.tell_losses(spark, str(uuid.uuid4()))
+            return await spark.ask(call.method, bytes(call.request))
+
+        return await self._sparks.using(call.session, do)
+
+    async def _execute(self, call: _Call) -> None:
+        operation_id = call.request.text(ExecutePlanRequest.OPERATION_ID) or str(uuid.uuid4())
+        await self._execution(call, operation_id).run(call.request)
+        if not messages.is_reattachable(call.request):  # such a client releases nothing
+            fields = ReleaseExecuteRequest
+            release = written({fields.OPERATION_ID: operation_id, fields.RELEASE_ALL: b""})
+            await self._sparks.using(call.session, lambda spark: spark.ask(messages.RELEASE, release))
+
+    async def _reattach(self, call: _Call) -> None:
+        execution = self._execution(call, call.request.text(ReattachExecuteRequest.OPERATION_ID))
+        await execution.resume(call.request.text(ReattachExecuteRequest.LAST_RESPONSE_ID))
+
+    def _execution(self, call: _Call, operation_id: str) -> Execution:
+        return Execution(
+            self._service,
+            self._limits,
+            self._sparks,
+            call.session,
+            checked_id(operation_id, "operation"),
+            call.answer,
+        )
+
+    async def _release(self, call: _Call) -> None:
+        operation_id = call.request.text(ReleaseExecuteRequest.OPERATION_ID)
+        await self._kill(call.session, lambda one: one["id"] == operation_id)
+        await call.answer(await self._ask(call))
+
+    async def _interrupt(self, call: _Call) -> None:
+        """Spark knows nothing of the jobs that still wait, and we nothing of its streaming queries."""
+        field = InterruptResponse.INTERRUPTED_IDS
+        ours = await self._kill(
+            call.session, lambda one: messages.interrupts(call.request, one["id"], one["tags"])
+        )
+        sparks = Message(await self._ask(call)).texts(field)
+        await call.answer(b"".join(written({field: one}) for one in dict.fromkeys([*ours, *sparks])))
+
+    async def _kill(self, session: Session, meant: Callable[[Document], bool]) -> list[str]:
+        killed = []
+        # the last first: else each killed job would let the next one start
+        for entry in reversed(await self._service.sessions.unfinished(session)):
+            if entry.job_id and meant(entry.document):
+                with contextlib.suppress(NotFound):  # it has ended meanwhile
+                    await self._service.jobs.kill(entry.job_id)
+                    killed.append(entry.document["id"])
+        return killed
+
+    async def _clone(self, call: _Call) -> None:
+        client_id = checked_id(
+            call.request.text(CloneSessionRequest.NEW_SESSION_ID) or str(uuid.uuid4()), "session"
+        )
+        origin = {"clone_of": call.session.label}
+        clone = await self._open(call.caller, client_id, call.session.context_name, origin)
+        if clone.document != origin:
+            raise SessionExists(f"There is a session {client_id} already: give the copy another id.")
+        await self._sparks.copy(call.session, clone)
+        fields = CloneSessionResponse
+        await call.answer(
+            written({fields.NEW_SESSION_ID: client_id, fields.NEW_SERVER_SIDE_SESSION_ID: clone.id})
+        )
+
+
+def _name(caller: Caller, client_id: str) -> str:
+    """Clients choose their ids, so each user has separate ones."""
+    return f"{caller.name}/{client_id}"

@@ -1,0 +1,163 @@
+"""The port for Spark Connect: connections, TLS, and the limits of what a call may send.
+
+grpclib runs in the server's event loop and has no threads. So the server can start drivers meanwhile, and the port takes the
+same contexts for TLS as the other one, which follow their files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import ssl
+from collections.abc import AsyncIterator, Mapping
+from functools import partial
+from typing import Any, cast
+from weakref import WeakSet
+
+from grpclib.config import Configuration
+from grpclib.const import Cardinality, Handler, Status
+from grpclib.exceptions import GRPCError
+from grpclib.protocol import H2Protocol
+from grpclib.server import Server, Stream
+
+from jobserver.api.connections import BACKLOG, SPARE_FILES, allow_files
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.rejections import too_large, too_slow
+from jobserver.api.tls_port import TlsPort
+from jobserver.model.errors import BadRequest, JobServerError
+from jobserver.protocols.connect.handlers import Calls
+from jobserver.protocols.connect.messages import METHODS, Method
+from jobserver.protocols.connect.statuses import RawDetails, RawMessages, failure, failure_of, shortened
+
+log = logging.getLogger(__name__)
+
+LEAVE_TIMEOUT = 5.0
+"""Seconds that calls have to end when the server leaves. Clients take the others up again."""
+TLS_ONLY = "This server speaks TLS only: add ;use_ssl=true to its address."
+_PINGS = Configuration(
+    _keepalive_time=300.0,
+    _keepalive_timeout=60.0,
+    _keepalive_permit_without_calls=True,
+    _http2_max_pings_without_data=0,
+)
+"""Ends the connections of clients that have vanished."""
+
+
+@contextlib.asynccontextmanager
+async def listening(
+    calls: Calls,
+    limits: ApiLimits,
+    host: str,
+    port: int,
+    most: int,
+    tls: ssl.SSLContext | None = None,
+    *,
+    tls_required: bool = True,
+) -> AsyncIterator[int]:
+    """Listens for at most `most` clients at a time, and yields the port. `tls` must offer `h2`. Raises OSError."""
+    allow_files(2 * (most + BACKLOG) + SPARE_FILES)  # for both ports
+    door = _Door(calls, limits, most, tls_only=tls is not None and tls_required)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.callback(calls.close)
+        stack.push_async_callback(door.leave)
+        if tls is None:
+            loop = asyncio.get_running_loop()
+            server = await loop.create_server(door, host, port, backlog=BACKLOG, reuse_address=True)
+            yield stack.enter_context(contextlib.closing(server)).sockets[0].getsockname()[1]
+        else:
+            both = stack.enter_context(contextlib.closing(TlsPort(tls, door, door, BACKLOG)))
+            await both.listen(host, port)
+            yield both.sockets[0].getsockname()[1]
+
+
+class _Door:
+    """Makes the protocol of each connection, and gives its calls to `Calls`."""
+
+    def __init__(self, calls: Calls, limits: ApiLimits, most: int, *, tls_only: bool) -> None:
+        self._calls = calls
+        self._limits = limits
+        self._most = most
+        self._tls_only = tls_only
+        self._leaving = False
+        self._refused = 0
+        self._connections: WeakSet[H2Protocol] = WeakSet()
+        self._running: WeakSet[asyncio.Task[Any]] = WeakSet()
+        self._grpc = Server([self], codec=RawMessages(), status_details_codec=RawDetails(), config=_PINGS)
+
+    def __mapping__(self) -> Mapping[str, Handler]:
+        # on the wire a single message looks like a stream of one
+        return {
+            method.path: Handler(partial(self._serve, method), Cardinality.STREAM_STREAM, bytes, bytes)
+            for method in METHODS.values()
+        }
+
+    def __call__(self) -> asyncio.Protocol:
+        if len(self._connections) >= self._most and len(self._open()) >= self._most:
+            if self._refused == 0:
+                log.warning(
+                    "Spark Connect has %d clients: more are refused (api.max_connections)", self._most
+                )
+            self._refused += 1
+            return _Refusal()
+        protocol = self._grpc._protocol_factory()
+        self._connections.add(protocol)
+        return protocol
+
+    async def leave(self) -> None:
+        """Takes no new calls, lets short ones end, and closes all connections."""
+        self._leaving = True
+        if running := set(self._running):
+            await asyncio.wait(running, timeout=LEAVE_TIMEOUT)
+        for protocol in self._open():
+            protocol.processor.close()
+        await asyncio.gather(*running, return_exceptions=True)
+
+    def _open(self) -> list[H2Protocol]:
+        made = (one for one in self._connections if hasattr(one, "connection"))
+        return [one for one in made if not one.connection.is_closing()]
+
+    async def _serve(self, method: Method, stream: Stream[bytes, bytes]) -> None:
+        if self._leaving:
+            raise failure(Status.UNAVAILABLE, "This server is leaving.")
+        if self._tls_only and stream.peer._transport.get_extra_info("ssl_object") is None:
+            raise failure(Status.FAILED_PRECONDITION, TLS_ONLY)
+        self._running.add(cast("asyncio.Task[Any]", asyncio.current_task()))
+        given = stream.metadata.items() if stream.metadata else ()
+        headers = {name.title(): value for name, value in given if isinstance(value, str)}
+        try:
+            await self._calls.serve(method, headers, self._requests(stream), stream.send_message)
+        except JobServerError as error:
+            raise failure_of(error) from error
+        except GRPCError as error:
+            raise shortened(error) from error
+
+    async def _requests(self, stream: Stream[bytes, bytes]) -> AsyncIterator[bytes]:
+        """The messages of a call. grpclib's own reading has no limit."""
+        limits, total = self._limits, 0
+        while head := await self._read(stream, 5):
+            size = int.from_bytes(head[1:])
+            total += size
+            if head[0]:
+                raise BadRequest(
+                    "This server takes no compressed messages: turn off the compression of gRPC."
+                )
+            if size > limits.max_config:
+                raise too_large(size, limits.max_config, "api.max_config")
+            if total > limits.max_body:
+                raise too_large(total, limits.max_body, "api.max_body")
+            yield await self._read(stream, size)
+
+    async def _read(self, stream: Stream[bytes, bytes], size: int) -> bytes:
+        try:
+            async with asyncio.timeout(self._limits.read_timeout):
+                return await stream._stream.recv_data(size)
+        except TimeoutError as error:
+            raise too_slow(self._limits.read_timeout) from error
+
+
+class _Refusal(asyncio.Protocol):
+    """Closes the connection; the client tries again by itself."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport.close()

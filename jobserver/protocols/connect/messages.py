@@ -1,0 +1,165 @@
+"""The methods of Spark Connect, and the fields of their messages that a server reads or changes. Pure.
+
+The numbers are those of Spark's `base.proto`, in which they never change. Those of plans are in `plans.py`.
+"""
+
+from __future__ import annotations
+
+import uuid
+from dataclasses import dataclass
+from enum import IntEnum
+
+from jobserver.model.errors import BadRequest
+from jobserver.protocols.connect.wire import Message, written
+
+SESSION_ID, USER = 1, 2
+"""Fields of every request."""
+
+
+@dataclass(frozen=True, slots=True)
+class Method:
+    """A session has two ids: the client chooses one and the server the other. A client gives up when the server's changes.
+
+    `seen_id`: the field of a request with the server's id. `client_id`, `server_id`: the fields of an answer.
+    """
+
+    name: str
+    seen_id: int
+    client_id: int
+    server_id: int
+
+    @property
+    def path(self) -> str:
+        """Its name in gRPC."""
+        return f"/spark.connect.SparkConnectService/{self.name}"
+
+    def to_spark(self, request: Message, session_id: str, user: str) -> bytes:
+        """The request for a session of Spark. The user that the client has named counts for nothing."""
+        who = request[USER].changed({1: user, 2: user})
+        return request.changed({SESSION_ID: session_id, USER: who, self.seen_id: None})
+
+    def ids(self, client_id: str, server_id: str) -> bytes:
+        """An answer with nothing but the session's ids. Put behind Spark's answer, it replaces those in there."""
+        return written({self.client_id: client_id, self.server_id: server_id})
+
+
+EXECUTE = Method("ExecutePlan", 8, 1, 15)
+REATTACH = Method("ReattachExecute", 6, 1, 15)
+RELEASE = Method("ReleaseExecute", 7, 1, 3)
+INTERRUPT = Method("Interrupt", 7, 1, 3)
+ANALYZE = Method("AnalyzePlan", 17, 1, 15)
+CONFIG = Method("Config", 8, 1, 4)
+ADD_ARTIFACTS = Method("AddArtifacts", 7, 2, 3)
+CLONE = Method("CloneSession", 5, 1, 2)
+CLOSE = Method("ReleaseSession", 0, 1, 2)
+_ONLY_ASKING = (
+    Method("ArtifactStatus", 5, 2, 3),
+    Method("FetchErrorDetails", 5, 4, 3),
+    Method("GetStatus", 4, 1, 2),
+)
+METHODS = {
+    one.name: one
+    for one in (
+        EXECUTE,
+        REATTACH,
+        RELEASE,
+        INTERRUPT,
+        ANALYZE,
+        CONFIG,
+        ADD_ARTIFACTS,
+        CLONE,
+        CLOSE,
+        *_ONLY_ASKING,
+    )
+}
+
+
+class ExecutePlanRequest(IntEnum):
+    """Fields, like the classes below; each has the name of its message."""
+
+    PLAN = 3
+    REQUEST_OPTIONS = 5
+    OPERATION_ID = 6
+    TAGS = 7
+
+
+class ExecutePlanResponse(IntEnum):
+    """One of the many answers to an operation."""
+
+    ARROW_BATCH = 2
+    WRITE_STREAM_OPERATION_START_RESULT = 8
+    RESPONSE_ID = 13
+    RESULT_COMPLETE = 14
+    STREAMING_QUERY_LISTENER_EVENTS_RESULT = 16
+    EXECUTION_PROGRESS = 18
+    CHECKPOINT_COMMAND_RESULT = 19
+    PIPELINE_EVENT_RESULT = 21
+    PIPELINE_QUERY_FUNCTION_EXECUTION_SIGNAL = 23
+
+
+class ReattachExecuteRequest(IntEnum):
+    """Asks for the answers after the last one that the client has."""
+
+    OPERATION_ID = 3
+    LAST_RESPONSE_ID = 5
+
+
+class ReleaseExecuteRequest(IntEnum):
+    """Says that the client needs some answers no more, or all."""
+
+    OPERATION_ID = 3
+    RELEASE_ALL = 5
+
+
+class InterruptRequest(IntEnum):
+    """With neither field it means all operations of the session."""
+
+    OPERATION_TAG = 5
+    OPERATION_ID = 6
+
+
+class InterruptResponse(IntEnum):
+    """Names the operations."""
+
+    INTERRUPTED_IDS = 2
+
+
+class CloneSessionRequest(IntEnum):
+    """The client may choose the id."""
+
+    NEW_SESSION_ID = 4
+
+
+class CloneSessionResponse(IntEnum):
+    """Both ids of the copy."""
+
+    NEW_SESSION_ID = 3
+    NEW_SERVER_SIDE_SESSION_ID = 4
+
+
+REATTACHABLE = written({ExecutePlanRequest.REQUEST_OPTIONS: written({1: written({1: True})})})
+"""Has Spark go on with an operation, and keep its answers, when the call breaks."""
+
+
+def is_reattachable(request: Message) -> bool:
+    """Whether the client comes back for the answers when its call breaks."""
+    return any(option[1].flag(1) for option in request.each(ExecutePlanRequest.REQUEST_OPTIONS))
+
+
+def interrupts(request: Message, operation_id: str, tags: list[str]) -> bool:
+    """Whether a call of Interrupt means this operation."""
+    if InterruptRequest.OPERATION_ID in request:
+        return request.text(InterruptRequest.OPERATION_ID) == operation_id
+    return (
+        InterruptRequest.OPERATION_TAG not in request or request.text(InterruptRequest.OPERATION_TAG) in tags
+    )
+
+
+def checked_id(text: str, of: str) -> str:
+    """The text, if it is a UUID. Raises BadRequest."""
+    try:
+        if str(uuid.UUID(text)) == text.lower():
+            return text
+    except ValueError:
+        pass
+    raise BadRequest(f"The id of the {of} is {text[:80]!r}; it must be a UUID.")

@@ -1,0 +1,271 @@
+"""Runs one operation of a client as a job, and passes Spark's answers on. Any server can take it up where another left it.
+
+Answers are held back until there are rows, and the last ones until the job's end is committed. So a client that comes back has
+either nothing, and sends its plan again, or rows, whose ids tell the driver that they came from.
+
+A plan that writes is sent to Spark only by the one call that has made its entry `sent`. All others may only listen.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import uuid
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
+
+from grpclib.const import Status
+from grpclib.exceptions import GRPCError
+
+from ha.clock import now
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.submissions import usual_submission
+from jobserver.model import ErrorInfo, JobRecord, JobState, OnFailover
+from jobserver.model.errors import JobServerError, KeyReused
+from jobserver.model.operations import CONNECT, Operation
+from jobserver.model.sessions import Session
+from jobserver.model.sql_effects import Effect
+from jobserver.protocols.connect import plans, stored_requests
+from jobserver.protocols.connect.driver_channels import SparkSession
+from jobserver.protocols.connect.messages import (
+    EXECUTE,
+    REATTACH,
+    REATTACHABLE,
+    ExecutePlanRequest,
+    ExecutePlanResponse,
+    ReattachExecuteRequest,
+)
+from jobserver.protocols.connect.plans import Meaning
+from jobserver.protocols.connect.sessions import SparkSessions
+from jobserver.protocols.connect.statuses import NOT_FOUND, failure, says
+from jobserver.protocols.connect.wire import Message, written
+from jobserver.service.service import Service
+from jobserver.standby.link import LinkBroken
+
+PROGRESS_AFTER = 1.0
+"""Seconds after which an operation tells its progress. From then on its client will not send the plan again, so we keep it."""
+PROGRESS = "progress"
+"""The id of all answers that tell progress before the first rows."""
+HEARTBEAT = 2.0
+"""Seconds after which the driver is told again that the client still waits."""
+
+ROWS_LOST = "The context's driver was replaced after a part of this result was read: run the query again."
+NOT_REPEATED = "It may have written all, a part or nothing, and is not run again: look at its target before you repeat it."
+
+
+class Execution:
+    """What one call does for an operation. `send` gives an answer to the client. Raises GRPCError and our own errors."""
+
+    def __init__(
+        self,
+        service: Service,
+        limits: ApiLimits,
+        sparks: SparkSessions,
+        session: Session,
+        operation_id: str,
+        send: Callable[[bytes], Awaitable[None]],
+    ) -> None:
+        self._service = service
+        self._limits = limits
+        self._sparks = sparks
+        self._session = session
+        self._id = operation_id
+        self._send = send
+        self._request = Message()
+        self._meaning = Meaning(Effect.QUERY, "")
+        self._job: JobRecord | None = None
+        self._last_sent = ""
+        """Of the last answer that the client has, apart from progress: the id of its Spark session, a slash, and its own."""
+        self._began = now()
+        self._plan_kept = False
+
+    async def run(self, request: Message) -> None:
+        """Answers ExecutePlan, which may come more than once."""
+        self._request, self._meaning = request, plans.meaning(request)
+        if self._meaning.tells_losses:
+            await self._sparks.using(self._session, lambda spark: self._sparks.tell_losses(spark, self._id))
+        if self._meaning.is_job:
+            self._job = await self._submit()
+        async with self._watched():
+            await self._sparks.using(self._session, self._attempt)
+
+    async def resume(self, last_id: str) -> None:
+        """Answers ReattachExecute."""
+        records, session = self._service.sessions, self._session
+        if last_id == PROGRESS and (plan := await records.entry(session, f"plan/{self._id}")):
+            [request] = [one async for one in stored_requests.read(records, session, plan.document)]
+            await self.run(Message(request))
+            return
+        if "/" not in last_id:
+            raise failure(Status.NOT_FOUND, f"[{NOT_FOUND}] Send the plan again.", NOT_FOUND)
+        self._last_sent = last_id
+        if (entry := await records.entry(session, f"job/{self._id}")) and entry.job_id:
+            self._job = await self._service.jobs.find(entry.job_id)
+            self._meaning = Meaning(Effect(entry.document["effect"]), "")
+        async with self._watched():
+            await self._sparks.using(session, self._attempt)
+
+    @property
+    def _writes(self) -> bool:
+        return self._meaning.effect is Effect.WRITE
+
+    async def _submit(self) -> JobRecord:
+        session, details = self._session, {"id": self._id, "effect": self._meaning.effect.value}
+        usual = usual_submission(session.user, self._limits)
+        submission = replace(
+            usual,
+            main_class=CONNECT,
+            config=Operation(session.id, self._meaning.text, details).config(),
+            context=session.context_name,
+            on_failover=OnFailover.FAIL if self._writes else usual.on_failover,
+            idempotency_key=f"{session.id}/{self._id}",
+            request_digest=hashlib.sha256(self._meaning.text.encode()).hexdigest(),
+        )
+        job = (await self._service.jobs.submit(submission)).job
+        document = {**details, "tags": self._request.texts(ExecutePlanRequest.TAGS)}
+        await self._service.sessions.append(
+            session, document, kind="operation", key=f"job/{self._id}", job_id=job.id
+        )
+        return job
+
+    async def _attempt(self, spark: SparkSession) -> None:
+        """All that happens in one driver. Raises LinkBroken if it has to go on in the next."""
+        await self._await_turn(spark)
+        try:
+            held = await self._listen(spark, *await self._first_call(spark))
+        except GRPCError as error:
+            if says(error, "INVALID_CURSOR.DISCONNECTED"):  # a later call of the client has taken over
+                raise
+            told = self._answer_lost() if says(error, NOT_FOUND) else error
+            await self._end_job(spark, ErrorInfo(told.message or told.status.name, "spark.connect.Error"))
+            raise told from None
+        await self._end_job(spark, None)
+        if step := plans.step_done(self._meaning, held):
+            again = plans.repetition(step, self._request)
+            kept = await stored_requests.keep(self._service.sessions, self._session, again)
+            await self._sparks.record(self._session, spark, step, EXECUTE, kept, f"step/{self._id}")
+        await self._pass_on(spark, held)
+
+    async def _await_turn(self, spark: SparkSession) -> None:
+        if self._job is None:
+            return
+        found = await self._service.endpoints.admitted(self._job)
+        if isinstance(found, JobRecord):
+            self._job = found
+            self._check_end(found)
+        elif found is not spark.channel.way:
+            raise LinkBroken("the context has another driver")
+
+    async def _first_call(self, spark: SparkSession) -> tuple[bool, str]:
+        """Whether to send the plan; if not, the answer after which to listen."""
+        if self._last_sent:
+            source, _, last = self._last_sent.partition("/")
+            if source != spark.id:
+                raise self._answer_lost()
+            return False, last
+        if self._job is not None and self._job.state.final:
+            return False, ""
+        if self._meaning.tells_losses:
+            await self._sparks.tell_losses(spark, self._id)
+        if self._writes:
+            try:
+                key, ours = f"sent/{self._id}", uuid.uuid4().hex
+                await self._service.sessions.append(
+                    self._session, {}, kind="sent", key=key, request_digest=ours
+                )
+            except KeyReused:
+                return False, ""
+        return True, ""
+
+    async def _listen(self, spark: SparkSession, send_plan: bool, last: str) -> list[Message]:
+        """Passes rows on until Spark is done, and returns the answers that are still held back."""
+        held: list[Message] = []
+        # Spark ends a call every two minutes, and expects the next
+        while not held or ExecutePlanResponse.RESULT_COMPLETE not in held[-1]:
+            if send_plan:  # if Spark has the operation already, it only answers again
+                plan = self._request.changed({ExecutePlanRequest.OPERATION_ID: self._id})
+                call, send_plan = spark.answers(EXECUTE, plan + REATTACHABLE), False
+            else:
+                fields = ReattachExecuteRequest
+                again = written({fields.OPERATION_ID: self._id, fields.LAST_RESPONSE_ID: last or None})
+                call = spark.answers(REATTACH, again)
+            async with contextlib.aclosing(call):
+                async for data in call:
+                    answer = Message(data)
+                    last = answer.text(ExecutePlanResponse.RESPONSE_ID)
+                    if ExecutePlanResponse.EXECUTION_PROGRESS in answer:
+                        await self._tell_progress(answer)
+                        continue
+                    held.append(answer)
+                    if plans.is_urgent(self._meaning, answer):
+                        await self._pass_on(spark, held)
+        return held
+
+    async def _pass_on(self, spark: SparkSession, held: list[Message]) -> None:
+        while held:
+            answer = held.pop(0)
+            self._last_sent = f"{spark.id}/{answer.text(ExecutePlanResponse.RESPONSE_ID)}"
+            await self._send(answer.changed({ExecutePlanResponse.RESPONSE_ID: self._last_sent}))
+
+    async def _tell_progress(self, answer: Message) -> None:
+        if now() - self._began < PROGRESS_AFTER:
+            return
+        if not self._last_sent and not self._plan_kept:
+            kept = await stored_requests.keep(self._service.sessions, self._session, bytes(self._request))
+            await self._service.sessions.append(self._session, kept, kind="plan", key=f"plan/{self._id}")
+            self._plan_kept = True
+        await self._send(answer.changed({ExecutePlanResponse.RESPONSE_ID: self._last_sent or PROGRESS}))
+
+    async def _end_job(self, spark: SparkSession, error: ErrorInfo | None) -> None:
+        """Returns once this end is committed. Raises GRPCError if another end came first."""
+        if self._job is None:
+            return
+        self._job = await self._service.endpoints.end(spark.channel.way, self._job, error)
+        if error is None or self._job.error is None or self._job.error.error_class != error.error_class:
+            self._check_end(self._job)
+
+    def _check_end(self, job: JobRecord) -> None:
+        """Raises GRPCError unless the job has ended well."""
+        advice = f" {NOT_REPEATED}" if self._writes else ""
+        if job.state is JobState.KILLED:
+            raise failure(Status.CANCELLED, f"[OPERATION_CANCELED] Job {job.id} was killed.{advice}")
+        if job.state is JobState.ERROR:
+            why = job.error.message.removesuffix(advice).rstrip(".") if job.error else "no reason is known"
+            raise failure(Status.ABORTED, f"Job {job.id} has failed: {why}.{advice}")
+
+    def _answer_lost(self) -> GRPCError:
+        job = self._job
+        if job is not None and job.state is JobState.FINISHED and self._writes:
+            return failure(
+                Status.ABORTED, f"Job {job.id} has done this, and its answer is gone. It is not run again."
+            )
+        if self._writes:
+            return failure(
+                Status.ABORTED, f"A connection broke while this was sent to the driver. {NOT_REPEATED}"
+            )
+        return failure(
+            Status.ABORTED, ROWS_LOST if self._last_sent else "The answer is gone: run this again."
+        )
+
+    @contextlib.asynccontextmanager
+    async def _watched(self) -> AsyncIterator[None]:
+        watch = asyncio.create_task(self._watch(), name="connect-heartbeat")
+        try:
+            yield
+        finally:
+            watch.cancel()
+
+    async def _watch(self) -> None:
+        """Keeps the job alive while the client waits. Repeats a kill, which finds nothing if it comes before the plan."""
+        session = self._session
+        while True:
+            await asyncio.sleep(HEARTBEAT)
+            self._service.sessions.touch(session, work=True)
+            if self._job is None or self._job.state.final:
+                continue
+            with contextlib.suppress(JobServerError):  # the call itself meets the same trouble, and tells it
+                way = await self._service.endpoints.reach(session.context_id, CONNECT)
+                await way.ask(do="wait", session=session.id, operation=self._id)
+                if (await self._service.jobs.find(self._job.id)).state in (JobState.KILLED, JobState.ERROR):
+                    await way.ask(do="cancel", session=session.id, operation=self._id)

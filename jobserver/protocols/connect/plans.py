@@ -1,0 +1,304 @@
+"""What a plan or another call does, as far as a server must know: may it run twice, and must a new driver repeat it? Pure.
+
+In doubt a plan is a write. Numbers are fields of Spark's messages; the first one is mostly the name of a thing, or its input.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import IntEnum
+
+from jobserver.model.errors import BadRequest
+from jobserver.model.sql_effects import Effect, effect_of, without_comments
+from jobserver.protocols.connect.messages import (
+    ADD_ARTIFACTS,
+    ANALYZE,
+    CONFIG,
+    ExecutePlanRequest,
+    ExecutePlanResponse,
+    Method,
+)
+from jobserver.protocols.connect.replay import Step
+from jobserver.protocols.connect.wire import Message, written
+
+LONGEST_TEXT = 10_000
+"""Characters of a statement that its job shows."""
+
+
+class Plan(IntEnum):
+    """What a client has run."""
+
+    ROOT = 1
+    COMMAND = 2
+
+
+class Command(IntEnum):
+    """A plan without rows."""
+
+    REGISTER_FUNCTION = 1
+    WRITE_OPERATION = 2
+    CREATE_DATAFRAME_VIEW = 3
+    WRITE_OPERATION_V2 = 4
+    SQL_COMMAND = 5
+    WRITE_STREAM_OPERATION_START = 6
+    STREAMING_QUERY_COMMAND = 7
+    GET_RESOURCES_COMMAND = 8
+    STREAMING_QUERY_MANAGER_COMMAND = 9
+    REGISTER_TABLE_FUNCTION = 10
+    STREAMING_QUERY_LISTENER_BUS_COMMAND = 11
+    REGISTER_DATA_SOURCE = 12
+    CREATE_RESOURCE_PROFILE_COMMAND = 13
+    CHECKPOINT_COMMAND = 14
+    REMOVE_CACHED_REMOTE_RELATION_COMMAND = 15
+    MERGE_INTO_TABLE_COMMAND = 16
+    ML_COMMAND = 17
+
+
+class Relation(IntEnum):
+    """A plan with rows."""
+
+    COMMON = 1
+    READ = 2
+    SQL = 10
+    WITH_RELATIONS = 41
+    CATALOG = 200
+
+
+class Catalog(IntEnum):
+    """The calls of `spark.catalog` that change the session."""
+
+    SET_CURRENT_DATABASE = 2
+    DROP_TEMP_VIEW = 15
+    CACHE_TABLE = 19
+    UNCACHE_TABLE = 20
+    SET_CURRENT_CATALOG = 25
+    DROP_TABLE = 27
+    DROP_VIEW = 28
+
+
+CATALOG_QUERIES = frozenset({1, *range(3, 13), 18, 22, 23, 24, 26, *range(31, 35)})
+"""Its calls that list, get, test or refresh something."""
+ON_AN_INPUT = frozenset(
+    {*range(3, 10), 12, 13, 14, *range(16, 36), 39, 41, 42, 44, 90, 91, 92, *range(100, 108)}
+)
+"""Relations whose first field is another relation."""
+_REGISTERED: dict[int, str] = {
+    Command.REGISTER_FUNCTION: "function",
+    Command.REGISTER_TABLE_FUNCTION: "table function",
+    Command.REGISTER_DATA_SOURCE: "data source",
+}
+_VIEW = re.compile(
+    r"(?:create\s+(?:or\s+replace\s+)?temp(?:orary)?\s+view|(drop)\s+(?:view|table))\s+(?:if\s+(?:not\s+)?exists\s+)?+"
+    r"(?:(?:system\.)?session\.)?(?:`([^`]+)`|(\w++))(?!`|\s*\.|(?<=identifier)\s*\(|\$)",
+    re.IGNORECASE,
+)
+_MAY_CHANGE_SESSION = re.compile(
+    r"(?:alter\s+view|alter\s+table\s+(?:\w+|`[^`]+`)\s+rename\s+to|execute\s+immediate|begin)\b"
+    r"|drop\s+(?:view|table)\s+(?:if\s+exists\s+)?(?:identifier\s*\(|\w*\$\{[^.]*$)",
+    re.IGNORECASE,
+)
+_COMPUTES_VARIABLE = re.compile(
+    r"(?:declare|set\s+var(?:iable)?)\s(?>.*?(?:=|\bdefault\b)).*?(?:\(|\bcurrent_)",
+    re.IGNORECASE | re.DOTALL,
+)
+"""By a function or a query, which may give another value in a new driver."""
+
+
+@dataclass(frozen=True, slots=True)
+class Meaning:
+    """`text`: for people. `is_job`: Spark works for it; else it only analyses, or tells of something that runs.
+
+    `tells_losses`: somebody will see its error, which is not so where a client only tidies up.
+    """
+
+    effect: Effect
+    text: str
+    step: Step | None = None
+    is_job: bool = True
+    tells_losses: bool = True
+
+
+def meaning(request: Message) -> Meaning:
+    """What a call of ExecutePlan does. Raises BadRequest."""
+    plan = request[ExecutePlanRequest.PLAN]
+    if plan.choice() == Plan.ROOT:
+        return _of_relation(plan[Plan.ROOT])
+    if plan.choice() == Plan.COMMAND:
+        kind = plan[Plan.COMMAND].choice()
+        return _of_command(kind, plan[Plan.COMMAND][kind])
+    raise BadRequest(
+        "The plan is empty or compressed: leave spark.connect.session.planCompression.threshold at -1."
+    )
+
+
+def _of_relation(relation: Message) -> Meaning:
+    source = _source(relation)
+    if Relation.SQL in source:
+        return _of_sql(source[Relation.SQL].text(1))
+    if Relation.CATALOG in source:
+        kind = source[Relation.CATALOG].choice()
+        return _of_catalog(kind, source[Relation.CATALOG][kind].text(1))
+    table, files = source[Relation.READ][1], source[Relation.READ][2]
+    read = table.text(1) or ", ".join(files.texts(4))
+    return Meaning(Effect.QUERY, f"DataFrame of {read}"[:LONGEST_TEXT] if read else "DataFrame")
+
+
+def _source(relation: Message) -> Message:
+    """What a chain of transformations begins with."""
+    while (kind := relation.choice(besides=[Relation.COMMON])) in ON_AN_INPUT:
+        relation = relation[kind][1]
+    return relation
+
+
+def _of_sql(sql: str) -> Meaning:
+    effect, text = effect_of(sql), sql[:LONGEST_TEXT]
+    if effect is Effect.QUERY:
+        return Meaning(effect, text)
+    bare = without_comments(sql[: 10 * LONGEST_TEXT])
+    # only up to a value, which may be a password
+    quoted = f'"{" ".join(bare[:200].partition("=")[0].split())[:60]}"'
+    if view := _VIEW.match(bare):
+        return Meaning(effect, text, _view(view[2] or view[3], removes=bool(view[1])))
+    if _MAY_CHANGE_SESSION.match(bare):
+        return Meaning(effect, text, Step(f"what {quoted} may have changed in it", repeatable=False))
+    step = Step(quoted, repeatable=not _COMPUTES_VARIABLE.match(bare))
+    return Meaning(effect, text, step if effect is Effect.STATE else None)
+
+
+def _of_catalog(kind: int, name: str) -> Meaning:
+    match kind:
+        case Catalog.DROP_TEMP_VIEW | Catalog.DROP_VIEW | Catalog.DROP_TABLE:
+            effect = Effect.STATE if kind == Catalog.DROP_TEMP_VIEW else Effect.WRITE
+            return Meaning(effect, f"drop {name}", _view(name.strip("`"), removes=True))
+        case Catalog.SET_CURRENT_DATABASE:
+            return Meaning(Effect.STATE, f"use {name}", Step("its current database"))
+        case Catalog.SET_CURRENT_CATALOG:
+            return Meaning(Effect.STATE, f"set catalog {name}", Step("its current catalog"))
+        case Catalog.CACHE_TABLE:
+            return Meaning(Effect.STATE, f"cache table {name}", Step(f"the cache of {name}"))
+        case Catalog.UNCACHE_TABLE:
+            return Meaning(Effect.STATE, f"uncache table {name}", Step(f"the cache of {name}", removes=True))
+    if kind in CATALOG_QUERIES:
+        return Meaning(Effect.QUERY, "read the catalog")
+    return Meaning(Effect.WRITE, f"change the catalog: {name}")
+
+
+def _of_command(kind: int, command: Message) -> Meaning:
+    match kind:
+        case Command.SQL_COMMAND:  # of a query Spark returns only the plan
+            said = _of_sql(_source(command[6])[Relation.SQL].text(1) or command.text(1))
+            return replace(said, is_job=said.effect is not Effect.QUERY)
+        case Command.CREATE_DATAFRAME_VIEW:
+            name, is_global = command.text(2), command.flag(3)
+            if is_global:  # the driver makes it a named DataFrame
+                return Meaning(Effect.WRITE, f"create global view {name}")
+            return Meaning(Effect.STATE, f"create view {name}", _view(name.strip("`")))
+        case Command.REGISTER_FUNCTION | Command.REGISTER_TABLE_FUNCTION | Command.REGISTER_DATA_SOURCE:
+            subject = f"{_REGISTERED[kind]} {command.text(1)}"
+            return Meaning(Effect.STATE, f"register {subject}", Step(subject))
+        case Command.WRITE_OPERATION:
+            path, table, source = command.text(3), command[4].text(1), command.text(2)
+            return Meaning(Effect.WRITE, f"write to {path or table or source}")
+        case Command.WRITE_OPERATION_V2:
+            return Meaning(Effect.WRITE, f"write to {command.text(2)}")
+        case Command.MERGE_INTO_TABLE_COMMAND:
+            return Meaning(Effect.WRITE, f"merge into {command.text(1)}")
+    return _of_handle(kind, command)
+
+
+def _of_handle(kind: int, command: Message) -> Meaning:
+    """Commands about things that a client knows by an id, which means nothing to another driver."""
+    asks = Meaning(Effect.QUERY, "", is_job=False)
+    match kind:
+        case Command.WRITE_STREAM_OPERATION_START:
+            return Meaning(Effect.WRITE, "start a streaming query")
+        case Command.STREAMING_QUERY_COMMAND:
+            query_id, stops = command[1].text(1), command.flag(5)
+            return replace(asks, step=_stream(query_id, removes=True) if stops else None)
+        case Command.STREAMING_QUERY_MANAGER_COMMAND | Command.GET_RESOURCES_COMMAND:
+            return asks
+        case Command.STREAMING_QUERY_LISTENER_BUS_COMMAND:
+            return replace(asks, tells_losses=False)
+        case Command.CHECKPOINT_COMMAND:
+            return Meaning(Effect.STATE, "checkpoint a DataFrame")
+        case Command.REMOVE_CACHED_REMOTE_RELATION_COMMAND:
+            return replace(asks, step=_checkpoint(command[1].text(1), removes=True), tells_losses=False)
+        case Command.CREATE_RESOURCE_PROFILE_COMMAND:
+            return Meaning(
+                Effect.STATE, "create a resource profile", Step("its resource profiles", repeatable=False)
+            )
+        case Command.ML_COMMAND:
+            fit, delete, read, clean_cache = 1, 3, 5, 7
+            if command.choice() in (delete, clean_cache):
+                return replace(asks, tells_losses=False)
+            models = Step("its models of spark.ml", repeatable=False)
+            return Meaning(Effect.WRITE, "spark.ml", models if command.choice() in (fit, read) else None)
+    return Meaning(Effect.WRITE, f"command {kind} of Spark Connect")
+
+
+def step_done(planned: Meaning, answers: Sequence[Message]) -> Step | None:
+    """The step of an operation that has ended well with these last answers, if it is one."""
+    for answer in answers:
+        if (field := ExecutePlanResponse.WRITE_STREAM_OPERATION_START_RESULT) in answer:
+            return _stream(answer[field][1].text(1))
+        if (field := ExecutePlanResponse.CHECKPOINT_COMMAND_RESULT) in answer:
+            return _checkpoint(answer[field][1].text(1))
+    return planned.step
+
+
+def step_of_call(method: Method, request: Message) -> Step | None:
+    """The step of a call that is no operation, by its first request."""
+    if method is CONFIG:
+        pairs, unset = request[3][1].each(1), request[3][6].texts(1)
+        keys = [pair.text(1) for pair in pairs] or unset
+        return Step(f"setting {', '.join(keys)}"[:200], removes=not pairs) if keys else None
+    if method is ANALYZE:
+        persists, unpersists = 14 in request, 15 in request
+        return Step("the cache of a DataFrame", removes=unpersists) if persists or unpersists else None
+    if method is ADD_ARTIFACTS:
+        small, chunked = request[3].each(1), request[4]
+        names = ", ".join(one.text(1) for one in small or [chunked])
+        # `copyFromLocalToFs` is a write
+        return None if names.startswith("forward_to_fs/") else Step(f"artifact {names}"[:200])
+    return None
+
+
+def repetition(step: Step, request: Message) -> bytes:
+    """The request by which a new driver repeats the step of an operation."""
+    if step.removes and step.view is not None:  # DROP VIEW itself could meet a permanent view
+        return dropping_view(step.view)
+    return (
+        written({ExecutePlanRequest.PLAN: bytes(request[ExecutePlanRequest.PLAN])})
+        if step.repeatable
+        else b""
+    )
+
+
+def dropping_view(name: str) -> bytes:
+    """The request that drops a temporary view, if there is one."""
+    relation = written({Relation.CATALOG: written({Catalog.DROP_TEMP_VIEW: written({1: name})})})
+    return written({ExecutePlanRequest.PLAN: written({Plan.ROOT: relation})})
+
+
+def is_urgent(planned: Meaning, answer: Message) -> bool:
+    """Whether an answer cannot wait for the end of its operation: rows of a query, and events."""
+    return (
+        (ExecutePlanResponse.ARROW_BATCH in answer and planned.effect is Effect.QUERY)
+        or ExecutePlanResponse.STREAMING_QUERY_LISTENER_EVENTS_RESULT in answer
+        or ExecutePlanResponse.PIPELINE_EVENT_RESULT in answer
+        or ExecutePlanResponse.PIPELINE_QUERY_FUNCTION_EXECUTION_SIGNAL in answer
+    )
+
+
+def _view(name: str, *, removes: bool = False) -> Step:
+    return Step(f"view {name.lower()}", removes=removes, view=name)
+
+
+def _stream(query_id: str, *, removes: bool = False) -> Step:
+    return Step(f"streaming query {query_id}", repeatable=False, removes=removes)
+
+
+def _checkpoint(relation_id: str, *, removes: bool = False) -> Step:
+    return Step(f"checkpointed DataFrame {relation_id}", repeatable=False, removes=removes)

@@ -1,0 +1,188 @@
+"""Brings a client's session into the driver that its context has now, and records the steps that this takes.
+
+The session's entries are in one order for all servers. An *arrival* says that a driver begins with all steps before it. A server
+repeats them in a Spark session of its own, and only then writes that session's id into the arrival; the first id counts. So
+no client ever sees a half-made session, whether two servers do this at once or one dies on the way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import uuid
+from collections.abc import Awaitable, Callable
+from dataclasses import asdict, replace
+from typing import TypeVar
+from weakref import WeakValueDictionary
+
+from grpclib.const import Status
+from grpclib.exceptions import GRPCError
+
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.submissions import usual_submission
+from jobserver.model.errors import NotFound
+from jobserver.model.operations import CONNECT
+from jobserver.model.sessions import Document, Entry, Session
+from jobserver.protocols.connect import stored_requests
+from jobserver.protocols.connect.driver_channels import DriverChannel, SparkSession
+from jobserver.protocols.connect.messages import EXECUTE, METHODS, Method
+from jobserver.protocols.connect.plans import dropping_view
+from jobserver.protocols.connect.replay import Step, loss_sentence, losses
+from jobserver.protocols.connect.statuses import failure
+from jobserver.service.endpoints import Way
+from jobserver.service.service import Service
+from jobserver.standby.link import LinkBroken
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+STEP, ARRIVAL = "step", "arrival"
+"""Kinds of entries. The key of an arrival is its driver's id."""
+TRIES = 6
+"""How often the connection to a driver may break during one call."""
+PAUSE = 2.0
+"""Seconds after which a driver whose connection broke is tried again, unless it is known to be gone."""
+REMEMBERED = 1024
+"""Most sessions of one driver that a server knows without asking SQL."""
+
+
+class SparkSessions:
+    """The sessions of Spark that stand for those of clients."""
+
+    def __init__(self, service: Service, limits: ApiLimits) -> None:
+        self._limits = limits
+        self._records = service.sessions
+        self._endpoints = service.endpoints
+        self._channels: dict[Way, DriverChannel] = {}
+        self._arriving: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def close(self) -> None:
+        """Ends the connections to drivers. The sessions go on."""
+        while self._channels:
+            self._channels.popitem()[1].close()
+
+    async def using(self, session: Session, work: Callable[[SparkSession], Awaitable[T]]) -> T:
+        """Does the work in the context's driver; again, and maybe in the next driver, if it raises LinkBroken."""
+        for _ in range(TRIES):
+            way = await self._endpoints.reach(session.context_id, CONNECT)
+            try:
+                return await work(await self._in_driver(session, way))
+            except LinkBroken as error:
+                log.info("a call of session %s waits for a driver: %s", session.label, error.message)
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(way.gone.wait(), PAUSE)
+        text = f"The connection to the driver of context {session.context_name} broke {TRIES} times during this call."
+        raise failure(Status.ABORTED, text)
+
+    async def record(
+        self,
+        session: Session,
+        spark: SparkSession,
+        step: Step,
+        method: Method,
+        kept: Document,
+        key: str | None = None,
+    ) -> None:
+        """Records a step that `spark` has done, with its kept requests. Call it before the client is answered."""
+        document = {"step": asdict(step), "method": method.name, **kept}
+        entry = await self._records.append(session, document, kind=STEP, key=key)
+        arrivals = await self._records.entries(session, kind=ARRIVAL, start=spark.arrival.number)
+        if not any(one.document["epoch"] > spark.arrival.document["epoch"] for one in arrivals):
+            return
+
+        # another call of the client has brought the session to the next driver meanwhile, maybe without this step
+        async def catch_up(later: SparkSession) -> None:
+            if later.id == spark.id:
+                raise LinkBroken("the context has another driver")
+            if later.arrival.number < entry.number and losses([await self._repeat(session, later, entry)]):
+                raise failure(
+                    Status.ABORTED,
+                    f"The context has a new driver, and {step.subject} was lost: make it again.",
+                )
+
+        await self.using(session, catch_up)
+
+    async def tell_losses(self, spark: SparkSession, operation_id: str) -> None:
+        """Raises GRPCError for one operation, however often it is sent, if the session has lost something on its way here."""
+        if not (lost := spark.arrival.document["lost"]):
+            return
+        if "told" not in spark.arrival.document:
+            spark.arrival = await self._complete(spark.arrival, {"told": operation_id})
+        if spark.arrival.document["told"] == operation_id:
+            raise failure(Status.DATA_LOSS, loss_sentence(list(lost.values())))
+
+    async def copy(self, session: Session, clone: Session) -> None:
+        """Gives a new session the steps of another."""
+        for entry in await self._records.entries(session, kind=STEP):
+            if entry.document["step"]["repeatable"]:
+                requests = stored_requests.read(self._records, session, entry.document)
+                kept = await stored_requests.keep(self._records, clone, requests)
+                await self._records.append(clone, {**entry.document, **kept}, kind=STEP, key=entry.key)
+
+    async def _in_driver(self, session: Session, way: Way) -> SparkSession:
+        if way not in self._channels:
+            for old in [one for one in self._channels if one.gone.is_set()]:
+                self._channels.pop(old).close()
+            self._channels[way] = DriverChannel(way)
+        channel = self._channels[way]
+        async with self._arriving.setdefault(session.id, asyncio.Lock()):
+            if session.id not in channel.sessions:
+                if len(channel.sessions) >= REMEMBERED:
+                    channel.sessions.clear()
+                channel.sessions[session.id] = await self._arrive(session, channel)
+            return channel.sessions[session.id]
+
+    async def _arrive(self, session: Session, channel: DriverChannel) -> SparkSession:
+        driver = channel.way.driver
+        arrival = await self._records.append(
+            session, {"epoch": driver.epoch}, kind=ARRIVAL, key=driver.driver_id
+        )
+        if "spark" not in arrival.document:
+            ours = SparkSession(channel, str(uuid.uuid4()), session.user, arrival)
+            pool = usual_submission(session.user, self._limits).pool  # that of all its jobs
+            await channel.way.ask(do="open", session=session.id, user=ours.user, spark=ours.id, pool=pool)
+            arrival = await self._complete(
+                arrival, {"spark": ours.id, "lost": await self._restore(session, ours)}
+            )
+        return SparkSession(channel, arrival.document["spark"], session.user, arrival)
+
+    async def _restore(self, session: Session, spark: SparkSession) -> dict[str, str]:
+        """Repeats the steps. Returns the losses of which the client has not been told in an earlier driver."""
+        steps = [
+            one
+            for one in await self._records.entries(session, kind=STEP)
+            if one.number < spark.arrival.number
+        ]
+        if not steps:
+            return {}
+        lost = losses([await self._repeat(session, spark, entry) for entry in steps])
+        log.info(
+            "session %s has repeated %d steps in a new driver, %d are lost",
+            session.label,
+            len(steps),
+            len(lost),
+        )
+        earlier = [one.document for one in await self._records.entries(session, kind=ARRIVAL)]
+        told = {number for one in earlier if "told" in one for number in one["lost"]}
+        return {number: what for number, what in lost.items() if number not in told}
+
+    async def _repeat(
+        self, session: Session, spark: SparkSession, entry: Entry
+    ) -> tuple[int, Step, str | None]:
+        step = Step(**entry.document["step"])
+        try:
+            if step.repeatable:
+                requests = stored_requests.read(self._records, session, entry.document)
+                await spark.ask(METHODS[entry.document["method"]], requests)
+        except (GRPCError, NotFound) as error:
+            if step.view is not None:  # else an older view of that name would answer in its place
+                await spark.ask(EXECUTE, dropping_view(step.view))
+            return entry.number, step, error.message or ""
+        return entry.number, step, None
+
+    async def _complete(self, arrival: Entry, values: Document) -> Entry:
+        """Adds values to an arrival, unless another server was quicker."""
+        return await self._records.change_entry(
+            arrival, lambda now: replace(now, document={**values, **now.document})
+        )

@@ -1,0 +1,87 @@
+"""Our errors as statuses of gRPC, and the codecs that leave messages and Spark's errors as they are. Pure.
+
+Clients repeat a call that ends in UNAVAILABLE, silently and for ten minutes. So only what passes by itself gets that status.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from grpclib.const import Status
+from grpclib.encoding.base import CodecBase, StatusDetailsCodecBase
+from grpclib.exceptions import GRPCError
+
+from jobserver.model.errors import JobServerError, QueueFull, SessionEnded
+from jobserver.protocols.connect.wire import Message, written
+
+NOT_FOUND = "INVALID_HANDLE.OPERATION_NOT_FOUND"
+"""Spark's error on which a client that has no answer yet sends its plan again."""
+_LONGEST = 1200
+"""Bytes of a sentence. It is sent twice, in headers of which clients take 8 KiB."""
+_BY_HTTP_STATUS = {
+    400: Status.INVALID_ARGUMENT,
+    401: Status.UNAUTHENTICATED,
+    403: Status.PERMISSION_DENIED,
+    404: Status.NOT_FOUND,
+    413: Status.RESOURCE_EXHAUSTED,
+    429: Status.RESOURCE_EXHAUSTED,
+    500: Status.INTERNAL,
+    503: Status.UNAVAILABLE,
+}
+
+
+def failure(status: Status, sentence: str, error_class: str | None = None) -> GRPCError:
+    """An error that clients show as this sentence. Without its `google.rpc.Status` they show a dump of the call."""
+    sentence = _cut(sentence)
+    detail = None
+    if error_class is not None:
+        info = written({3: written({1: "errorClass", 2: error_class})})
+        detail = written({1: "type.googleapis.com/google.rpc.ErrorInfo", 2: info})
+    return GRPCError(status, sentence, written({1: status.value, 2: sentence, 3: detail}))
+
+
+def failure_of(error: JobServerError) -> GRPCError:
+    """The status for one of our errors."""
+    if isinstance(error, SessionEnded):  # with this class the client's `getOrCreate` makes a new session
+        sentence = f"{error.message} Start a new session."
+        return failure(Status.FAILED_PRECONDITION, sentence, "INVALID_HANDLE.SESSION_CHANGED")
+    if isinstance(error, QueueFull):
+        return failure(Status.RESOURCE_EXHAUSTED, error.message)
+    return failure(_BY_HTTP_STATUS.get(error.http_status, Status.FAILED_PRECONDITION), error.message)
+
+
+def shortened(error: GRPCError) -> GRPCError:
+    """Spark's error, with a text that fits into headers in any script. Clients ask for the whole text by another call."""
+    text = _cut(error.message or "")
+    return GRPCError(error.status, text, error.details and Message(error.details).changed({2: text}))
+
+
+def _cut(text: str) -> str:
+    return text.encode(errors="replace")[:_LONGEST].decode(errors="ignore")
+
+
+def says(error: GRPCError, error_class: str) -> bool:
+    """Whether Spark's error is of this class, or of one below it."""
+    return (error.message or "").startswith(f"[{error_class}")
+
+
+class RawMessages(CodecBase):
+    """Messages are bytes."""
+
+    __content_subtype__ = "proto"
+
+    def encode(self, message: bytes, message_type: Any) -> bytes:
+        return message
+
+    def decode(self, data: bytes, message_type: Any) -> bytes:
+        return data
+
+
+class RawDetails(StatusDetailsCodecBase):
+    """The details of errors are bytes."""
+
+    def encode(self, status: Status, message: str | None, details: bytes) -> bytes:
+        return details
+
+    def decode(self, status: Status, message: str | None, data: bytes) -> bytes:
+        return data

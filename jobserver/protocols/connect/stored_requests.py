@@ -1,0 +1,50 @@
+"""Keeps the requests of a call for another driver or server: a small one in its entry, others as files of the session."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+from collections.abc import AsyncIterable, AsyncIterator
+
+from jobserver.model.errors import NotFound
+from jobserver.model.sessions import Document, Session
+from jobserver.protocols.connect.wire import Message, written
+from jobserver.service.sessions import Sessions
+
+SMALL = 16 * 2**10
+PIECE = 4 * 2**20
+"""Bytes after which a file is written, so that an upload is never in memory as a whole."""
+
+
+async def keep(sessions: Sessions, session: Session, requests: bytes | AsyncIterable[bytes]) -> Document:
+    """Returns what an entry needs to find the requests again."""
+    files: list[str] = []
+    piece = bytearray()
+
+    async def write() -> None:
+        files.append(hashlib.sha256(piece).hexdigest())
+        await sessions.put_file(session, files[-1], bytes(piece))
+        piece.clear()
+
+    if isinstance(requests, bytes):
+        piece += written({1: requests})
+    else:
+        async for request in requests:
+            piece += written({1: request})
+            if len(piece) >= PIECE:
+                await write()
+    if len(piece) > SMALL:
+        await write()
+    return {"files": files, "rest": base64.b64encode(piece).decode()}
+
+
+async def read(sessions: Sessions, session: Session, kept: Document) -> AsyncIterator[bytes]:
+    """The requests, in their order. Raises NotFound if a file is missing or has changed: it may hold code."""
+    for name in kept["files"]:
+        piece = await sessions.file(session, name)
+        if hashlib.sha256(piece).hexdigest() != name:
+            raise NotFound("its file in the checkpoint store is damaged")
+        for request in Message(piece).each(1):
+            yield bytes(request)
+    for request in Message(base64.b64decode(kept["rest"])).each(1):
+        yield bytes(request)

@@ -1,0 +1,185 @@
+"""A JDBC connection: a client's session whose entries are its open operations. Any server can go on with it.
+
+The session's document holds the state that a driver needs, an entry how far its rows are fetched. Both are written before the
+client is answered. Java's clients repeat a call whose answer was lost. They number their calls, so a repetition is known: it
+neither runs a statement twice nor skips rows. Once an operation is closed, a call with its number starts a new one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import secrets
+from dataclasses import dataclass, replace
+from typing import Any
+
+from jobserver.api.requests.calls import Call
+from jobserver.api.requests.submissions import Asker, Waiting, submission
+from jobserver.model import JobRecord, JobState, OnFailover, OutcomeKind
+from jobserver.model.errors import (
+    BadRequest,
+    CallerError,
+    NotFound,
+    OutcomeUnknown,
+    SessionEnded,
+    Unavailable,
+)
+from jobserver.model.operations import JDBC, Operation, operation_of
+from jobserver.model.sessions import Document, Entry, Session
+from jobserver.model.sql_effects import Effect, effect_of
+from jobserver.protocols.jdbc.results import Result, Results
+from jobserver.service.endpoints import OLD_DRIVER
+from jobserver.service.jobs import Submission
+
+WAIT = 1.0
+"""Seconds that a call waits for news of a job. Java's clients cannot cancel meanwhile."""
+
+
+class StatementFailed(CallerError):
+    """The job of an operation has failed, or was killed."""
+
+    def __init__(self, job: JobRecord) -> None:
+        text = job.error.message if job.error else f"The job is {job.state}"
+        self.error_class = job.error.error_class if job.error else ""
+        self.killed = job.state is JobState.KILLED
+        if job.outcome in (OutcomeKind.LOADING_FAILED, OutcomeKind.NOT_FOUND):
+            text = OLD_DRIVER
+        elif self.error_class == "jobserver.DriverDied" and job.spec.on_failover is OnFailover.FAIL:
+            text = "The driver died while the statement ran. It is not run again: look what it has written"
+        super().__init__(f"{text} (job {job.id})")
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """Fetched rows. `first_row` counts from 0; `more` rows follow."""
+
+    lines: list[bytes]
+    first_row: int
+    more: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Connection:
+    """A living session during one call. `sequence`: the call's number; None if the client does not count."""
+
+    call: Call
+    session: Session
+    sequence: int | None
+    results: Results
+
+    async def execute(self, text: str, settings: dict[str, str], timeout: int = 0) -> Entry:
+        """Begins a statement. `timeout`: the client's own time limit in seconds, if above 0."""
+        effect = effect_of(text)
+        asked = self._submission(text, {"settings": settings, "effect": effect.value})
+        if effect is Effect.WRITE:
+            asked = replace(asked, on_failover=OnFailover.FAIL)
+        if timeout > 0:
+            asked = replace(asked, time_limit=min(float(timeout), asked.time_limit or float("inf")))
+        return await self._begin(asked, text, {"timeout": timeout > 0})
+
+    async def look_up(self, listing: str, patterns: dict[str, Any]) -> Entry:
+        """Begins a listing of schemas, tables or the like."""
+        return await self._begin(self._submission(listing, {"patterns": patterns}), listing, {})
+
+    def _submission(self, text: str, details: dict[str, Any]) -> Submission:
+        """With the limits and defaults that the same text would have as an SQL job."""
+        session, limits = self.session, self.call.limits
+        if not text.strip():
+            raise BadRequest("the statement is empty")
+        plain = submission(
+            {"sql": text}, limits.job_defaults, Waiting(False, WAIT), Asker(session.user), limits
+        )
+        known = {"user": session.user, "state": session.document["state"], "number": session.entries}
+        operation = Operation(session.id, text, {**details, **known})
+        return replace(
+            plain, main_class=JDBC, sql=None, config=operation.config(), context=session.context_name
+        )
+
+    async def _begin(self, asked: Submission, text: str, document: Document) -> Entry:
+        service, number = self.call.service, self.session.entries
+        key = call = _digest(f"{self.session.id} {self.sequence or secrets.token_hex()} {text}")
+        job = await self._submit(asked, key)
+        if operation_of(job.spec.config).details.get("number", number) < number:
+            # an earlier call submitted this job and added its operation, which is either still open or closed
+            for entry in await service.sessions.entries(self.session):
+                if call in (entry.key, entry.document.get("call")):
+                    return entry
+            key = _digest(f"{call} {number}")
+            job = await self._submit(asked, key)
+        try:
+            return await service.sessions.append(
+                self.session, {**document, "call": call}, kind="operation", key=key, job_id=job.id
+            )
+        except SessionEnded:
+            await self._kill(job.id)
+            raise
+        except Unavailable as error:
+            raise OutcomeUnknown(
+                f"The statement runs as job {job.id}, but cannot be followed: {error.message}"
+            ) from error
+
+    async def _submit(self, asked: Submission, key: str) -> JobRecord:
+        keyed = replace(asked, idempotency_key=f"jdbc-{key}", request_digest=key)
+        return (await self.call.service.jobs.submit(keyed)).job
+
+    async def operation(self, key: str) -> Entry:
+        """An open operation. Raises NotFound."""
+        if entry := await self.call.service.sessions.entry(self.session, key):
+            return entry
+        raise NotFound("Invalid OperationHandle: the statement was closed, or is not of this connection")
+
+    async def poll(self, entry: Entry, seconds: float = WAIT) -> Result | JobState:
+        """The result if the job finishes within the time, else its state. Raises StatementFailed."""
+        service, job_id = self.call.service, entry.job_id or ""
+        if (result := self.results.kept(job_id)) is None:
+            job = await service.jobs.wait_for_end(job_id, seconds)
+            if not job.state.final:
+                return job.state
+            if job.state is not JobState.FINISHED:
+                raise StatementFailed(job)
+            result = await self.results.read(service.watch, job)
+        if (state := result.head.get("state")) and _is_newer(state, self.session.document):
+            await service.sessions.change(
+                self.session, lambda old: {**old, "state": state} if _is_newer(state, old) else old
+            )
+        return result
+
+    async def result(self, entry: Entry) -> Result:
+        """Waits for the result, however long it takes. Raises StatementFailed."""
+        while not isinstance(found := await self.poll(entry, 30 * WAIT), Result):
+            pass
+        return found
+
+    async def fetch(self, entry: Entry, result: Result, most: int, *, from_start: bool) -> Page:
+        """The next rows. A place in the result is a byte and the number of its row."""
+        known, start = entry.document, [result.start, 0]
+        repeated = self.sequence is not None and known.get("sequence") == self.sequence
+        at, row = start if from_start else known.get("last" if repeated else "next", start)
+        lines, after = await result.lines(at, most)
+        if lines:
+            moved = {**known, "sequence": self.sequence, "last": [at, row], "next": [after, row + len(lines)]}
+            await self.call.service.sessions.change_entry(entry, lambda old: replace(old, document=moved))
+        return Page(lines, row, after < result.end)
+
+    async def cancel(self, entry: Entry) -> None:
+        """Kills the operation's job, unless it has ended."""
+        if self.results.kept(entry.job_id or "") is None:
+            await self._kill(entry.job_id or "")
+
+    async def close(self, entry: Entry) -> None:
+        """The same, and forgets the operation."""
+        await self.cancel(entry)
+        await self.call.service.sessions.forget(entry)
+        self.results.forget(entry.job_id or "")
+
+    async def _kill(self, job_id: str) -> None:
+        with contextlib.suppress(NotFound):
+            await self.call.service.jobs.kill(job_id)
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:32]
+
+
+def _is_newer(state: Document, document: Document) -> bool:
+    return bool(state["version"] > document["state"]["version"])

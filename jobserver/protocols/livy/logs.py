@@ -1,0 +1,93 @@
+"""The log of a session or batch, by lines: what it is, the output of its jobs, and why it has ended.
+
+A log always answers, because Airflow fails a task whose log it cannot read. Where output cannot be had, a line says so.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from jobserver.model.errors import JobServerError, NotFound
+from jobserver.model.sessions import Dialect
+from jobserver.protocols.livy.retries import Hold
+from jobserver.protocols.livy.states import Seen
+from jobserver.service.sessions import Sessions
+from jobserver.service.watching import JobWatch
+from jobserver.store.metadata import Metadata
+
+MOST_JOBS, MOST_BYTES = 500, 16 * 2**20
+"""A log has the output of so many of the newest statements, and the last so many bytes of it."""
+END_JOBS, END_BYTES, END_LINES, END_SECONDS = 3, 16_384, 10, 1.0
+"""The same for the last lines, which every poll shows; their number; and how long a poll waits for them."""
+LEFT_OUT = "... earlier output is left out here; GET /jobs/<id>/log has that of each job"
+_THROWN = ('Exception in thread "main" ', "Error: ")
+"""How the line begins in which a jar's JVM says why it ends."""
+
+
+class Logs:
+    """Reads logs."""
+
+    def __init__(self, store: Metadata, sessions: Sessions, watch: JobWatch) -> None:
+        self._store = store
+        self._sessions = sessions
+        self._watch = watch
+
+    async def whole(self, seen: Seen, hold: Hold) -> list[str]:
+        """All lines."""
+        try:
+            await hold.until_done(lambda: self._wait_for_last_output(seen, hold))
+            output = await hold.until_done(lambda: self._output(seen, MOST_JOBS, MOST_BYTES))
+        except JobServerError as error:
+            output = [f"... the output cannot be read now: {error.message}"]
+        return framed(seen, output)
+
+    async def end(self, seen: Seen) -> list[str]:
+        """The last lines, as far as they can be had at once."""
+        output: list[str] = []
+        with contextlib.suppress(JobServerError, TimeoutError):
+            async with asyncio.timeout(END_SECONDS):
+                output = await self._output(seen, END_JOBS, END_BYTES)
+        return framed(seen, [line for line in output if line != LEFT_OUT])[-END_LINES:]
+
+    async def _wait_for_last_output(self, seen: Seen, hold: Hold) -> None:
+        """The driver of an ended batch stores the last output while it stops, and cannot be asked for it then."""
+        batch, context = seen.session, seen.context
+        if (
+            batch.dialect is Dialect.BATCH
+            and batch.owns_context
+            and seen.state not in ("starting", "running")
+        ):
+            while context is not None and not context.state.final and await hold.pause():
+                context = await self._store.context(batch.context_id)
+
+    async def _output(self, seen: Seen, jobs: int, room: int) -> list[str]:
+        first = max(seen.session.entries - jobs, 0)
+        lines: list[str] = []
+        for entry in reversed(await self._sessions.entries(seen.session, start=first)):
+            with contextlib.suppress(NotFound):  # the job is not made yet, or no longer on record
+                output = await self._watch.output(entry.job_id or "")
+                pieces = [piece async for piece in output.read(max(output.size - room, 0), output.size)]
+                lines[:0] = b"".join(pieces).decode(errors="replace").splitlines()
+                room -= output.size
+            if room < 0:
+                break
+        return [LEFT_OUT, *lines] if first or room < 0 else lines
+
+
+def framed(seen: Seen, output: list[str]) -> list[str]:
+    """The log that has this output. Pure.
+
+    Why a batch failed is in its first line, too: Airflow's deferrable tasks read only the first 100. No line is added there, so
+    the others keep their numbers.
+    """
+    session = seen.session
+    reason = [" ".join(seen.reason.split())] if seen.reason else []
+    first = f"Session {session.number} is in context {session.context_name}."
+    if session.dialect is Dialect.BATCH:
+        thrown = [line for line in output if line.startswith(_THROWN)][-1:] if reason else []
+        reason = [f"{reason[0]} ({thrown[0]})"] if thrown else reason
+        first = " ".join(
+            [f"Batch {session.number} is job {session.id} in context {session.context_name}.", *reason]
+        )
+    return [first, *session.document["notes"], *output, *reason]

@@ -1,0 +1,86 @@
+"""Sessions, batches, statements, logs and errors as Livy's clients read them. Pure. Every key is there, also if it is null."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+from urllib.parse import urlencode
+
+from jobserver.api.envelopes import Answer, dumps, encoded, json_answer
+from jobserver.api.requests.rejections import Rejected
+from jobserver.model.applications import Application
+from jobserver.model.errors import JobServerError
+from jobserver.protocols.livy.statements import Statement
+from jobserver.protocols.livy.states import Seen
+
+VERSION = "0.9.0-incubating"
+"""The release of Livy whose API this is. pylivy compares it as a text, and would take 0.10 for older than 0.5."""
+PAGE = 100
+"""Sessions in a list, and last lines of a log, where the client names no size."""
+_NOT_OFFERED = (
+    "This server has no such route of Livy's. It offers sessions with their statements, and batches; not code completion, "
+    "uploads, or the jobs of Livy's own client library."
+)
+
+
+def session(seen: Seen, log: list[str], page: str) -> dict[str, Any]:
+    """A session or a batch. `page`: the address of this server's page."""
+    record = seen.session
+    driver = seen.context.driver if seen.context else None
+    jobs = f"{page}#/jobs?{urlencode({'context': record.context_name})}"
+    if application := record.document.get("application"):
+        jobs = f"{page}#/jobs/{record.id}"
+        if Application(**application).is_jar:  # its Spark is not the driver's
+            driver = None
+    return {
+        "id": record.number,
+        "name": record.name,
+        "appId": driver and driver.application_id,
+        "owner": record.user,
+        "state": seen.state,
+        "appInfo": {"sparkUiUrl": (driver and driver.ui_url) or jobs, "driverLogUrl": jobs},
+        "log": log,
+        **record.document["shown"],
+    }
+
+
+def statement(shown: Statement) -> bytes:
+    """Its JSON. The data may be large, and is put in without being parsed."""
+    output = b"null"
+    if shown.data is not None:
+        output = b'{"status":"ok","execution_count":%d,"data":%b}' % (shown.number, shown.data)
+    elif shown.error is not None:
+        output = encoded(dumps({"status": "error", "execution_count": shown.number, **shown.error}))
+    rest = {
+        "id": shown.number,
+        "code": shown.code,
+        "state": shown.state,
+        "progress": shown.progress,
+        "started": _milliseconds(shown.started),
+        "completed": _milliseconds(shown.completed),
+    }
+    return b'%b,"output":%b}' % (encoded(dumps(rest))[:-1], output)
+
+
+def _milliseconds(moment: datetime | None) -> int:
+    return 0 if moment is None else round(moment.timestamp() * 1000)
+
+
+def log_page(number: int, lines: list[str], start: int | None, size: int | None) -> dict[str, Any]:
+    """Without a start, the last lines. With a start alone, or a negative size, all: sparkmagic means the whole log."""
+    if size is None and start is None:
+        size = PAGE
+    if size is None or size < 0:
+        size = len(lines)
+    if start is None or start < 0:
+        start = max(len(lines) - size, 0)
+    return {"id": number, "from": start, "total": len(lines), "log": lines[start : start + size]}
+
+
+def error(raised: JobServerError) -> Answer:
+    """The answer to a request that ended in this error."""
+    if isinstance(raised, Rejected):
+        text = _NOT_OFFERED if raised.http_status == 404 else raised.message
+        return json_answer({"msg": text}, raised.http_status, raised.headers)
+    headers = {} if raised.retry_after is None else {"Retry-After": "1"}
+    return json_answer({"msg": raised.message}, raised.http_status, headers)

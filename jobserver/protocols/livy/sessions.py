@@ -1,0 +1,184 @@
+"""Opens, finds, shows and deletes Livy's sessions and batches. Any server does this."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from datetime import timedelta
+from typing import Any
+
+from jobserver.model import ContextState
+from jobserver.model.errors import BadRequest, ContextInitFailed, NotFound
+from jobserver.model.launch_spec import LaunchSpec
+from jobserver.model.proxy_users import asked_in, with_proxy_user
+from jobserver.model.sessions import Dialect, Ending, Session
+from jobserver.model.users import Caller
+from jobserver.protocols.livy import states
+from jobserver.protocols.livy.files import DEFAULT_SYSTEM, FileRules
+from jobserver.protocols.livy.logs import Logs
+from jobserver.protocols.livy.placement import FILES, JOIN, Wanted, in_joined_context, in_own_context
+from jobserver.protocols.livy.retries import Hold
+from jobserver.protocols.livy.statements import Statements
+from jobserver.protocols.livy.states import Seen
+from jobserver.protocols.livy.submission import SUBMITTED, Work
+from jobserver.service.jobs import Jobs
+from jobserver.service.sessions import Opening, Sessions
+from jobserver.service.watching import JobWatch
+from jobserver.store.metadata import Metadata
+
+LISTED_FOR = timedelta(minutes=10)
+"""How long lists show what has ended, as in Livy. It is found by its id for as long as it is on record."""
+ALL = 2**31 - 1
+
+
+@dataclass(frozen=True, slots=True)
+class LivySettings:
+    """`spec_of`: what a driver with these context settings is started with. `defaults`: settings for contexts of sessions."""
+
+    files: FileRules
+    spec_of: Callable[[Mapping[str, Any]], LaunchSpec]
+    defaults: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class Asker:
+    """Who sends a request. `do_as`: the user whom a gateway has named; then only that user's sessions are seen."""
+
+    caller: Caller
+    do_as: str | None = None
+
+    def sees(self, session: Session) -> bool:
+        """Whether one of the sessions that are open to the caller is seen."""
+        return self.do_as is None or self.do_as in (session.user, session.document["shown"]["proxyUser"])
+
+
+class Livy:
+    """Sessions and batches, with their `statements` and `logs`."""
+
+    def __init__(
+        self,
+        store: Metadata,
+        sessions: Sessions,
+        jobs: Jobs,
+        watch: JobWatch,
+        settings: LivySettings,
+        new_id: Callable[[], str],
+    ) -> None:
+        self._store = store
+        self._sessions = sessions
+        self._jobs = jobs
+        self._settings = settings
+        self._new_id = new_id
+        self._work = Work(store, sessions, jobs, new_id)
+        self.statements = Statements(store, sessions, jobs, watch, self._work, new_id)
+        self.logs = Logs(store, sessions, watch)
+
+    async def open(self, caller: Caller, wanted: Wanted, key: str | None, digest: str, hold: Hold) -> Session:
+        """Accepts a session or batch, which starts later. Raises CallerError; Unavailable if nothing was accepted."""
+        dialect = Dialect.LIVY if wanted.application is None else Dialect.BATCH
+        session = await hold.until_done(
+            lambda: self._store.sessions.of_key(dialect, caller.name, key, digest)
+        )
+        if session is None:
+            try:
+                opening = await hold.until_done(lambda: self._opening(wanted))
+                opening = replace(opening, idempotency_key=key or self._new_id(), request_digest=digest)
+                session = await hold.until_accepted(lambda: self._sessions.open(caller, opening))
+            except ContextInitFailed as error:  # settings that no driver can start with
+                raise BadRequest(error.message) from error
+        if dialect is Dialect.BATCH:
+            await self._work.submit_or_leave(session)
+        return session
+
+    async def _opening(self, wanted: Wanted) -> Opening:
+        spec_of = self._settings.spec_of
+        spec = spec_of(with_proxy_user(wanted.settings, wanted.proxy_user))
+        wanted = await asyncio.to_thread(
+            self._with_addresses, wanted, dict(spec.spark_conf).get(DEFAULT_SYSTEM)
+        )
+        if wanted.join is None:
+            return in_own_context(wanted, spec, spec_of({}), self._settings.defaults)
+        context = await self._store.latest_context(wanted.join)
+        if context is None or context.state.final:
+            raise BadRequest(
+                f"There is no context {wanted.join}, which {JOIN} names: GET /contexts lists them."
+            )
+        if wanted.application is not None:
+            await self._jobs.check_room(context.id, context.name)
+        return in_joined_context(wanted, context.name, asked_in(context.settings))
+
+    def _with_addresses(self, wanted: Wanted, default_system: str | None) -> Wanted:
+        """Checks all files, and gives each its whole address. Blocks."""
+        files, application = self._settings.files, wanted.application
+        if application is not None:
+            application = replace(application, file=files.checked(application.file, default_system))
+        lists = {
+            key: ",".join(
+                files.checked(name.strip(), default_system) for name in names.split(",") if name.strip()
+            )
+            for key, names in wanted.settings.items()
+            if key.endswith(tuple(FILES.values())) or "spark.yarn.dist." in key  # also behind `passthrough.`
+        }
+        return replace(wanted, application=application, settings={**wanted.settings, **lists})
+
+    async def find(self, asker: Asker, dialect: Dialect, which: str) -> Session:
+        """The session or batch with this id or name. Raises NotFound, also for a session that was deleted.
+
+        A deleted batch is still found: Airflow asks for it in a task's next attempt, and a 404 would fail all attempts.
+        """
+        is_id = which.isascii() and which.isdigit() and len(which) <= len(str(ALL))
+        try:
+            session = await self._sessions.find(asker.caller, dialect, int(which) if is_id else which)
+        except NotFound:
+            raise _not_found(which) from None
+        if not asker.sees(session) or (dialect is Dialect.LIVY and session.ending is Ending.CLOSED):
+            raise _not_found(which)
+        return session
+
+    async def listed(self, asker: Asker, dialect: Dialect, start: int, size: int) -> tuple[list[Seen], int]:
+        """A page of the list, and the length of the whole."""
+        since = self._store.now() - LISTED_FOR
+        found, _ = await self._sessions.listed(asker.caller, dialect, ended_since=since, limit=ALL)
+        visible = [session for session in found if asker.sees(session)]
+        page = [await self._seen(session) for session in visible[start : start + size]]
+        return [seen for seen in page if seen is not None], len(visible)
+
+    async def seen(self, session: Session, hold: Hold | None = None) -> Seen:
+        """Its state. With `hold`, a session's is told after the failover of its context. Raises NotFound."""
+        while seen := await self._seen(session):
+            fails_over = (
+                seen.state == "busy" and seen.context and seen.context.state is ContextState.RESTARTING
+            )
+            if not (fails_over and hold and await hold.pause()):
+                return seen
+        raise _not_found(str(session.number))
+
+    async def _seen(self, session: Session) -> Seen | None:
+        """None for a batch whose job retention has removed: nobody knows any more how it ended."""
+        if session.dialect is Dialect.LIVY:
+            await self._work.submit(session)
+            working = bool(await self._sessions.unfinished(session))
+            return states.of_session(session, await self._store.context(session.context_id), working=working)
+        job = await self._work.job_of(session)
+        entry = None if job else await self._sessions.entry(session, 0)
+        if entry is not None and entry.kind == SUBMITTED and "refused" not in entry.document:
+            return None
+        return states.of_batch(session, await self._store.context(session.context_id), job)
+
+    async def delete(self, caller: Caller, session: Session, hold: Hold) -> None:
+        """Ends it, and returns when its jobs and its own context have ended. After the hold the leader goes on with that."""
+        ended = await hold.until_done(lambda: self._sessions.end(caller, session))
+        while await hold.until_done(lambda: self._runs(ended)) and await hold.pause():
+            await self._sessions.clean_up(ended)
+
+    async def _runs(self, session: Session) -> bool:
+        if not session.owns_context:
+            return bool(await self._sessions.unfinished(session))
+        context = await self._store.context(session.context_id)
+        return context is not None and not context.state.final
+
+
+def _not_found(which: str) -> NotFound:
+    """Zeppelin starts a new session when it reads these very words."""
+    return NotFound(f"Session '{which[:255]}' not found.")

@@ -1,0 +1,168 @@
+"""Accepts, shows and cancels the statements of Livy's sessions. Each is an entry of its session, and runs as a job."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Mapping
+from dataclasses import asdict, dataclass, replace
+from datetime import datetime
+from typing import Any
+
+from ha.clock import now
+from jobserver.model import JobRecord, JobState
+from jobserver.model.cells import Language, cell_of, error_output
+from jobserver.model.errors import JobServerError, NotFound, SessionEnded
+from jobserver.model.sessions import Entry, Session
+from jobserver.peers.questions import Until
+from jobserver.protocols.livy import states
+from jobserver.protocols.livy.retries import Hold
+from jobserver.protocols.livy.submission import POSTED, Work
+from jobserver.service.jobs import Jobs
+from jobserver.service.sessions import Sessions
+from jobserver.service.watching import JobWatch
+from jobserver.store.metadata import Metadata
+
+QUICK = 0.2
+"""Seconds that a poll waits for a statement's end. So a quick one is answered at once, and not after the client's next pause."""
+OWNER_PATIENCE = 2.0
+"""Seconds after which a poll is answered without news from the owner."""
+
+
+class SessionDead(JobServerError):
+    """A statement was posted to a dead session, and not accepted. Zeppelin looks for a 500 with these words."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"Session is in state dead. {reason}")
+
+
+@dataclass(frozen=True, slots=True)
+class Posted:
+    """A statement as its entry holds it until the job is made. `user`: who has sent it."""
+
+    kind: Language
+    code: str
+    user: str
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    """One that has ended has `data`, which is JSON, or an `error`: Livy's `ename`, `evalue` and `traceback`."""
+
+    number: int
+    code: str
+    state: str = "waiting"
+    progress: float = 0.0
+    started: datetime | None = None
+    completed: datetime | None = None
+    data: bytes | None = None
+    error: Mapping[str, Any] | None = None
+
+
+class Statements:
+    """The statements of all sessions."""
+
+    def __init__(
+        self,
+        store: Metadata,
+        sessions: Sessions,
+        jobs: Jobs,
+        watch: JobWatch,
+        work: Work,
+        new_id: Callable[[], str],
+    ) -> None:
+        self._store = store
+        self._sessions = sessions
+        self._jobs = jobs
+        self._watch = watch
+        self._work = work
+        self._new_id = new_id
+
+    async def post(
+        self, session: Session, posted: Posted, key: str | None, digest: str, hold: Hold
+    ) -> Statement:
+        """Accepts a statement. Raises CallerError; SessionDead and Unavailable only if nothing was accepted."""
+        await hold.until_done(lambda: self._admit(session, key))
+        job_id, document = self._new_id(), asdict(posted)
+        try:
+            entry = await hold.until_accepted(
+                lambda: self._sessions.append(
+                    session, document, kind=POSTED, key=key or job_id, job_id=job_id, request_digest=digest
+                )
+            )
+        except SessionEnded as error:
+            raise SessionDead(error.message) from error
+        await self._work.submit_or_leave(session)
+        return Statement(entry.number, posted.code)
+
+    async def _admit(self, session: Session, key: str | None) -> None:
+        if key is not None and await self._sessions.entry(session, key):
+            return
+        context = await self._store.context(session.context_id)
+        if reason := states.of_session(session, context, working=False).reason:
+            raise SessionDead(reason)
+        await self._jobs.check_room(session.context_id, session.context_name)
+
+    async def poll(self, session: Session, number: int) -> Statement:
+        """A statement with its progress. Raises NotFound."""
+        entry = await self._entry(session, number)
+        job, done = await self._store.job(entry.job_id or ""), 0.0
+        if job is not None:
+            with contextlib.suppress(TimeoutError, JobServerError):  # what SQL has said is true, too
+                async with asyncio.timeout(OWNER_PATIENCE):
+                    job = await self._jobs.follow(job, Until.ENDED, now() + QUICK)
+                    done = await self._tasks_done(job)
+        return await self._shown(session, entry, job, done)
+
+    async def _tasks_done(self, job: JobRecord) -> float:
+        progress = (await self._watch.progress(job.id)).progress if job.state is JobState.RUNNING else None
+        return (
+            min(progress.tasks.done / progress.tasks.total, 1.0) if progress and progress.tasks.total else 0.0
+        )
+
+    async def find(self, session: Session, number: int) -> Statement:
+        """A statement as SQL has it. Raises NotFound."""
+        entry = await self._entry(session, number)
+        return await self._shown(session, entry, await self._store.job(entry.job_id or ""))
+
+    async def cancel(self, session: Session, number: int) -> None:
+        """Kills the statement's job, unless it has ended. Raises NotFound, OwnerUnavailable."""
+        entry = await self._entry(session, number)
+        with contextlib.suppress(NotFound):
+            await self._jobs.kill(entry.job_id or "")
+
+    async def _entry(self, session: Session, number: int) -> Entry:
+        """The entry, once its job was made."""
+        entry = await self._sessions.entry(session, number)
+        if entry is not None and entry.kind == POSTED:
+            await self._work.submit(session)
+            entry = await self._sessions.entry(session, number)
+        if entry is None:
+            raise NotFound("Statement not found")
+        return entry
+
+    async def _shown(
+        self, session: Session, entry: Entry, job: JobRecord | None, done: float = 0.0
+    ) -> Statement:
+        if job is None:
+            why = session.reason if entry.kind == POSTED else entry.document.get("refused")
+            error = _error("NotRun", f"The statement did not run: {why}") if why else _REMOVED
+            return Statement(entry.number, entry.document.get("code", ""), "available", 1.0, error=error)
+        code, state = cell_of(job.spec.config).code, states.of_statement(job)
+        if not job.state.final:
+            return Statement(entry.number, code, state, done, job.started_at)
+        ended = Statement(entry.number, code, state, 1.0, job.started_at, job.ended_at)
+        if job.state is not JobState.FINISHED:
+            return replace(ended, error=error_output(job))
+        try:
+            result = await self._watch.result(job)
+            return replace(ended, data=b"".join([piece async for piece in result.read(0, result.size)]))
+        except NotFound:
+            return replace(ended, error=_REMOVED)
+
+
+def _error(name: str, text: str) -> dict[str, Any]:
+    return {"ename": name, "evalue": text, "traceback": []}
+
+
+_REMOVED = _error("OutputRemoved", "The statement has ended, and retention has removed its output since.")
