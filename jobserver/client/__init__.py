@@ -1,7 +1,7 @@
-"""The client library: `JobClient` for ordinary code, `jobserver.client.aio.AsyncJobClient` for asyncio, with the same
-methods.
+"""The Python client library.
 
-Both know several servers and ask the next one when one does not answer. `core` decides that; they only send and wait.
+Use `JobClient` in synchronous code and `jobserver.client.aio.AsyncJobClient` with asyncio. Both have the same
+methods, and both try the next server if one does not respond.
 """
 
 from jobserver.client.core import ARROW, PARQUET, Credentials, EndedJob, Refused, Token, Work

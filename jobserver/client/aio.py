@@ -1,4 +1,4 @@
-"""The client for asyncio: carries out the conversations of `core` with aiohttp."""
+"""The asyncio client, which sends the requests of `core` with aiohttp."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ _BROKEN = (TimeoutError, aiohttp.ClientError, OSError)
 
 
 class AsyncJobClient:
-    """`JobClient` for asyncio, with the same methods: `async with AsyncJobClient([…]) as client`."""
+    """An asyncio client with the same arguments and methods as `JobClient`, which documents them in full.
+
+    Use it as a context manager, `async with AsyncJobClient(urls) as client`, and await each method.
+    """
 
     def __init__(
         self,
@@ -62,7 +65,7 @@ class AsyncJobClient:
             self._session = None
 
     async def upload(self, file: str | Path, name: str | None = None) -> str:
-        """Uploads code under the name of its file (a wheel: of its distribution) or another; returns the name."""
+        """Uploads a `.py`, `.zip`, `.whl`, `.egg` or `.jar` file and returns the name of the binary."""
         path = Path(file)
         names, data = core.upload_names(path, name), await asyncio.to_thread(path.read_bytes)
         for each in names:
@@ -70,13 +73,13 @@ class AsyncJobClient:
         return names[0]
 
     async def submit(self, work: Work, *, key: str | None = None) -> str:
-        """Submits a job and returns its id. From then on the job is never lost."""
+        """Submits a job and returns its ID without waiting for the result."""
         return await self._carry_out(self._talk.submit(work, key or uuid.uuid4().hex))
 
     async def end(
         self, job_id: str, *, seconds: float | None = None, progress: Progress | None = None
     ) -> EndedJob:
-        """Waits until the job has ended, through failovers."""
+        """Waits until a job ends, even across failovers, and returns its outcome."""
         return await self._carry_out(self._talk.end(job_id, seconds, progress))
 
     async def run(
@@ -87,15 +90,15 @@ class AsyncJobClient:
         seconds: float | None = None,
         progress: Progress | None = None,
     ) -> EndedJob:
-        """Submits a job and waits for its end."""
+        """Submits a job, waits until it ends, and returns its outcome."""
         return await self._carry_out(self._talk.run(work, key or uuid.uuid4().hex, seconds, progress))
 
     async def result(self, job_id: str, accept: str = JSON) -> bytes:
-        """The value of a finished job: JSON, or rows, if the job was submitted for `ARROW` or `PARQUET`."""
+        """Returns the result of a finished job as bytes."""
         return await self._carry_out(self._talk.result(job_id, accept))
 
     async def download(self, job_id: str, file: BinaryIO, accept: str = JSON) -> None:
-        """Writes the value of a finished job to a file that can seek; for results too large for memory."""
+        """Streams the result of a finished job to a file, without loading it into memory."""
         await self._carry_out(self._talk.download(job_id, file, accept))
 
     async def kill(self, job_id: str) -> None:
@@ -103,48 +106,45 @@ class AsyncJobClient:
         await self._carry_out(self._talk.kill(job_id))
 
     async def log(self, job_id: str, offset: int = 0) -> bytes:
-        """The output of a job, from this byte on."""
+        """Returns the output of a job, starting at the byte position `offset`."""
         return await self._carry_out(self._talk.log(job_id, offset))
 
     async def create_context(self, name: str, settings: Mapping[str, Any] | None = None) -> None:
-        """Starts a context; returns when it runs."""
+        """Creates a context and waits until it is running."""
         await self._carry_out(self._talk.create_context(name, settings or {}))
 
     async def delete_context(self, name: str, *, keep_data: bool = False) -> bool:
-        """Stops a context. Returns False if it is still stopping.
-
-        Its named data are removed. `keep_data`: they stay, for a context that is created with `restore-from: <id of this one>`.
-        """
+        """Stops a context and deletes its named objects."""
         return await self._carry_out(self._talk.delete_context(name, keep_data=keep_data))
 
     async def cluster(self) -> Any:
-        """The JSON of `/cluster`."""
+        """Returns the cluster state from `GET /cluster`."""
         return await self._carry_out(self._talk.cluster())
 
     async def switchover(
         self, context: str, to: str | None = None, *, grace: float = 30.0, keep_driver: bool = False
     ) -> Mapping[str, Any]:
-        """Moves a context to the server `to`, or to the best one; returns when it runs there."""
+        """Moves a context to another server and waits until it is running there."""
         return await self._carry_out(self._talk.switchover(context, to, grace, keep_driver=keep_driver))
 
     async def drain(self, server: str, *, grace: float = 30.0, keep_drivers: bool = False) -> None:
-        """Makes a server give all its contexts away, and take none. Returns at once."""
+        """Starts moving all contexts off a server, which then accepts no new ones."""
         await self._carry_out(self._talk.drain(server, grace, keep_drivers=keep_drivers))
 
     async def undrain(self, server: str) -> None:
-        """Lets a drained server take contexts again."""
+        """Allows a drained server to accept contexts again."""
         await self._carry_out(self._talk.undrain(server))
 
     async def create_token(self, name: str, permissions: Sequence[str], *, expires: str | None = None) -> Any:
-        """Makes a token that acts as this user for a time like `12h`, by default `90d`. Its JSON has `id` and `token`."""
+        """Creates an API token for the current user."""
         return await self._carry_out(self._talk.create_token(name, permissions, expires))
 
     async def withdraw_token(self, token_id: str) -> None:
-        """Withdraws a token; `read("/tokens")` lists them."""
+        """Revokes an API token."""
         await self._carry_out(self._talk.withdraw_token(token_id))
 
     async def read(self, path: str, **query: Any) -> Any:
-        """The JSON of any GET."""
+        """Sends a request to any `GET` endpoint and returns the parsed JSON response."""
         return await self._carry_out(self._talk.read(path, **query))
 
     async def _carry_out(self, conversation: Conversation[T]) -> T:

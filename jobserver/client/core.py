@@ -39,7 +39,9 @@ PIECE = 2**20
 """Bytes of a download that are in memory at the same time."""
 JSON = "application/json"
 ARROW = "application/vnd.apache.arrow.stream"
+"""The media type of results in the Arrow IPC stream format."""
 PARQUET = "application/vnd.apache.parquet"
+"""The media type of results in the Parquet format."""
 FINAL = ("FINISHED", "ERROR", "KILLED")
 TYPES = {
     ".whl": "application/python-wheel",
@@ -113,7 +115,10 @@ def untrusted(why: object) -> Response:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A token that `jobserver token create` has made, in the place of `Credentials`. Raises BadRequest."""
+    """An API token for authentication, as an alternative to `Credentials`.
+
+    `text` is the token that `jobserver token create` prints. Raises `BadRequest` if its format is invalid.
+    """
 
     text: str = field(repr=False)
 
@@ -122,19 +127,19 @@ class Token:
             raise BadRequest("this is no token: a token is one word, as `jobserver token create` prints it")
 
     def headers(self) -> dict[str, str]:
-        """The header that carries it (RFC 6750)."""
+        """Returns the `Authorization` header for bearer authentication (RFC 6750)."""
         return {"Authorization": f"Bearer {self.text.strip()}"}
 
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """Name and password of a user."""
+    """A user name and password for HTTP Basic authentication."""
 
     name: str
     password: str = field(repr=False)
 
     def headers(self) -> dict[str, str]:
-        """The header that carries them (HTTP Basic, RFC 7617)."""
+        """Returns the `Authorization` header for HTTP Basic authentication (RFC 7617)."""
         text = f"{self.name}:{self.password}".encode()
         return {"Authorization": f"Basic {base64.b64encode(text).decode()}"}
 
@@ -151,9 +156,11 @@ Conversation = Generator[Send | Pause, Response | None, T]
 
 
 class Refused(CallerError):
-    """The cluster refuses the request, and would refuse it again.
+    """The server rejected the request, and a retry will not help.
 
-    `status`: the HTTP status; `title`: the field `status` of the answer.
+    * `status`: The HTTP status code.
+    * `title`: The `status` field of the response body.
+    * `message`: The server's error message.
     """
 
     def __init__(self, status: int, title: str, message: str) -> None:
@@ -164,9 +171,13 @@ class Refused(CallerError):
 
 @dataclass(frozen=True, slots=True)
 class EndedJob:
-    """A job that has ended. `value`: its result, if it finished; `error`: otherwise, with message, class and stack.
+    """The outcome of a job that has ended.
 
-    `warnings`: for example, Spark settings of the job that had no effect.
+    * `id`: The job ID.
+    * `status`: `FINISHED`, `ERROR` or `KILLED`.
+    * `value`: The job's result if the status is `FINISHED`.
+    * `error`: For any other status, the error details, such as `message`, `errorClass` and `stack`.
+    * `warnings`: Warnings about the job, such as Spark settings that had no effect.
     """
 
     id: str
@@ -178,10 +189,17 @@ class EndedJob:
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """What to run: the class or function `main` of some uploads, or SQL. A script is `module:__main__`, with the list
-    `arguments` in `config`; what it prints is the job's log.
+    """A job to submit: either an entry point in uploaded binaries, or a SQL statement.
 
-    `context`: None gives the job a context of its own. `parameters`: any others of POST /jobs.
+    * `main`: The entry point, such as `package.module:function` or `package.module.Class`. Use `module:__main__` to
+      run a script, whose output becomes the job's log.
+    * `binaries`: The names of the uploaded binaries that the job needs.
+    * `sql`: A SQL statement to run instead of `main`.
+    * `context`: The name of a running context. By default, a new context is created for this job.
+    * `config`: The job configuration, as a mapping or as a HOCON or JSON string. A script receives the list under the
+      key `arguments` as its command-line arguments.
+    * `parameters`: Additional query parameters for `POST /jobs`.
+    * `accept`: The media type in which a DataFrame result is stored: JSON (the default), `ARROW` or `PARQUET`.
     """
 
     main: str | None = None
@@ -191,7 +209,6 @@ class Work:
     config: Mapping[str, Any] | str = field(default_factory=dict)
     parameters: Mapping[str, Any] = field(default_factory=dict)
     accept: str = JSON
-    """The media type in which the rows of a DataFrame are kept: `JSON`, `ARROW` or `PARQUET`."""
 
 
 class Conversations:

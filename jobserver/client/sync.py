@@ -1,4 +1,4 @@
-"""The client for ordinary code. It blocks, opens one connection for each request, and starts no threads."""
+"""The synchronous client. It opens one connection per request and starts no threads."""
 
 from __future__ import annotations
 
@@ -37,11 +37,17 @@ _NO_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 
 
 class JobClient:
-    """Speaks to a cluster through any of its servers. Each method raises Refused, TimedOut or Unavailable.
+    """A synchronous client that connects to a cluster through any of its servers.
 
-    `servers`: their addresses, or the only one as a text. `patience`: seconds for which a request looks for a server that
-    answers; more than a failover takes. `credentials` are sent to servers whose address has none. `ca`: a file with the
-    authorities of the servers' certificates, in the place of those that the system trusts.
+    If a server is unavailable or busy, the client tries the next one. It resends a request only if that is safe. Any
+    method can raise `Refused` (the request was rejected), `Unavailable` (no server could handle it in time) or
+    `TimedOut` (a wait timed out, or the server reported an internal error). The exception classes are in
+    `jobserver.model.errors`, except for `Refused`, which is in `jobserver.client`.
+
+    * `servers`: A list of server URLs, or a single URL as a string.
+    * `patience`: The retry timeout of each request, in seconds. It should be longer than a failover takes.
+    * `credentials`: The `Credentials` or `Token` to authenticate with. Credentials in a server's URL take precedence.
+    * `ca`: The path of a CA bundle for verifying the servers' certificates. It replaces the system trust store.
     """
 
     def __init__(
@@ -56,7 +62,11 @@ class JobClient:
         self._talk = Conversations(servers, time.monotonic, patience, credentials)
 
     def upload(self, file: str | Path, name: str | None = None) -> str:
-        """Uploads code under the name of its file (a wheel: of its distribution) or another; returns the name."""
+        """Uploads a `.py`, `.zip`, `.whl`, `.egg` or `.jar` file and returns the name of the binary.
+
+        `name` defaults to the file name without its extension. A wheel is uploaded under that name and also under its
+        distribution name, which is the name returned. Raises `BadRequest` for any other file type.
+        """
         path = Path(file)
         names, data = core.upload_names(path, name), path.read_bytes()
         for each in names:
@@ -64,14 +74,20 @@ class JobClient:
         return names[0]
 
     def submit(self, work: Work, *, key: str | None = None) -> str:
-        """Submits a job and returns its id. From then on the job is never lost.
+        """Submits a job and returns its ID without waiting for the result.
 
-        `key`: your own name for this submission; the same key gives the same job.
+        Once this method returns, the job is stored and survives server and driver failures. `key` is the idempotency
+        key: submissions with the same key refer to the same job. By default, a random key is generated.
         """
         return self._carry_out(self._talk.submit(work, key or uuid.uuid4().hex))
 
     def end(self, job_id: str, *, seconds: float | None = None, progress: Progress | None = None) -> EndedJob:
-        """Waits until the job has ended, through failovers; at most `seconds`. `progress` is called with what the job reports."""
+        """Waits until a job ends, even across failovers, and returns its outcome.
+
+        A failed or killed job does not raise an exception, so check `EndedJob.status`. If `seconds` is set and
+        expires first, the method raises `TimedOut` and the job keeps running. `progress` is a callback that receives
+        the job's progress about once a second.
+        """
         return self._carry_out(self._talk.end(job_id, seconds, progress))
 
     def run(
@@ -82,69 +98,109 @@ class JobClient:
         seconds: float | None = None,
         progress: Progress | None = None,
     ) -> EndedJob:
-        """Submits a job and waits for its end."""
+        """Submits a job, waits until it ends, and returns its outcome.
+
+        This method combines `submit` and `end`, and takes the same arguments.
+        """
         return self._carry_out(self._talk.run(work, key or uuid.uuid4().hex, seconds, progress))
 
     def result(self, job_id: str, accept: str = JSON) -> bytes:
-        """The value of a finished job: JSON, or rows, if the job was submitted for `ARROW` or `PARQUET`."""
+        """Returns the result of a finished job as bytes.
+
+        `accept` is the media type, which is JSON by default. `ARROW` and `PARQUET` are available only if the job was
+        submitted with that format in `Work.accept`.
+        """
         return self._carry_out(self._talk.result(job_id, accept))
 
     def download(self, job_id: str, file: BinaryIO, accept: str = JSON) -> None:
-        """Writes the value of a finished job to a file that can seek; for results too large for memory."""
+        """Streams the result of a finished job to a file, without loading it into memory.
+
+        `file` must be a seekable binary file. Its contents are overwritten. `accept` has the same meaning as in
+        `result`.
+        """
         self._carry_out(self._talk.download(job_id, file, accept))
 
     def kill(self, job_id: str) -> None:
-        """Kills a job."""
+        """Kills a job.
+
+        Raises `Refused` if the job does not exist or has already ended.
+        """
         self._carry_out(self._talk.kill(job_id))
 
     def log(self, job_id: str, offset: int = 0) -> bytes:
-        """The output of a job, from this byte on."""
+        """Returns the output of a job, starting at the byte position `offset`."""
         return self._carry_out(self._talk.log(job_id, offset))
 
     def create_context(self, name: str, settings: Mapping[str, Any] | None = None) -> None:
-        """Starts a context; returns when it runs."""
+        """Creates a context and waits until it is running.
+
+        `settings` contains context settings, such as `{"standby": "hot"}`. If the response is lost, the request is
+        not retried and the method raises `Unavailable`, although the context may have been created.
+        """
         self._carry_out(self._talk.create_context(name, settings or {}))
 
     def delete_context(self, name: str, *, keep_data: bool = False) -> bool:
-        """Stops a context. Returns False if it is still stopping.
+        """Stops a context and deletes its named objects.
 
-        Its named data are removed. `keep_data`: they stay, for a context that is created with `restore-from: <id of this one>`.
+        Returns `True` if the context has stopped, or `False` if it is still stopping. With `keep_data`, the named
+        objects are kept, and a new context can restore them by setting `restore-from` to the ID of the deleted
+        context.
         """
         return self._carry_out(self._talk.delete_context(name, keep_data=keep_data))
 
     def cluster(self) -> Any:
-        """The JSON of `/cluster`: servers, leader, and contexts with their owners and drivers."""
+        """Returns the cluster state from `GET /cluster`.
+
+        The response lists the servers, the leader, and the contexts with their owners and drivers.
+        """
         return self._carry_out(self._talk.cluster())
 
     def switchover(
         self, context: str, to: str | None = None, *, grace: float = 30.0, keep_driver: bool = False
     ) -> Mapping[str, Any]:
-        """Moves a context to the server `to`, or to the best one; returns when it runs there: `from`, `to`, `epoch`,
-        `seconds`.
+        """Moves a context to another server and waits until it is running there.
 
-        `grace`: seconds that running jobs have to end; the others run again after the move. `keep_driver`: the driver stays,
-        only its owner changes. After Unavailable the move may have been made: look at `cluster()` before you ask again.
+        `to` is the ID of the target server; by default, the most suitable server is chosen. Running jobs have `grace`
+        seconds to finish, and unfinished jobs are retried after the move. With `keep_driver`, the driver stays where
+        it is and only its owner changes.
+
+        The result has the keys `context`, `from`, `to`, `epoch` and `seconds`. If the method raises `Unavailable`,
+        the move may still have happened, so check `cluster()` before you retry.
         """
         return self._carry_out(self._talk.switchover(context, to, grace, keep_driver=keep_driver))
 
     def drain(self, server: str, *, grace: float = 30.0, keep_drivers: bool = False) -> None:
-        """Makes a server give all its contexts away, and take none. Returns at once; `cluster()` shows how far it is."""
+        """Starts moving all contexts off a server, which then accepts no new ones.
+
+        The method returns immediately; use `cluster()` to follow the progress. `grace` and `keep_drivers` have the
+        same meaning as `grace` and `keep_driver` in `switchover`.
+        """
         self._carry_out(self._talk.drain(server, grace, keep_drivers=keep_drivers))
 
     def undrain(self, server: str) -> None:
-        """Lets a drained server take contexts again."""
+        """Allows a drained server to accept contexts again."""
         self._carry_out(self._talk.undrain(server))
 
     def create_token(self, name: str, permissions: Sequence[str], *, expires: str | None = None) -> Any:
-        """Makes a token that acts as this user for a time like `12h`, by default `90d`. Its JSON has `id` and `token`."""
+        """Creates an API token for the current user.
+
+        `permissions` lists the user's permissions that the token grants. `expires` is the validity period, such as
+        `12h`, and defaults to `90d`. The result contains the token's `id` and its secret value, `token`.
+        """
         return self._carry_out(self._talk.create_token(name, permissions, expires))
 
     def withdraw_token(self, token_id: str) -> None:
-        """Withdraws a token; `read("/tokens")` lists them."""
+        """Revokes an API token.
+
+        Use `read("/tokens")` to list the tokens and their IDs.
+        """
         self._carry_out(self._talk.withdraw_token(token_id))
 
     def read(self, path: str, **query: Any) -> Any:
-        """The JSON of any GET, such as `/jobs` or `/contexts`."""
+        """Sends a request to any `GET` endpoint and returns the parsed JSON response.
+
+        Keyword arguments become query parameters, as in `read("/jobs", limit=10)`.
+        """
         return self._carry_out(self._talk.read(path, **query))
 
     def _carry_out(self, conversation: Conversation[T]) -> T:
