@@ -1,4 +1,4 @@
-"""The interface for authors of Python jobs. Importing it loads no Spark."""
+"""The API for Python jobs. Importing this package does not import Spark."""
 
 from sparkjobserver.api import (
     JobEnvironment,

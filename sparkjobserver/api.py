@@ -1,7 +1,7 @@
-"""The interface between a Python job and the server, with the names of Spark Job Server's Python API.
+"""The API for Python jobs. It is compatible with the Python API of Spark Job Server.
 
-A job is a function ``f(spark, env, config)``, or a class with `validate` and `run_job`, which may inherit from `SparkJob`.
-This module holds only interfaces and plain values, and imports no Spark; the driver does the work.
+A job is either a function `f(spark, env, config)` or a class with the methods `validate` and `run_job`, which may inherit
+from `SparkJob`. This module contains only interfaces and simple values, and it does not import Spark.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class ValidationProblem:
-    """One reason why `validate` refuses a configuration."""
+    """One reason why `validate` rejects a job's configuration."""
 
     def __init__(self, problem: str) -> None:
         self.problem = problem
@@ -25,18 +25,19 @@ class ValidationProblem:
 
 
 def build_problems(problems: Iterable[str]) -> list[ValidationProblem]:
-    """Makes a ValidationProblem of each text, to be returned from `validate`."""
+    """Converts error messages to the list of `ValidationProblem` objects that `validate` returns to reject a job."""
     return [ValidationProblem(problem) for problem in problems]
 
 
 class ObjectDamaged(Exception):
-    """The stored data of a named object is damaged for certain. Other objects are not affected."""
+    """Raised when the stored data of a named object is corrupt. Other named objects are not affected."""
 
 
 class NamedObjects(ABC):
-    """DataFrames, RDDs, broadcasts and plain values that the jobs of a context share, and that survive failovers.
+    """DataFrames, RDDs, broadcast variables and Python values that all jobs of a context share and that survive a failover.
 
-    All jobs get the same plain value: do not change it, use `update`.
+    A job accesses them through `env.named_objects`. Jobs may receive the same instance of a Python value, so do not modify it
+    in place. Call `update` instead.
     """
 
     @abstractmethod
@@ -51,23 +52,27 @@ class NamedObjects(ABC):
         durability: str = "sync",
         strategy: str = "auto",
     ) -> Any:
-        """The object of that name; if there is none, `build()` makes it.
+        """Returns the object with this name. If it does not exist, calls `build()` to create it.
 
-        If several jobs ask at the same time, one of them builds and the others wait, at most `timeout` seconds each; then
-        they get a TimeoutError, and the build goes on. If the build fails, all of them get its error, and no object is made.
+        If several jobs request a missing object at the same time, one of them builds it and the others wait. If the build fails,
+        all of them receive its exception and no object is created.
 
-        `storage_level`: name of a `pyspark.StorageLevel`, or "NONE". `force_computation`: compute and cache the object now.
-
-        `durability`: "sync" returns when the object is safe against the loss of this driver, "async" returns at once.
-
-        `strategy`: "materialize" writes the data. "recipe" remembers this job and runs it again when the object is needed
-        after the loss of the driver; the new object may differ. "source" remembers which files were read and reads them
-        again, as a new version if they have changed. "none" keeps nothing. "auto" means "materialize".
+        * `timeout`: The number of seconds to wait for another job's build. After that, `TimeoutError` is raised and the build
+          continues.
+        * `storage_level`: The name of a `pyspark.StorageLevel`, or `"NONE"` to disable caching.
+        * `force_computation`: Whether to compute and cache the object immediately. It must be `False` if `storage_level` is
+          `"NONE"`.
+        * `durability`: With `"sync"`, the call returns once the object would survive a driver failure. With `"async"`, it
+          returns immediately and the object is written in the background.
+        * `strategy`: How the object is restored after a driver failure. `"materialize"` writes the data to the checkpoint.
+          `"recipe"` records this job and runs it again when the object is needed, so the restored object may differ. `"source"`
+          records which files were read and reads them again, which creates a new version if they have changed. `"none"` stores
+          nothing. `"auto"` is the same as `"materialize"`.
         """
 
     @abstractmethod
     def get(self, name: str, timeout: float = 60.0) -> Any:
-        """The object of that name, or None. If it is being built, waits up to `timeout` seconds."""
+        """Returns the object with this name, or `None`. If it is being built, waits for up to `timeout` seconds."""
 
     @abstractmethod
     def update(
@@ -81,50 +86,55 @@ class NamedObjects(ABC):
         durability: str = "sync",
         strategy: str = "auto",
     ) -> Any:
-        """Replaces the object by what `build()` returns, or creates it. Readers see the old or the new one, never a mixture.
+        """Creates or replaces the object with the result of `build()`, and returns the new object.
 
-        If the build fails, the old object stays. `timeout`: seconds to wait while another job updates the same name.
+        The update is atomic: readers see either the old or the new version. If the build fails, the old version remains.
+        `timeout` is the number of seconds to wait while another job updates the same name. The other options are the same as
+        for `get_or_create`.
         """
 
     @abstractmethod
     def forget(self, name: str) -> None:
-        """Removes the name. Jobs that use the object keep its cached data. No error if there is no such name."""
+        """Removes the name, if it exists. Jobs that are using the object keep its cached data."""
 
     @abstractmethod
     def destroy(self, name: str) -> None:
-        """Removes the name and frees the object's cache. No error if there is no such name."""
+        """Removes the name, if it exists, and frees the object's cached data."""
 
     @abstractmethod
     def names(self) -> list[str]:
-        """All names, sorted."""
+        """Returns the names of all objects in sorted order."""
 
     def get_or_else_create(self, name: str, build: Callable[[], Any], **options: Any) -> Any:
-        """Old name of `get_or_create`."""
+        """An alias of `get_or_create`, for compatibility with Spark Job Server."""
         return self.get_or_create(name, build, **options)
 
     def get_names(self) -> list[str]:
-        """Old name of `names`."""
+        """An alias of `names`, for compatibility with Spark Job Server."""
         return self.names()
 
 
 class Progress(ABC):
-    """What a running job shows of itself, and what it saves for the case that it must run again."""
+    """Reports a job's progress to clients, and saves state from which a retry can resume. Available as `env.progress`."""
 
     @abstractmethod
     def report(self, fraction: float | None, message: str = "") -> None:
-        """Shows how far the job is (0 to 1, or None if unknown) to those who watch it. Cheap; nothing is stored."""
+        """Reports progress to clients. The call is inexpensive, and the report is not stored durably.
+
+        `fraction` is a number from 0 to 1, or `None` if the progress is unknown.
+        """
 
     @abstractmethod
     def save(self, value: Any) -> None:
-        """Saves a value that can be pickled, or a DataFrame, for later attempts of this job. It is safe when this returns."""
+        """Saves a picklable value or a DataFrame for later attempts of this job. It is durable when the call returns."""
 
     @abstractmethod
     def load(self, default: Any = None) -> Any:
-        """What this job saved last, in this attempt or an earlier one; `default` if it saved nothing."""
+        """Returns the value that this job saved last, in any attempt, or `default` if it has saved nothing."""
 
 
 class Streams(ABC):
-    """Streaming queries that go on where they were when their job runs again."""
+    """Runs streaming queries that resume when their job is retried. Jobs use it through `JobEnvironment`."""
 
     @abstractmethod
     def checkpoint(self, name: str) -> str:
@@ -136,11 +146,17 @@ class Streams(ABC):
 
 
 class JobEnvironment:
-    """What a job knows about itself and its context.
+    """The `env` argument of a job, which describes the job and gives access to its context.
 
-    `context_config` holds the context's settings, with dotted `get`. `attempt` counts the executions of this job, `epoch` the
-    owners of its context. Both only grow: a job can use them to reject writes of an older attempt. The driver passes
-    `sealer`, which carries out `commit`.
+    * `job_id`: The ID of the job.
+    * `named_objects`: The context's `NamedObjects`.
+    * `context_config`: The context's settings. Its `get` method accepts dotted paths.
+    * `attempt`: The number of this execution of the job, starting at 1.
+    * `epoch`: A number that increases whenever the context gets a new owner or driver.
+    * `progress`: The job's `Progress`.
+
+    Because `attempt` and `epoch` never decrease, a job can use them as fencing tokens that let an external system reject
+    writes from an earlier attempt. The server creates this object and supplies the remaining constructor arguments.
     """
 
     def __init__(
@@ -168,52 +184,58 @@ class JobEnvironment:
 
     @property
     def jobId(self) -> str:
-        """Old name of `job_id`."""
+        """An alias of `job_id`, for compatibility with Spark Job Server."""
         return self.job_id
 
     @property
     def namedObjects(self) -> NamedObjects | None:
-        """Old name of `named_objects`."""
+        """An alias of `named_objects`, for compatibility with Spark Job Server."""
         return self.named_objects
 
     @property
     def contextConfig(self) -> Any:
-        """Old name of `context_config`."""
+        """An alias of `context_config`, for compatibility with Spark Job Server."""
         return self.context_config
 
     def data_file(self, path: str) -> str:
-        """A path on this machine for a file of POST /data, whichever server received it: pass what the upload answered.
+        """Returns a local path for a file that was uploaded to any server with `POST /data`.
 
-        Raises FileNotFoundError. Spark reads the answered path itself; this is for code that opens files.
+        `path` is the path in the upload's response. Spark can read that path directly, so this method is needed only by code
+        that opens the file itself. Raises `FileNotFoundError` if the file does not exist.
         """
         if self._data_files is None:
             raise RuntimeError("data files are found only by a job that runs on the server")
         return self._data_files(path)
 
     def getDataFile(self, path: str) -> str:
-        """Old name of `data_file`."""
+        """An alias of `data_file`, for compatibility with Spark Job Server."""
         return self.data_file(path)
 
     def report(self, fraction: float | None, message: str = "") -> None:
-        """Shows how far the job is, as `progress.report` does."""
+        """Reports progress to clients. This is a shortcut for `progress.report`."""
         if self.progress is not None:
             self.progress.report(fraction, message)
 
     def commit(self, progress: Any, updates: Mapping[str, Callable[[], Any]] | None = None) -> None:
-        """Saves the job's progress and updates named objects in one step: after a failure, all of it has happened, or nothing."""
+        """Saves the job's progress and updates named objects atomically.
+
+        `progress` is the value that `progress.load` returns afterwards. `updates` maps object names to functions that build
+        their new values. After a failure, either all of these changes have taken effect or none has.
+        """
         if self._sealer is None:
             raise RuntimeError("commit works only in a job that runs on the server")
         self._sealer(progress, updates or {})
 
     def streaming_checkpoint(self, name: str) -> str:
-        """The `checkpointLocation` of the streaming query with that name. All jobs of the context get the same one."""
+        """Returns the `checkpointLocation` for the named streaming query. It is the same for all jobs of the context."""
         return self._needed_streams().checkpoint(name)
 
     def run_stream(self, name: str, start: Callable[[str], Any]) -> Any:
-        """Starts a streaming query, waits for its end and returns the query.
+        """Starts a streaming query, waits until it terminates, and returns the query.
 
-        `start(location)` starts it with that `checkpointLocation`. After a failover, the query of the old driver may still
-        write there; then Spark refuses the new one, and it is started again until the old one has ended.
+        `start(location)` must start the query with `location` as its `checkpointLocation` and return it. After a failover, the
+        previous driver's query may still be writing to that location, and Spark then rejects the new query. In that case,
+        `start` is called again until the previous query has stopped.
         """
         return self._needed_streams().run(name, start)
 
@@ -224,12 +246,15 @@ class JobEnvironment:
 
 
 class SparkJob(ABC):
-    """Base class for jobs. Any class with these methods and a constructor without arguments will do, too."""
+    """An optional base class for jobs. Any class with these two methods and a constructor without arguments is a job."""
 
     @abstractmethod
     def validate(self, context: SparkSession, runtime: JobEnvironment, config: Any) -> Any:
-        """Checks the configuration. A list of ValidationProblem refuses it; anything else becomes `data` of `run_job`."""
+        """Validates the job's configuration.
+
+        Return a list of `ValidationProblem` objects to reject the job. Any other return value is passed to `run_job` as `data`.
+        """
 
     @abstractmethod
     def run_job(self, context: SparkSession, runtime: JobEnvironment, data: Any) -> Any:
-        """Does the work; what it returns becomes the job's result, as JSON."""
+        """Runs the job. The return value is converted to JSON and becomes the job's result."""
