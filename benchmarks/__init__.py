@@ -1,5 +1,5 @@
-"""Comparisons that can be run again: `make bench`, or `python -m benchmarks NAME...`.
+"""Benchmarks: `make bench` measures the ten headline figures, and `python -m benchmarks NAME...` runs complete benchmarks.
 
-Each benchmark is a module with `run(effort) -> Section`. Its baseline is measured in the same run. Numbers depend on the machine:
-compare only those of one run.
+Each benchmark is a module with `run(effort) -> Section`, and measures its baseline in the same run. Results depend on the
+machine, so compare only figures from the same run.
 """

@@ -1,4 +1,4 @@
-"""Runs benchmarks by name (all without one), shows their tables, and keeps the numbers where `--page` and `--json` say."""
+"""Runs the named benchmarks and prints their results. Without a name, measures the ten headline figures."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ import subprocess
 import sys
 import time
 import traceback
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from importlib.metadata import version
 from pathlib import Path
 
 from rich.console import Console
 
+from benchmarks import headline
 from benchmarks.measure import Effort, Section
-from benchmarks.report import page, plain_data, table
+from benchmarks.report import plain_data, table
+from jobserver import __version__
 from jobserver.local.java import find_java
 
 NAMES: dict[str, tuple[str, dict[str, str]]] = {
@@ -59,95 +62,91 @@ def main() -> None:
     # exits normally, so that all started processes are ended
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     chosen = arguments(sys.argv[1:])
-    console, machine = Console(), machine_text()
+    console, environment = Console(), environment_text()
+    machine = " ".join([environment, *_commit()])
     console.width = max(console.width, WIDTH)
     console.print(machine)
+    named: Mapping[str, tuple[int | None, Mapping[str, object]]] = {name: (None, {}) for name in chosen.names}
+    runs = named or headline.RUNS
     measured: dict[str, Section] = {}
-    failed = False
-    for name in chosen.names:
+    for name, (rounds, cases) in runs.items():
         begin = time.monotonic()
         try:
-            module, details = NAMES[name]
-            found = importlib.import_module(f"benchmarks.{module}")
-            given = dict(details)
-            run = getattr(found, given.pop("run", "run"))
-            section: Section = run(Effort(chosen.rounds, chosen.quick), **given)
+            measured[name] = measure(
+                name, Effort(chosen.rounds or (None if chosen.quick else rounds), chosen.quick), cases
+            )
         except Exception:  # noqa: BLE001
-            # go on after any error: the numbers of the other benchmarks are still useful
+            # Continue after any error, because the results of the other benchmarks are still useful.
             traceback.print_exc()
-            failed = True
             continue
-        measured[name] = section
-        console.print(table(section), f"({name} took {time.monotonic() - begin:.0f} s)")
-        keep(chosen, measured, machine)
-    sys.exit(1 if failed else 0)
+        console.print(table(measured[name]), f"({name} took {time.monotonic() - begin:.0f} s)")
+        if chosen.json:
+            sections = plain_data(list(measured.values()))
+            chosen.json.write_text(json.dumps({"machine": machine, "sections": sections}, indent=2) + "\n")
+    if failed := [name for name in runs if name not in measured]:
+        sys.exit(f"These benchmarks failed, so no page was updated: {', '.join(failed)}")
+    if not chosen.names:
+        figures = headline.markdown(measured, environment)
+        console.print(figures, markup=False)
+        for page in [] if chosen.quick else chosen.page:
+            page.write_text(headline.with_table(page.read_text(), figures))
+
+
+def measure(name: str, effort: Effort, cases: Mapping[str, object]) -> Section:
+    """Runs one benchmark. `cases` holds further arguments for its function."""
+    module, details = NAMES[name]
+    given = dict(details)
+    run = getattr(importlib.import_module(f"benchmarks.{module}"), given.pop("run", "run"))
+    section: Section = run(effort, **given, **cases)
+    return section
 
 
 def arguments(words: list[str]) -> argparse.Namespace:
-    """The command line."""
+    """Parses the command line."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"one of {', '.join(NAMES)}")
+    parser.add_argument("--rounds", type=int, help="number of rounds, instead of each benchmark's default")
     parser.add_argument(
-        "names", nargs="*", metavar="NAME", help=f"one of {', '.join(NAMES)}; all without one"
-    )
-    parser.add_argument(
-        "--rounds", type=int, help="how often each thing is measured, instead of its own count"
-    )
-    parser.add_argument(
-        "--quick", action="store_true", help="hardly any rounds: shows that it runs, not how fast"
+        "--quick", action="store_true", help="check that the benchmarks work; the results are not meaningful"
     )
     parser.add_argument(
         "--page",
         type=Path,
+        action="append",
+        default=[],
         metavar="FILE",
-        help="page with a table of figures, in which those that were measured replace the older ones",
+        help="Markdown page whose table of headline figures is replaced; can be repeated; ignored with NAME or --quick",
     )
-    parser.add_argument("--json", type=Path, metavar="FILE", help="file for all values as JSON")
+    parser.add_argument(
+        "--json", type=Path, metavar="FILE", help="write all measured values to this JSON file"
+    )
     chosen = parser.parse_args(words)
     if unknown := set(chosen.names) - set(NAMES):
         parser.error(f"no such benchmark: {', '.join(sorted(unknown))}")
     if chosen.rounds is not None and chosen.rounds < 1:
         parser.error("--rounds must be 1 or more")
-    chosen.names = chosen.names or list(NAMES)
     return chosen
 
 
-def keep(chosen: argparse.Namespace, measured: dict[str, Section], machine: str) -> None:
-    """Writes what there is so far, after each benchmark."""
-    if chosen.page:
-        chosen.page.write_text(page(measured, hardware(), chosen.page.read_text()))
-    if chosen.json:
-        sections = plain_data(list(measured.values()))
-        chosen.json.write_text(json.dumps({"machine": machine, "sections": sections}, indent=2) + "\n")
-
-
-def hardware() -> str:
-    """What numbers depend on, as pages tell it."""
-    releases = [
-        ".".join(release.split(".")[:2]) for release in (platform.python_version(), version("pyspark"))
-    ]
+def environment_text() -> str:
+    """Describes the date, the machine and the software versions of this run."""
     model = re.search(r"^model name\s*: (.+)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
-    cores = f"{os.cpu_count()} cores ({model[1] if model else platform.machine()})"
-    return f"{cores}, Python {releases[0]}, pyspark {releases[1]}, Java {find_java().version}"
-
-
-def machine_text() -> str:
-    """Says in one sentence where and when the numbers were measured, since numbers of two runs can hardly be compared."""
-    parts = [
-        f"Measured {datetime.now(UTC):%Y-%m-%d %H:%M} UTC",
-        f"{os.cpu_count()} cores ({platform.machine()}), load {os.getloadavg()[0]:.1f} at the start",
-        f"Python {platform.python_version()}, pyspark {version('pyspark')}, Java {find_java().version}",
-    ]
-    return "; ".join([*parts, *_commit()]) + "."
+    return (
+        f"Measured on {datetime.now(UTC):%Y-%m-%d} on {os.cpu_count()} cores ({model[1] if model else platform.machine()}), "
+        f"with a load average of {os.getloadavg()[0]:.1f} at the start.\n"
+        f"Versions: job server {__version__}, Python {platform.python_version()}, PySpark {version('pyspark')}, "
+        f"Java {find_java().version}."
+    )
 
 
 def _commit() -> list[str]:
-    """The code's version, where there is git to ask; figures on a page are no change of it."""
+    """Names the commit, if git is available. Changes to the documentation do not make it dirty."""
     try:
         version = _git("describe", "--always")
-        changed = _git("status", "--porcelain", "--untracked-files=no", "--", ":/", ":(exclude,top)docs")
+        changed = _git("status", "--porcelain", "--untracked-files=no", "--", ":/", ":(exclude,top)*.md")
     except (OSError, subprocess.CalledProcessError):
         return []
-    return [f"commit {version}{'-dirty' if changed else ''}"]
+    return [f"Commit {version}{'-dirty' if changed else ''}."]
 
 
 def _git(*arguments: str) -> str:

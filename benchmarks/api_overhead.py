@@ -99,7 +99,7 @@ async def measure(server: psutil.Process, ours: int, floor: int, effort: Effort)
         "JSON body with key": (ours, request(JSON_BODY, b"Idempotency-Key: k1")),
         "HOCON body": (ours, request(HOCON_BODY)),
     }
-    trips, cpu = _series(list(cases), "round trip", "s"), _series(list(cases), "server CPU a request", "µs")
+    trips, cpu = _series(list(cases), "round trip", "s"), _series(list(cases), "server CPU per request", "µs")
     requests = effort.times(400, 50)
     for turn in range(effort.rounds_of(10) + 1):
         for name, (port, data) in cases.items():
@@ -131,6 +131,6 @@ def run(effort: Effort) -> Section:
         process.join()
     return Section(
         "The REST layer alone",
-        "POST /jobs?sync=true on a service that answers at once, against a bare aiohttp handler, in one process.",
+        "POST /jobs?sync=true on a service that responds immediately, compared with a bare aiohttp handler, in one process.",
         series,
     )

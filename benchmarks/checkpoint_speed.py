@@ -34,7 +34,7 @@ def run(effort: Effort) -> Section:
                 shown += [plain, ours]
     return Section(
         "Checkpoints of DataFrames",
-        "Seconds until numbers that nothing compresses are written as Parquet of this size, in turns; a named object is "
-        "durable and sealed, too, and read back from there.",
+        "Time to write incompressible numbers as Parquet of this size, measured alternately. The time for a named object "
+        "includes the durable commit and reading the files back.",
         shown,
     )

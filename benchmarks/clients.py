@@ -24,7 +24,7 @@ from tests.clients.interpreter import Interpreter
 
 Ask = Callable[[str], tuple[float, list[list[Any]]]]
 """The seconds that a statement takes, and its rows."""
-OURS = "our own route"
+OURS = "REST API"
 QUERIES = {"select 1": "select 1", "group-by": STATEMENTS["group-by"]}
 COSTS = {"CPU": "% of a core", "memory (PSS)": "MB", "threads": ""}
 POLL = 0.002
@@ -79,9 +79,9 @@ def run(effort: Effort) -> Section:
             before = after
         times = [series for name in QUERIES for series in _in_turns(clients, name, effort)]
     return Section(
-        "Clients of Livy, JDBC and Spark Connect",
-        "One context with a million cached rows, no reused answers. Idle: what the first session of a kind adds to the server, "
-        "the driver, its JVM and its job processes, after one query. JDBC by PyHive, Spark Connect by pyspark-client.",
+        "Livy, JDBC and Spark Connect clients",
+        "One context with a million cached rows and no result cache. The idle cost is what the first session of a protocol adds "
+        "to the server, driver, JVM and job processes after one query. The clients are PyHive and pyspark-client.",
         [*times, *costs],
     )
 

@@ -139,7 +139,7 @@ class BenchCluster:
             with contextlib.suppress(OSError, EOFError, Refused):  # it has just been killed, or started
                 servers: list[dict[str, Any]] = self.ask("GET", "/cluster", server=server)["servers"]
                 return servers
-        raise Refused("no server answers")
+        raise Refused("no server responds")
 
     def wait_filled(self, context: str) -> None:
         """Waits until the context's driver has cached again what was cached before the last failover."""
@@ -166,7 +166,7 @@ class BenchCluster:
             return time.monotonic() - since[0] > 1.0
 
         if not wait_until(rested, QUIET_LIMIT):
-            raise Refused(f"drivers still rehearse after {QUIET_LIMIT:g} s")
+            raise Refused(f"drivers are still warming up after {QUIET_LIMIT:g} s")
 
 
 def _locked(path: Path) -> bool:

@@ -11,13 +11,13 @@ FIRST = "python_task"
 
 def run(effort: Effort) -> Section:
     """Measures the three alternately. Before each, no driver is being started or rehearses."""
-    plain = Series("plain pyspark, first Python job answered")
+    plain = Series("plain pyspark, first Python job completed")
     cold_made = Series("cold context, created")
     cold = Series(
-        "cold context, first Python job answered", goals=(Goal(0.5, 0.4, Against.RATIO),), baseline=plain
+        "cold context, first Python job completed", goals=(Goal(0.5, 0.4, Against.RATIO),), baseline=plain
     )
     warm_made = Series("context from the pool, created", goals=(Goal(0.5, 0.3),), baseline=plain)
-    warm = Series("context from the pool, first Python job answered", baseline=plain)
+    warm = Series("context from the pool, first Python job completed", baseline=plain)
     with cluster(1) as bench:
         for number in range(effort.rounds_of(3)):
             _until_quiet(bench)
@@ -29,9 +29,9 @@ def run(effort: Effort) -> Section:
             _until_quiet(bench)
             _start(bench, f"warm{number}", {}, warm_made, warm)
     return Section(
-        "Start of a context",
-        "Seconds from POST /contexts (or from the start of the process) on, in turns. The first Python job needs Python "
-        "workers; the spare settings of the cold context keep it from the pool.",
+        "Context startup",
+        "Time from POST /contexts, or from the start of the plain process, measured alternately. The first Python job needs "
+        "Python workers. The cold context has an extra Spark setting, so it cannot use a warm driver.",
         [plain, cold_made, cold, warm_made, warm],
     )
 

@@ -13,6 +13,7 @@ import signal
 import sqlite3
 import time
 from collections import Counter
+from collections.abc import Collection
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -36,7 +37,7 @@ GOALS: dict[str, dict[str, Goal]] = {
 standbys do not matter."""
 KILLED = {
     "server": "owner server killed",
-    "server, one row": "owner server killed, one row asked",
+    "server, one row": "owner server killed, point query",
     "driver": "driver killed",
     "both": "server and driver killed",
     "frozen": "server and driver frozen",
@@ -50,11 +51,11 @@ SERVER_KILLED = ("server", "server, one row", "both")
 DRIVER_KILLED = ("driver", "both")
 STEPS = {
     "electing": "claim",
-    "granting": "fence in SQL",
-    "adopting": "adoption, or its attempt",
-    "basing": "fence and base in the checkpoint",
-    "starting": "driver, bound and restored",
-    "planning": "plan of the jobs",
+    "granting": "database fence",
+    "adopting": "adoption attempt",
+    "basing": "checkpoint fence and base manifest",
+    "starting": "driver activation and restore",
+    "planning": "job recovery",
 }
 """The phases of a takeover in their order, with their names in the table. Not every takeover has all of them."""
 PATIENCE = 120.0
@@ -76,14 +77,16 @@ class Parts:
     kinds: Counter[str] = field(default_factory=Counter)
 
 
-def run(effort: Effort, standby: str = "warm") -> Section:
-    """Measures each kind of failover: the whole time and its parts."""
+def run(effort: Effort, standby: str = "warm", kinds: Collection[str] = tuple(KILLED)) -> Section:
+    """Measures the total time and the phases of each failover in `kinds` that has a goal for this standby mode."""
     calm = {
-        GROUP_BY[0]: Series("the group-by, nothing killed"),
-        ONE_ROW[0]: Series("one row asked, nothing killed"),
+        GROUP_BY[0]: Series("group-by, no failure"),
+        ONE_ROW[0]: Series("point query, no failure"),
     }
     parts = {
-        what: parts_of(KILLED[what], goal, calm[QUESTIONS[what][0]]) for what, goal in GOALS[standby].items()
+        what: parts_of(KILLED[what], goal, calm[QUESTIONS[what][0]])
+        for what, goal in GOALS[standby].items()
+        if what in kinds
     }
     with cluster(3, standby) as bench:
         bench.create_context(CONTEXT)
@@ -97,9 +100,8 @@ def run(effort: Effort, standby: str = "warm") -> Section:
                 _round(bench, what, wanted[what], series)
     return Section(
         f"Failovers ({standby} standby)",
-        "Seconds from the kill (SIGKILL) to the first right answer of a group-by over a named DataFrame of a million random "
-        "rows (or, where said, of one of these rows), through a server that lives and is not the owner; then its parts, by the "
-        "failover's record in GET /cluster.",
+        "Time from the fault to the first correct result of a group-by or point query on a named DataFrame with a million "
+        "random rows, through a server that is not the owner. The phases are from the failover record in GET /cluster.",
         [
             *(series for series in calm.values() if series.values),
             *(series for each in parts.values() for series in series_of(each)),
@@ -132,9 +134,9 @@ def parts_of(name: str, goal: Goal | None, baseline: Series | None) -> Parts:
     return Parts(
         Series(name, goals=() if goal is None else (goal,), baseline=baseline),
         Series(f"{name}: detection, until the takeover begins"),
-        Series(f"{name}: takeover, until jobs may start"),
-        {step: Series(f"{name}: … of it {shown}") for step, shown in STEPS.items()},
-        Series(f"{name}: from there to the answer"),
+        Series(f"{name}: takeover, until jobs can start"),
+        {step: Series(f"{name}: takeover phase: {shown}") for step, shown in STEPS.items()},
+        Series(f"{name}: from the takeover to the response"),
     )
 
 
@@ -163,7 +165,7 @@ def _round(bench: BenchCluster, what: str, wanted: Any, parts: Parts) -> None:
     answer = asked_until_answered(bench, asked, CONTEXT, *QUESTIONS[what])
     whole = time.perf_counter() - began_clock
     if answer != wanted:
-        raise Refused(f"the answer after the failover: {answer}, before: {wanted}")
+        raise Refused(f"the result after the failover is {answer}; expected {wanted}")
     note(parts, began, whole, failover_after(bench, asked, began))
     if what == "frozen":
         _thaw(frozen)
@@ -211,7 +213,7 @@ def _calm(bench: BenchCluster, calm: Series, question: Question, wanted: Any) ->
     with calm.timed():
         answer = bench.run(CONTEXT, *question, server=asked)
     if answer != wanted:
-        raise Refused(f"the answer: {answer}, at first: {wanted}")
+        raise Refused(f"the result is {answer}; expected {wanted}")
 
 
 def asked_until_answered(
@@ -240,7 +242,7 @@ def running_context(bench: BenchCluster, server: str, context: str = CONTEXT) ->
         return found.get("state") == "RUNNING" and bool(found["owner"]) and bool(found["driver"])
 
     if not wait_until(runs, PATIENCE):
-        raise Refused(f"the context does not run: {found}")
+        raise Refused(f"the context is not running: {found}")
     return found
 
 
@@ -253,5 +255,5 @@ def failover_after(bench: BenchCluster, server: str, began: float, context: str 
         return bool(found) and datetime.fromisoformat(found["at"]).timestamp() > began
 
     if not wait_until(recorded, PATIENCE):
-        raise Refused("no record of the failover")
+        raise Refused("the failover was not recorded")
     return found

@@ -32,15 +32,15 @@ GROWTH = Goal(0.5, 1.2, Against.RATIO)
 def run(effort: Effort) -> Section:
     """Measures for each size the time from the kill to the first right answer, and its parts."""
     sizes = [(f"{size} MB", {"megabytes": size}, 0) for size in MEGABYTES]
-    about = "of a named DataFrame, with a warm standby; its parts."
+    about = "on a named DataFrame, with a warm standby."
     return _section(effort, "Failovers as data grows", about, sizes)
 
 
 def run_counts(effort: Effort) -> Section:
     """Measures the same for each number of named objects."""
     counts = [(f"{count} named objects", {"megabytes": 1}, count) for count in OBJECTS]
-    about = "of a named DataFrame of 1 MB beside so many named values, with a warm standby; its parts."
-    return _section(effort, "Failovers as named objects become more", about, counts)
+    about = "on a named DataFrame of 1 MB in a context with this many named values, with a warm standby."
+    return _section(effort, "Failovers as the number of named objects grows", about, counts)
 
 
 def _section(
@@ -65,7 +65,7 @@ def _section(
             shown += series_of(parts)
             notes.append(f"{what}: {counted(parts.kinds)}")
     return Section(
-        title, f"Seconds from the kill (SIGKILL) of the driver to the right row {about}", shown, notes
+        title, f"Time from killing the driver to the correct result of a point query {about}", shown, notes
     )
 
 

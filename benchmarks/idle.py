@@ -27,7 +27,7 @@ class Watched:
     def __init__(self, name: str, pid: int, bare: Watched | None = None) -> None:
         goals = ((), (), ()) if bare is None else (MEMORY, (), CPU)
         self.process = psutil.Process(pid)
-        self.rss: Series = Series(f"{name}: resident", "MB", goals[0], bare.rss if bare else None)
+        self.rss: Series = Series(f"{name}: RSS", "MB", goals[0], bare.rss if bare else None)
         self.pss: Series = Series(f"{name}: PSS", "MB", goals[1], bare.pss if bare else None)
         self.cpu: Series = Series(f"{name}: CPU", "% of a core", goals[2], bare.cpu if bare else None)
 
@@ -65,7 +65,7 @@ def run(effort: Effort) -> Section:
             _watch(watched, window)
     return Section(
         "An idle server",
-        f"Memory in MB (10^6 bytes), and CPU over {window} s, of server processes alone, without drivers. "
+        f"Memory in MB (10^6 bytes), and CPU over {window} s, of the server processes without their drivers. "
         "PSS counts a page that n processes share as 1/n.",
         [series for each in watched for series in each.series],
     )

@@ -26,7 +26,7 @@ SIZES = (1_000, 100_000, 1_000_000)
 QUICK = (1_000, 2_000, 3_000)
 PATIENCE = 300.0
 FILTERS = {
-    "the newest": "",
+    "newest jobs": "",
     "in ERROR": "&status=error",
     "of a context": "&context=context-7",
     "of a class": "&class=demo.Job7",
@@ -52,9 +52,9 @@ def run(effort: Effort) -> Section:
         series += found
         notes.append(f"{kind}: {filled}")
     return Section(
-        "Lists of jobs",
-        "GET /jobs?limit=50 through the server's REST API on one kept connection; each list against the same one of the"
-        f" smallest number of jobs. MariaDB with 1 GB of memory for pages. {SIZES[-1]:,} jobs are the most.",
+        "Job listings",
+        "Latency of GET /jobs?limit=50 on a persistent connection. The baseline is the same listing with the smallest number"
+        f" of jobs; the largest is {SIZES[-1]:,}. MariaDB has a buffer pool of 1 GB.",
         series,
         notes,
     )
@@ -112,7 +112,7 @@ def _ask(url: str, condition: str, series: Series, times: int) -> None:
             status, body = connection.ask(request)
             took = time.perf_counter() - begin
             if status != 200 or not body.startswith(b"["):
-                raise RuntimeError(f"GET /jobs answered {status}: {body[:300]!r}")
+                raise RuntimeError(f"GET /jobs returned {status}: {body[:300]!r}")
             if number >= 5:
                 series.values.append(took)
     finally:

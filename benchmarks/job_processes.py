@@ -1,4 +1,4 @@
-"""What it costs that each Python job runs in a process of its own, and what that gives where jobs compute in Python."""
+"""What it costs that each Python job runs in a new process, and what that gives where jobs compute in Python."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ TOGETHER = 8
 
 
 def run(effort: Effort) -> Section:
-    """Measures trivial jobs one after the other, computing jobs all at once, and the memory of waiting ones."""
-    used = Series("trivial job in a used process", goals=(Goal(0.5, 0.003),))
-    fresh = Series("trivial job in a process of its own", goals=(Goal(0.5, 0.040),), baseline=used)
-    threads = Series(f"{TOGETHER} computing jobs, as threads of one process")
+    """Measures trivial jobs one after the other, CPU-bound jobs all at once, and the memory of waiting ones."""
+    used = Series("trivial job in a reused process", goals=(Goal(0.5, 0.003),))
+    fresh = Series("trivial job in a new process", goals=(Goal(0.5, 0.040),), baseline=used)
+    threads = Series(f"{TOGETHER} CPU-bound jobs, as threads of one process")
     together = Series(
-        f"{TOGETHER} computing jobs, in processes",
+        f"{TOGETHER} CPU-bound jobs, in processes",
         goals=(Goal(0.5, 1 / 1.6, Against.RATIO),),
         baseline=threads,
     )
@@ -51,9 +51,9 @@ def run(effort: Effort) -> Section:
         for count, series in zip(AT_ONCE, memory, strict=True):
             series.values += _memory(bench, count)
     return Section(
-        "Jobs in processes",
-        "Seconds of trivial jobs over REST, one client; seconds for each of the jobs that compute in Python, all together; PSS "
-        "in MB (10^6 bytes) of processes whose jobs have asked Spark once and wait.",
+        "Job processes",
+        "Latency of trivial jobs over REST with one client; time per CPU-bound job across all clients; and PSS in MB "
+        "(10^6 bytes) of processes whose jobs have run one Spark query and are waiting.",
         [used, fresh, threads, together, *memory],
     )
 

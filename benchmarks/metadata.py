@@ -64,9 +64,9 @@ def run(effort: Effort) -> Section:
             series += asyncio.run(_measured(name, url, effort))
     return Section(
         "The metadata store",
-        f"{CLIENTS} clients a server, {CONTEXTS} contexts; every commit is durable (synchronous FULL,"
-        " innodb_flush_log_at_trx_commit 1). Plain: rows of the same size by the same group commit, without guard, queue's"
-        " bound, fence or history.",
+        f"{CLIENTS} clients per server, {CONTEXTS} contexts; every commit is durable (synchronous FULL,"
+        " innodb_flush_log_at_trx_commit 1). The baseline writes rows of the same size with the same group commit, but"
+        " without the fence, the queue limit and the job history.",
         series,
     )
 
@@ -196,8 +196,8 @@ KINDS: dict[str, Callable[[Metadata, JobRecord], Awaitable[None]]] = {
 
 
 async def _guarded(name: str, store: Metadata, database: Database, effort: Effort) -> list[Series]:
-    plain = Series(f"{name}: a plain write, alone")
-    guarded = Series(f"{name}: a guarded write of the same row, alone", baseline=plain)
+    plain = Series(f"{name}: a single plain write")
+    guarded = Series(f"{name}: a single fenced write of the same row", baseline=plain)
     for n in range(effort.times(200, 20)):
         with plain.timed():
             await database.write(one(_PLAIN, {"context": "c0", "text": str(n)}))
@@ -211,7 +211,7 @@ async def _recovered(name: str, store: Metadata, database: Database, effort: Eff
     what = f"{name}: {UNFINISHED:,} unfinished jobs read and planned"
     alone = Series(what)
     past = effort.times(200_000, 1_000)
-    beside = Series(f"{what}, beside {past:,} that have ended", baseline=alone)
+    beside = Series(f"{what}, with {past:,} finished jobs", baseline=alone)
     await end_of_past(store)
     for series in (alone, beside):
         if series is beside:

@@ -48,11 +48,11 @@ def run(effort: Effort) -> Section:
         for one in _takeovers(count, effort.times(20, 2), first):
             series.append(one)
     about = (
-        "Named plain values in a directory, without Spark. An update is one value of 100 bytes; its baseline is a file of the "
-        "same size, synced, with its folder (of an async one: the sync one). Bytes written for one changed object of twenty, "
-        "each of 100 KiB, manifest included, over those of the object. A takeover is marker, listing, base, pin, the driver's "
-        "own reading and its registry, compared with that of one object; then the first get. Beside it what reading, hashing and "
-        "proving the bytes of the manifests costs alone, twice, as server and driver both do."
+        "Named plain values in a directory, without Spark. An update writes 100 bytes. The baseline of a sync update is a file "
+        "of that size, synced with its directory, and the baseline of an async update is the sync update. The bytes written, "
+        "including the manifest, are for changing one of twenty objects of 100 KiB. A takeover covers all checkpoint work of the "
+        "server and the driver, and its baseline has one object. Reading the manifests includes hashing them and verifying "
+        "their signatures twice, because the server and the driver both do so."
     )
     return Section("Named objects without Spark", about, series)
 
@@ -150,7 +150,7 @@ def _takeovers(count: int, times: int, first: dict[str, Series]) -> list[Series]
             with answer.timed():
                 found = registry.get("object 0", LIMIT)
             if (folder.parent / "values" / found["key"]).read_bytes() != b"0":
-                raise AssertionError(f"the first answer was {found!r}")
+                raise AssertionError(f"the first result was {found!r}")
     first.setdefault("gate", gate)
     first.setdefault("answer", answer)
     return [gate, reading, answer]

@@ -86,11 +86,11 @@ def run(effort: Effort) -> Section:
         series += _some_clients(sides, "group-by", effort)
         many, *processors = _many_clients(bench, "group-by", effort)
     return Section(
-        "Queries, run and reused",
-        "The same SQL again and again on a million cached rows. With several clients: the time for each answer, all together. "
-        "One server on SQLite with FULL synchronisation; every query is a job on record.",
+        "SQL queries and the result cache",
+        "The same SQL query, repeated on a million cached rows. With several clients, the value is the inverse of the total "
+        "throughput. One server runs on SQLite with synchronous=FULL, and every query is recorded as a job.",
         [*series, many, *processors],
-        [f"{many.name}: {1 / percentile(many.values, 0.5):.0f} a second"],
+        [f"{many.name}: {1 / percentile(many.values, 0.5):.0f} per second"],
     )
 
 
@@ -106,7 +106,10 @@ def _one_client(sides: _Sides, name: str, effort: Effort) -> list[Series]:
     turns = [
         (sides.process, process),
         (sides.spark[0], Series(f"{name}, run by Spark", baseline=process, kyuubi=kyuubi)),
-        (sides.reused, Series(f"{name}, reused", goals=(Goal(0.5, 0.003),), baseline=process, kyuubi=kyuubi)),
+        (
+            sides.reused,
+            Series(f"{name}, cache hit", goals=(Goal(0.5, 0.003),), baseline=process, kyuubi=kyuubi),
+        ),
         *((client, kyuubi) for client in sides.kyuubi[:1]),
     ]
     wanted = sorted(sides.process.ask(text)[1])
@@ -138,9 +141,9 @@ def _some_clients(sides: _Sides, name: str, effort: Effort) -> list[Series]:
 def _many_clients(bench: BenchCluster, name: str, effort: Effort) -> list[Series]:
     """The time for each reused answer; then what it costs the server and the driver, which hardly depends on other load."""
     request = _request(STATEMENTS[name], reuse=True)
-    each = Series(f"{name}, reused, {MANY} clients", goals=(Goal(0.5, 0.001),))
+    each = Series(f"{name}, cache hit, {MANY} clients", goals=(Goal(0.5, 0.001),))
     pids = {"server": bench.pid("s1"), "driver": bench.context(CONTEXT)["driver"]["pid"]}
-    costs = {pid: Series(f"{each.name}: processor time of the {who}") for who, pid in pids.items()}
+    costs = {pid: Series(f"{each.name}: CPU time of the {who}") for who, pid in pids.items()}
     for _ in range(effort.rounds_of(5)):
         before = {pid: _processor_time(pid) for pid in costs}
         loaded = load(
@@ -161,7 +164,7 @@ def _asked(client: Client, text: str, times: int, wanted: list[list[Any]]) -> li
     answers = [client.ask(text) for _ in range(times)]
     for _, rows in answers:
         if sorted(rows) != wanted:
-            raise Refused(f"{text}: {type(client).__name__} answers {rows}, the plain process {wanted}")
+            raise Refused(f"{text}: {type(client).__name__} returned {rows}; plain PySpark returned {wanted}")
     return [seconds for seconds, _ in answers]
 
 

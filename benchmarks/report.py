@@ -1,19 +1,14 @@
-"""How sections are shown: as tables for a terminal, in the table of a page, as JSON for programs. Pure.
-
-A page has its figures between `<!-- measured -->` and `<!-- end -->`: rows of benchmark, series, median and goals, then the
-machines on which they were measured. Which series it shows is decided there: a new row needs no more than these two names.
-"""
+"""Formats benchmark results as terminal tables and as JSON. This module is pure."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from rich.table import Table
 
 from benchmarks.measure import Against, Goal, Section, Series, percentile, reached_value, summary
 
-COLUMNS = ("what", "n", "p50", "p99", "worst", "p50 against the baseline", "goals")
+COLUMNS = ("measurement", "n", "p50", "p99", "worst", "p50 compared with the baseline", "goals")
 
 
 def rows(section: Section) -> list[list[str]]:
@@ -78,68 +73,6 @@ def _of_kyuubi(series: Series) -> list[str]:
         return []
     ours, theirs = (percentile(each.values, 0.5) for each in (series, series.kyuubi))
     return [f"{quantity(theirs, series.unit)}, {theirs / ours:.2f} × ours"]
-
-
-def page(measured: Mapping[str, Section], machine: str, older: str) -> str:
-    """The page with the figures of these benchmarks, by name, in the rows that it has for them.
-
-    Raises ValueError when the page has no place for figures.
-    """
-    place = _PLACE.search(older)
-    if place is None:
-        raise ValueError("the page has no lines <!-- measured --> and <!-- end -->")
-    figures, machines = _figures(place[2])
-    for name in measured.keys() & figures.keys():
-        new = {_cell(series.name): _figure(series) for series in measured[name].series if series.values}
-        figures[name] = [new.get(row[0], (row[0], "-", "not measured")) for row in figures[name]]
-        machines[name] = machine
-    return older[: place.start(2)] + _table_of(figures) + _list_of(machines) + older[place.end(2) :]
-
-
-_PLACE = re.compile(r"(<!-- measured -->\n)(.*?)(?=<!-- end -->)", re.DOTALL)
-_Figures = dict[str, list[tuple[str, ...]]]
-_HEAD = "| benchmark | what | median | and its goal |\n|---|---|---|---|\n"
-
-
-def _figures(text: str) -> tuple[_Figures, dict[str, str]]:
-    """The rows, and the machine, of each benchmark."""
-    figures: _Figures = {}
-    machines = {}
-    for line in text.splitlines():
-        if line.startswith("| `"):
-            name, *cells = re.split(r" (?<!\\)\| ", line[2:].removesuffix(" |"))
-            figures.setdefault(name.strip("`"), []).append(tuple(cells))
-        elif line.startswith("* "):
-            machine, _, names = line[2:].partition(": ")
-            machines.update(dict.fromkeys(re.findall(r"`(\w+)`", names), machine))
-    return figures, machines
-
-
-def _figure(series: Series) -> tuple[str, ...]:
-    goals = [_goal(series, goal) for goal in series.goals]
-    told = [
-        f"**{one.removesuffix(': MISSED')}**" if one.endswith("MISSED") else one.removesuffix(": reached")
-        for one in goals
-    ]
-    return _cell(series.name), quantity(percentile(series.values, 0.5), series.unit), "; ".join(told) or "-"
-
-
-def _table_of(figures: _Figures) -> str:
-    rows = [f"| `{name}` | {' | '.join(row)} |\n" for name, found in figures.items() for row in found]
-    return _HEAD + "".join(rows) + "\n"
-
-
-def _list_of(machines: Mapping[str, str]) -> str:
-    names = {
-        machine: [name for name in machines if machines[name] == machine] for machine in machines.values()
-    }
-    return "".join(
-        f"* {machine}: {', '.join(f'`{name}`' for name in each)}\n" for machine, each in names.items()
-    )
-
-
-def _cell(text: str) -> str:
-    return text.replace("|", "\\|")
 
 
 def plain_data(sections: Sequence[Section]) -> list[dict[str, object]]:

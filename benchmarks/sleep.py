@@ -27,11 +27,11 @@ LOOK_EVERY = 0.02
 
 def run(effort: Effort) -> Section:
     """Lets a context fall asleep and wakes it, each time when the pool is full again."""
-    usual = Series("the group-by, awake")
+    usual = Series("group-by, context awake")
     first = Series(
-        "the group-by that wakes its context", goals=(Goal(0.5, 1.5, Against.DIFFERENCE),), baseline=usual
+        "group-by that wakes its context", goals=(Goal(0.5, 1.5, Against.DIFFERENCE),), baseline=usual
     )
-    waking = Series("… of it the waking, until jobs may start")
+    waking = Series("wake-up, until jobs can start")
     with cluster(1) as bench:
         bench.create_context(CONTEXT, {"idle-timeout": "2s"})
         bench.run(CONTEXT, "build", {})
@@ -48,7 +48,7 @@ def run(effort: Effort) -> Section:
             with first.timed():
                 _check(bench, CONTEXT, wanted)
             waking.values.append(_gauge(bench, "s1", "waking-seconds") - before)
-    about = "Seconds for a group-by over a named DataFrame of a million random rows. A warm driver of the pool wakes the context."
+    about = "Latency of a group-by on a named DataFrame with a million random rows. The context wakes on a warm driver."
     return Section("Waking a context", about, [usual, first, waking])
 
 
@@ -70,13 +70,13 @@ def run_many(effort: Effort) -> Section:
         for number in range(awake - 1):
             _check(bench, f"c{number * (contexts // awake)}", wanted)
         if len(bench.drivers()) != awake:
-            raise Refused(f"{awake} contexts were asked, and {len(bench.drivers())} drivers run")
+            raise Refused(f"{awake} contexts were queried, but {len(bench.drivers())} drivers are running")
         memory = _memory(bench, f"{contexts} contexts, {awake} awake")
     about = (
-        "Three servers without pools. Each context has a million random rows of its own. The server that is killed owns a third "
-        "of the sleepers, and one context that is awake, which is asked for a job without Spark."
+        "Three servers run without warm drivers, and each context has its own million random rows. The killed server owns a "
+        "third of the sleeping contexts and one awake context, which receives a job that does not use Spark."
     )
-    return Section("Many contexts that sleep", about, [made, *deaths, *memory])
+    return Section("Many sleeping contexts", about, [made, *deaths, *memory])
 
 
 def _kept_checkpoint(bench: BenchCluster) -> tuple[str, Any]:
@@ -96,8 +96,10 @@ def _is_cached(bench: BenchCluster) -> bool:
 
 def _deaths(bench: BenchCluster, sleepers: int, rounds: int, baseline: Series | None) -> list[Series]:
     """Kills the owner of the context that is awake, starts it again, and gives it back what it had."""
-    answered = Series(f"server killed, {sleepers} sleepers: the awake context answers", baseline=baseline)
-    owned = Series(f"server killed, {sleepers} sleepers: all have an owner")
+    answered = Series(
+        f"server killed, {sleepers} sleeping contexts: response of the awake context", baseline=baseline
+    )
+    owned = Series(f"server killed, {sleepers} sleeping contexts: all have an owner")
     owner = bench.context(CONTEXT)["owner"]
     others = [server for server in bench.server_ids if server != owner]
     had = [one["name"] for one in bench.ask("GET", "/cluster")["contexts"] if one["owner"] == owner]
@@ -109,7 +111,7 @@ def _deaths(bench: BenchCluster, sleepers: int, rounds: int, baseline: Series | 
                 asked_until_answered(bench, others[0], CONTEXT, "answer", {})
             while sum(_gauge(bench, server, "contexts-asleep") for server in others) < sleepers:
                 if time.monotonic() > deadline:
-                    raise Refused("not all sleepers were taken over")
+                    raise Refused("not all sleeping contexts were taken over")
                 time.sleep(LOOK_EVERY)
         bench.local.start_server(owner)
         _until(
@@ -144,7 +146,7 @@ def _memory(bench: BenchCluster, name: str) -> list[Series]:
 def _check(bench: BenchCluster, context: str, wanted: Any) -> None:
     answer = bench.run(context, *GROUP_BY)
     if answer != wanted:
-        raise Refused(f"the answer of {context}: {answer}, at first: {wanted}")
+        raise Refused(f"the result of {context} is {answer}; expected {wanted}")
 
 
 def _gauge(bench: BenchCluster, server: str, name: str) -> float:

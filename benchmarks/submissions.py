@@ -47,9 +47,9 @@ def run(effort: Effort) -> Section:
                 )
     return Section(
         "Accepted submissions",
-        f"POST /jobs without sync by {CLIENTS} clients, shared out among the servers, for as many contexts as servers, whose"
-        " only slot is taken; every acceptance is durable (synchronous FULL, innodb_flush_log_at_trx_commit 1). Bare: one"
-        " aiohttp server that answers so. Clients, servers and database share the cores.",
+        f"{CLIENTS} clients, divided among the servers, send POST /jobs without sync. Each server has one context, whose only"
+        " slot is busy. Every commit is durable (synchronous FULL, innodb_flush_log_at_trx_commit 1). The baseline is one bare"
+        " aiohttp server with the same response. Clients, servers and database share the cores.",
         series,
         notes,
     )
@@ -59,7 +59,7 @@ def _measured(database: str, servers: int, floor: str, effort: Effort) -> tuple[
     name = f"{database}, {servers} server{'s'[: servers - 1]}"
     bare = Series(f"{name}: bare aiohttp", "1/s")
     rate = Series(f"{name}: accepted", "1/s", baseline=bare)
-    waited = Series(f"{name}: each answer")
+    waited = Series(f"{name}: latency")
     settings = {"max_jobs": 1, "queue_limit": QUEUE}
     contexts = CONTEXTS[:servers]
     with cluster(servers, "cold", mysql=database == "MariaDB", contexts=settings) as bench:
@@ -99,7 +99,7 @@ def _load(urls: Sequence[str], ask: Ask, seconds: float) -> Loaded:
 
 def _check(status: int, body: bytes) -> None:
     if status != 202:
-        raise Refused(f"a submission was answered {status}: {body[:300].decode(errors='replace')}")
+        raise Refused(f"a submission received status {status}: {body[:300].decode(errors='replace')}")
 
 
 async def _waiting(bench: BenchCluster) -> int:

@@ -57,17 +57,17 @@ class _Load:
 
 def run(effort: Effort) -> Section:
     """Measures the time of a move, the longest answer during it, and the longest answer without a move."""
-    calm = Series("longest answer, nothing moved")
+    calm = Series("longest response, no move")
     series = {
         keep: (
-            Series(f"{name}: longest answer meanwhile", goals=(Goal(0.95, 0.5),), baseline=calm),
-            Series(f"{name}: longest answer in the second after", baseline=calm),
-            Series(f"{name}: the gate closed and opened (by its record)"),
-            Series(f"{name}: from the order to its answer"),
+            Series(f"{name}: longest response", goals=(Goal(0.95, 0.5),), baseline=calm),
+            Series(f"{name}: longest response in the next second", baseline=calm),
+            Series(f"{name}: time in which no job can start"),
+            Series(f"{name}: duration of the switchover request"),
         )
         for keep, name in ((False, "switchover"), (True, "switchover, driver kept"))
     }
-    failed = Series("requests that failed, per move", unit="", goals=(Goal(1.0, 0.0),))
+    failed = Series("failed requests per move", unit="", goals=(Goal(1.0, 0.0),))
     failures: list[str] = []
     answers = 0
     wanted: dict[int, object] = {}
@@ -85,8 +85,8 @@ def run(effort: Effort) -> Section:
                 answers += len(load.answers)
     return Section(
         "Planned moves",
-        f"{CLIENTS} clients ask for one row of a million named ones through a server that is neither the owner nor the next "
-        "one. Seconds; moves alternate between a new driver on the other server and the old one, kept.",
+        f"{CLIENTS} clients run a point query on a million named rows, through a server that is neither the old nor the new "
+        "owner. The moves alternate between activating a new driver and keeping the old one.",
         [calm, *(each for one in series.values() for each in one), failed],
         [f"{answers} requests, {len(failures)} failed{': ' + failures[0] if failures else ''}"],
     )

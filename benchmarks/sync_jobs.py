@@ -6,7 +6,7 @@ Both are warmed up by the same number of calls, and measured alternately: proces
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -38,9 +38,9 @@ class Case:
     other: Series
 
 
-def run(effort: Effort) -> Section:
+def run(effort: Effort, functions: Collection[str] = tuple(dict(CASES))) -> Section:
     """Measures each function in the process, through the owner, and through another server."""
-    cases = [_case(*case) for case in CASES]
+    cases = [_case(function, name) for function, name in CASES if function in functions]
     with cluster(2) as bench, Plain(bench.folder) as plain:
         bench.create_context(CONTEXT)
         sides = _Sides(plain, bench)
@@ -54,9 +54,9 @@ def run(effort: Effort) -> Section:
                 _round(sides, case, effort.times(20, 3), number)
         sides.close()
     return Section(
-        "Sync jobs over REST",
-        "Seconds from the request to the whole answer on a kept connection, one client, against the same function called in "
-        "a plain pyspark process (its JVM as Spark starts it; `local[2]`, 2 shuffle partitions on both sides), in turns.",
+        "Synchronous jobs over REST",
+        "Latency for one client on a persistent connection, compared with the same function in an unpatched PySpark process. "
+        "Both use `local[2]` and 2 shuffle partitions, and are measured alternately.",
         [series for case in cases for series in (case.process, case.owner, case.other)],
     )
 

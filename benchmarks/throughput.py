@@ -1,7 +1,6 @@
-"""How many sync jobs a second the whole service runs, with its clients on the same processors.
+"""Throughput of synchronous jobs that run a Spark query, with the clients on the same cores.
 
-Trivial jobs are compared with a bare aiohttp server under the same load, and queries with as many threads in a plain pyspark
-process. All are measured alternately.
+The baseline is a plain PySpark process with one thread per client. Both are measured alternately.
 """
 
 from __future__ import annotations
@@ -10,17 +9,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from benchmarks.cluster import BenchCluster, cluster, job_request, job_result
-from benchmarks.connection import http_request
-from benchmarks.floor import bare_server
 from benchmarks.load import Loaded, load
 from benchmarks.measure import Against, Effort, Goal, Section, Series
 from benchmarks.plain import Plain, row_config
 
 CONTEXT = "bench"
-BARE_ANSWER = b'{"jobId":"f3c5fd1e-8c0a-4a36-a7b6-2d4a5d3a9a31","result":42}'
 CLIENTS = (8, 64)
-TRIVIAL = {8: 3000, 64: 5000}
-"""Goals for trivial jobs, in jobs per second."""
 QUERIES = {
     "select_one": "select 1",
     "point": "point filter, 1M cached rows",
@@ -62,13 +56,13 @@ class Turns:
 
 def run(effort: Effort) -> Section:
     """Measures each kind of job with each number of clients, and its baseline."""
-    with bare_server(BARE_ANSWER) as floor, cluster(2) as bench, Plain(bench.folder) as plain:
+    with cluster(2) as bench, Plain(bench.folder) as plain:
         plain.run("build", [{}])
         bench.create_context(CONTEXT, {"max-jobs": str(max(CLIENTS))})
         bench.run(CONTEXT, "build", {})
         bench.wait_warm(1)
         bench.wait_rehearsed()
-        turns = _turns(bench, plain, floor)
+        turns = _turns(bench, plain)
         seconds = effort.times(20, 3) / 10
         turns.take(seconds * WARMING, keep=False)
         for _ in range(effort.rounds_of(3)):
@@ -76,26 +70,17 @@ def run(effort: Effort) -> Section:
     series = [each for each, _ in turns.measured]
     return Section(
         "Throughput",
-        "Seconds that each job took, all clients together (the number of jobs a second is its inverse); median of rounds. Two "
-        "servers on SQLite with FULL synchronisation, a context with 64 slots; clients, servers and Spark share the cores.",
+        "Time per job across all clients, which is the inverse of the throughput. Two servers run on SQLite with "
+        "synchronous=FULL, and the context has 64 slots. Clients, servers and Spark share the cores.",
         series,
-        [f"{each.name}: {1 / sorted(each.values)[len(each.values) // 2]:.0f} a second" for each in series],
+        [f"{each.name}: {1 / sorted(each.values)[len(each.values) // 2]:.0f} per second" for each in series],
     )
 
 
-def _turns(bench: BenchCluster, plain: Plain, floor: str) -> Turns:
+def _turns(bench: BenchCluster, plain: Plain) -> Turns:
     turns = Turns()
     owner = bench.context(CONTEXT)["owner"]
     sides = {"the owner": owner, "another server": bench.other_than(owner)}
-    for clients in CLIENTS:
-        bare_ones = turns.add(f"bare aiohttp, {clients} clients", _bare(floor, clients))
-        for side, server in sides.items():
-            turns.add(
-                f"trivial Python job through {side}, {clients} clients",
-                _jobs(bench, server, "answer", clients),
-                (Goal(0.5, 1 / TRIVIAL[clients]),) if server == owner else (),
-                bare_ones,
-            )
     for function, name in QUERIES.items():
         for clients in CLIENTS:
             here = turns.add(f"{name} in process, {clients} threads", _threads(plain, function, clients))
@@ -119,17 +104,6 @@ def _jobs(bench: BenchCluster, server: str, function: str, clients: int) -> Meas
                 clients=clients,
                 seconds=seconds,
             )
-        )
-
-    return measure
-
-
-def _bare(url: str, clients: int) -> Measure:
-    request = http_request("POST", "/jobs", b"{}")
-
-    def measure(seconds: float) -> float:
-        return _each(
-            load(url, lambda _: request, lambda status, body: None, clients=clients, seconds=seconds)
         )
 
     return measure

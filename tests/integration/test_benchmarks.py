@@ -1,7 +1,6 @@
 """Checks that a cheap benchmark runs, not how fast it is. Benchmarks that start Spark are run by hand, with --quick."""
 
 import json
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -22,7 +21,8 @@ def _run(*words):
 
 def test_a_quick_benchmark_shows_and_keeps_every_series_with_its_baseline(tmp_path):
     kept, text = tmp_path / "b.json", tmp_path / "b.md"
-    text.write_text("<!-- measured -->\n| `api_overhead` | bare aiohttp, round trip |\n<!-- end -->\n")
+    page = "<!-- measured -->\nheadline figures\n<!-- end -->\n"
+    text.write_text(page)
     done = _run("api_overhead", "--quick", "--json", str(kept), "--page", str(text))
     assert done.returncode == 0, done.stderr
     series = json.loads(kept.read_text())["sections"][0]["series"]
@@ -31,11 +31,7 @@ def test_a_quick_benchmark_shows_and_keeps_every_series_with_its_baseline(tmp_pa
     assert all(len(each["values"]) == 50 and min(each["values"]) > 0 for each in trips)
     for each in series:
         assert each["name"] in done.stdout
-    assert re.search(
-        r"^\| `api_overhead` \| bare aiohttp, round trip \| [\d.]+ ms \| - \|$",
-        text.read_text(),
-        re.MULTILINE,
-    )
+    assert text.read_text() == page, "only a run of all headline figures changes a page"
 
 
 def test_a_name_that_is_no_benchmark_is_refused_with_the_names_that_are():

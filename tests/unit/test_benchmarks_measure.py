@@ -5,7 +5,7 @@ import json
 import pytest
 
 from benchmarks.measure import Against, Effort, Goal, Section, Series, percentile, reached_value, summary
-from benchmarks.report import page, plain_data, quantity, rows
+from benchmarks.report import plain_data, quantity, rows
 
 
 @pytest.mark.parametrize(("share", "value"), [(0.5, 5), (0.95, 10), (0.9, 9), (0.01, 1), (1.0, 10)])
@@ -69,39 +69,6 @@ def test_the_report_says_what_was_reached_and_which_goals_were_missed():
 )
 def test_a_quantity_shows_three_figures_and_its_unit(value, unit, text):
     assert quantity(value, unit) == text
-
-
-PAGE = (
-    "# Page\n\n<!-- measured -->\n| `one` | a \\| b |\n| `one` | c |\n| `two` | c | 9.00 s | - |\n\n* Then: `two`\n"
-    "<!-- end -->\n\nWords.\n"
-)
-
-
-def measured(*series: Series) -> Section:
-    return Section("Title", "About.", list(series))
-
-
-def test_a_page_gets_the_figures_of_the_series_that_it_has_a_row_for():
-    fast = Series("a | b", goals=(Goal(0.95, 2.0),), values=[1.0])
-    slow = Series("c", goals=(Goal(0.95, 0.1),), values=[0.2])
-    aside = Series("aside", goals=(Goal(0.95, 0.1),), values=[3.0])
-    text = page({"one": measured(fast, aside, slow), "three": measured(fast)}, "Two cores", PAGE)
-    assert text == (
-        "# Page\n\n<!-- measured -->\n| benchmark | what | median | and its goal |\n|---|---|---|---|\n"
-        "| `one` | a \\| b | 1.00 s | p95 1.00 s ≤ 2.00 s |\n| `one` | c | 200 ms | **p95 200 ms ≤ 100 ms** |\n"
-        "| `two` | c | 9.00 s | - |\n\n* Then: `two`\n* Two cores: `one`\n<!-- end -->\n\nWords.\n"
-    )
-    assert page({"one": measured(fast, slow)}, "Two cores", text) == text
-
-
-def test_a_page_says_so_when_a_series_is_not_measured_any_more():
-    text = page({"two": measured(Series("renamed", values=[1.0]))}, "Here", PAGE)
-    assert "| `two` | c | - | not measured |" in text
-
-
-def test_a_page_without_a_place_for_figures_is_refused():
-    with pytest.raises(ValueError, match="no lines"):
-        page({}, "Here", "# Page\n")
 
 
 def test_series_without_values_are_left_out():
