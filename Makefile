@@ -107,7 +107,7 @@ format: setup
 	$(BIN)/python -m scripts.jvm_format
 
 bench: setup
-	$(BIN)/python -m benchmarks --page docs/performance.md $(BENCH)
+	$(BIN)/python -m benchmarks --page docs/performance.md --page README.md $(BENCH)
 
 # With JRE=1 a Java runtime is in it, too.
 package: setup
