@@ -25,6 +25,7 @@ import org.apache.spark.api.python.PythonAccumulatorV2;
 import org.apache.spark.scheduler.SparkListenerInterface;
 import org.apache.spark.sql.Dataset;
 import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.catalyst.trees.TreeNodeTag;
 import org.apache.spark.sql.streaming.StreamingQuery;
 import org.apache.spark.storage.StorageLevel;
 import org.apache.spark.util.AccumulatorV2;
@@ -61,6 +62,9 @@ public final class JobPlaces {
         Object found = this.shared.get(key);
         if (found == null) {
             throw new IllegalStateException("nothing is shared under " + key);
+        }
+        if (found instanceof Dataset) { // see NamedTables.keepingCache
+            ((Dataset) found).queryExecution().analyzed().setTagValue(new TreeNodeTag("jobserver.named"), "");
         }
         return found;
     }

@@ -33,6 +33,7 @@ import org.apache.spark.sql.catalyst.expressions.NamedExpression$;
 import org.apache.spark.sql.catalyst.plans.logical.*;
 import org.apache.spark.sql.catalyst.rules.Rule;
 import org.apache.spark.sql.catalyst.trees.TreeNode;
+import org.apache.spark.sql.catalyst.trees.TreeNodeTag;
 import org.apache.spark.sql.catalyst.util.StringUtils;
 import org.apache.spark.sql.connector.catalog.CatalogManager;
 import org.apache.spark.sql.connector.catalog.Identifier;
@@ -197,6 +198,22 @@ public final class NamedTables {
         }
     }
 
+    /**
+     * Spark frees the cache of a plan when a view of it is dropped or replaced. If an optional view has the plan of a named
+     * DataFrame, which all jobs share, this returns one whose plan reads that cache and cannot free it.
+     */
+    static Option keepingCache(Option found) {
+        Option plan = found.isEmpty() ? found : ((TemporaryViewRelation) found.get()).plan();
+        if (plan.isEmpty() || ((LogicalPlan) plan.get()).getTagValue(new TreeNodeTag("jobserver.named")).isEmpty()) {
+            return found;
+        }
+        return unfreeable(((TemporaryViewRelation) found.get()).tableMeta(), (LogicalPlan) plan.get());
+    }
+
+    static Option unfreeable(CatalogTable view, LogicalPlan plan) {
+        return Option.apply(new TemporaryViewRelation(view, Option.apply(new Filter(Literal.TrueLiteral(), plan))));
+    }
+
     static Seq seq(Collection all) {
         return JavaConverters.asScalaIterator(all.iterator()).toList();
     }
@@ -267,7 +284,7 @@ public final class NamedTables {
                 throw new UnsupportedOperationException(name + " is both a table and the named DataFrame that is being updated: "
                     + "write default." + name + " for the table, or " + this.names.global + "." + name + " for the DataFrame");
             }
-            return shadows ? Option.apply(new TemporaryViewRelation(this.view(null, name), Option.empty())) : own;
+            return shadows ? Option.apply(new TemporaryViewRelation(this.view(null, name), Option.empty())) : NamedTables.keepingCache((Option) own);
         }
 
         Object wrapped(Object part) {
@@ -712,12 +729,11 @@ public final class NamedTables {
             boolean hidden = name.startsWith(NamedTables.HIDDEN);
             LogicalPlan plan = this.lookup.plan(hidden ? name.substring(NamedTables.HIDDEN.length()) : name);
             if (plan == null || this.covers(name, plan)) {
-                return this.below.get(name);
+                return NamedTables.keepingCache(this.below.get(name));
             }
             String[] properties = {"view.storingAnalyzedPlan", "true"};
             CatalogTable view = NamedTables.view(this.lookup.names.global, name, plan.schema(), null, properties);
-            // Spark frees the cache of a plan when a view of it is dropped. This other plan reads that cache, and cannot free it.
-            return Option.apply(new TemporaryViewRelation(view, Option.apply(new Filter(Literal.TrueLiteral(), plan))));
+            return NamedTables.unfreeable(view, plan);
         }
 
         public void create(String name, TemporaryViewRelation view, boolean replace) {

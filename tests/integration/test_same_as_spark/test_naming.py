@@ -58,6 +58,18 @@ def write(spark, env, config):
                 assert "UNSUPPORTED" in str(error) or "does not support" in str(error), error
     return accepted
 
+def drop_views(spark, env, config):
+    env.named_objects.update("naming_viewed", lambda: spark.range(5))
+    frame = env.named_objects.get("naming_viewed")
+    cached = []
+    for create, drop in [(frame.createOrReplaceTempView, spark.catalog.dropTempView),
+                         (frame.createOrReplaceGlobalTempView, spark.catalog.dropGlobalTempView)]:
+        create("naming_view")
+        cached += [drop("naming_view"), frame.storageLevel.useMemory]
+    frame.createOrReplaceTempView("naming_view")
+    spark.sql("create or replace temp view naming_view as select 1")
+    return [*cached, frame.storageLevel.useMemory]
+
 def refuse(spark, env, config):
     starts = []
     for columns in config["selections"]:
@@ -89,6 +101,12 @@ def test_named_rows_stay_as_built_and_cannot_be_written(live: Live, context: str
     os.kill(live.driver(context).pid, signal.SIGKILL)
     assert live.value(code, "naming:read", context, names) == {**built, "naming_changing": []}
     assert [name for name in built if shown(name)["version"] != versions[name]] == ["naming_changing"]
+
+
+def test_dropping_a_view_of_a_named_dataframe_keeps_the_cache_that_jobs_share(
+    live: Live, context: str
+) -> None:
+    assert live.value(live.upload(CODE, name="naming"), "naming:drop_views", context) == [True] * 5
 
 
 def test_a_frame_that_cannot_be_stored_is_refused_with_the_remedy_first(live: Live, context: str) -> None:
