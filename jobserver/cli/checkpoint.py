@@ -62,8 +62,8 @@ def _own_secret(settings: Settings) -> str:
         return file.read_text(encoding="utf-8")
     except OSError as error:
         raise CheckpointToolFailed(
-            f"cluster.secret is not set and {file} cannot be read ({error.strerror}): without it, no manifest can "
-            f"be checked. Run this where the server runs, or set cluster.secret."
+            f"Manifest signatures cannot be verified, because cluster.secret is not set and {file} cannot be "
+            f"read ({error.strerror}). Run this command on the server's host, or set cluster.secret."
         ) from error
 
 
@@ -80,7 +80,7 @@ def ls(config: Path, *, as_json: bool) -> None:
     shown.show(shown.table(names, ([_cell(row[name]) for name in names] for row in map(_with_kept, rows))))
     for row in rows:
         if row["fault"] is not None:
-            typer.echo(f"FAULT {row['context']}: {row['fault']}")
+            typer.echo(f"ERROR {row['context']}: {row['fault']}")
 
 
 def show(config: Path, context_id: str, manifest: str | None, *, as_json: bool) -> None:
@@ -113,7 +113,7 @@ def show(config: Path, context_id: str, manifest: str | None, *, as_json: bool) 
         return
     typer.echo(f"context {context_id}, manifest {base.name or 'none'} of {len(found.manifests)}")
     for fault in found.faults:
-        typer.echo(f"FAULT {fault}")
+        typer.echo(f"ERROR {fault}")
     names = ("object", "kind", "version", "strategy", "durability", "rows", "bytes", "files")
     shown.show(shown.table(names, ([_cell(value) for value in item.values()] for item in objects)))
 
@@ -131,7 +131,7 @@ def verify(config: Path, context_ids: Sequence[str], *, as_json: bool) -> int:
         print(json.dumps(faults, indent=2))
     else:
         for context_id, sentences in faults.items():
-            typer.echo(f"{context_id}: {'good' if not sentences else ''}")
+            typer.echo(f"{context_id}: {'OK' if not sentences else ''}")
             for sentence in sentences:
                 typer.echo(f"  {sentence}")
     return 1 if any(faults.values()) else 0
@@ -148,7 +148,7 @@ def prune(config: Path, context_ids: Sequence[str], *, yes: bool, as_json: bool)
     chosen = [_prunable(each, records.get(each.context_id), context_ids) for each in found]
     doomed = [each for each, why_not in zip(found, chosen, strict=True) if why_not is None]
     if missing := set(context_ids) - {each.context_id for each in found}:
-        raise CheckpointToolFailed(f"there is no checkpoint of {', '.join(sorted(missing))}")
+        raise CheckpointToolFailed(f"no checkpoint found for {', '.join(sorted(missing))}")
     refused = [why for each, why in zip(found, chosen, strict=True) if why and each.context_id in context_ids]
     if refused:
         raise CheckpointToolFailed("\n".join(refused))
@@ -165,20 +165,22 @@ def prune(config: Path, context_ids: Sequence[str], *, yes: bool, as_json: bool)
     if not doomed:
         typer.echo("Nothing to remove.")
     elif not yes:
-        typer.echo("Nothing was removed. Say --yes to remove them.")
+        typer.echo("Nothing was removed. Use --yes to remove these checkpoints.")
 
 
 def _prunable(found: Found, record: ContextRecord | None, named: Sequence[str]) -> str | None:
     """The reason why a checkpoint stays; None if it may be removed."""
     if named and found.context_id not in named:
-        return "it is not named"
+        return "it was not specified"
     if record is not None and not record.state.final:
-        return f"context {found.context_id} ({record.name}) is {record.state.value}: its checkpoint is in use"
+        return (
+            f"context {found.context_id} ({record.name}) is {record.state.value}, so its checkpoint is in use"
+        )
     if named:
         return None
     if record is None:
-        return f"SQL does not know context {found.context_id}: name it to remove its checkpoint"
-    return "it was kept on purpose" if found.kept else None
+        return f"context {found.context_id} is not in the database; specify its ID to remove its checkpoint"
+    return "it was kept explicitly" if found.kept else None
 
 
 def _row(found: Found, record: ContextRecord | None) -> dict[str, Any]:
@@ -211,7 +213,7 @@ def _find(place: Place, context_id: str) -> Found:
 def _known(place: Place, context_id: str) -> Found:
     if context_id not in catalog.contexts(place.files):
         raise CheckpointToolFailed(
-            f"there is no checkpoint of {context_id}; `jobserver checkpoint ls` lists all"
+            f"no checkpoint found for {context_id}; run `jobserver checkpoint ls` to list checkpoints"
         )
     return _find(place, context_id)
 
@@ -229,7 +231,7 @@ def _records_or_nothing(place: Place, context_ids: Sequence[str]) -> Mapping[str
     try:
         return asyncio.run(_records(place, context_ids))
     except StoreUnavailable as error:
-        typer.echo(f"SQL cannot be asked for names and states: {error.message}", err=True)
+        typer.echo(f"Cannot read context names and states from the database: {error.message}", err=True)
         return {}
 
 

@@ -33,11 +33,11 @@ def client(urls: Sequence[str], patience: float = PATIENCE) -> JobClient:
     addresses = [address for text in urls for address in text.split()]
     servers = [core.server_of(address).url for address in addresses]
     if servers and not any(map(_listens, servers)):
-        hint = "`jobserver up` starts servers on this machine; `--url` names others."
-        missing = f"No server answers at {', '.join(servers)}. {hint}"
+        hint = "Start a local cluster with `jobserver up`, or specify other servers with `--url`."
+        missing = f"Cannot connect to a server at {', '.join(servers)}. {hint}"
         if sys.stderr.isatty() or patience <= AT_ONCE:
             raise Unavailable(missing)
-        print(f"{missing} Waiting for {patience:g} s.", file=sys.stderr)
+        print(f"{missing} Retrying for up to {patience:g} s.", file=sys.stderr)
     return JobClient(addresses, patience=patience, credentials=chosen(), ca=os.environ.get(CA))
 
 
@@ -69,7 +69,8 @@ def of(environment: Mapping[str, str]) -> Credentials | Token | None:
     if password is None:
         if not sys.stdin.isatty():
             raise BadRequest(
-                f"the password of {name} is missing: set {PASSWORD}, or use a terminal, where it is asked for"
+                f"no password was given for user {name}; set {PASSWORD}, or run the command in a terminal to "
+                "be prompted"
             )
-        password = getpass.getpass(f"Password of {name}: ")
+        password = getpass.getpass(f"Password for {name}: ")
     return Credentials(name, password)

@@ -13,13 +13,13 @@ from jobserver.client import JobClient
 def asks_to_keep(context: str) -> bool:
     """Says what goes with a context, and asks. Returns whether its data are to stay; a "no" ends the command."""
     typer.echo(
-        f"Context {context} ends with its jobs, and its named objects are removed for good. Type `keep` to end it and let "
-        "them stay for a new context.",
+        f"This stops context {context} and its jobs, and permanently deletes its named objects. Type `keep` to "
+        "stop the context but keep the named objects for a new context.",
         err=True,
     )
     answer = typer.prompt("Delete it? (yes, keep, no)", default="no", err=True).strip().lower()
     if answer not in ("y", "yes", "keep"):
-        typer.echo("Nothing is deleted.", err=True)
+        typer.echo("Nothing was deleted.", err=True)
         raise typer.Exit(1)
     return bool(answer == "keep")
 
@@ -28,10 +28,11 @@ def delete(client: JobClient, context: str, *, keep_data: bool) -> Told:
     """Ends a context. Raises Refused, Unavailable."""
     kept = client.read(f"/contexts/{quote(context, safe='')}")["id"] if keep_data else None
     ended = client.delete_context(context, keep_data=keep_data)
-    words = f"Context {context} has ended." if ended else f"Context {context} is stopping."
+    words = f"Context {context} was deleted." if ended else f"Context {context} is stopping."
     if kept is None:
         return Told(words, {"context": context, "ended": ended})
     return Told(
-        f"{words} Its data stay: `jobserver create NAME --conf restore-from={kept}` starts a context with them.",
+        f"{words} Its data was kept. To restore it in a new context, run `jobserver create NAME --conf "
+        f"restore-from={kept}`.",
         {"context": context, "ended": ended, "id": kept},
     )

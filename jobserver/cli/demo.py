@@ -42,7 +42,7 @@ def run(
     """Returns the drills' exit code. Without `directory` a temporary one is used, which stays only if something went wrong."""
     if directory is not None and (directory / "jobserver.db").exists():
         raise LocalPartFailed(
-            f"{directory} holds the data of another cluster; the demo needs an empty directory."
+            f"{directory} contains the data of another cluster. The demo requires an empty directory."
         )
     folder = directory or Path(tempfile.mkdtemp(prefix="jobserver-drill-"))
     plan = Plan(folder, servers, port or free_row(servers), sections(standby), tls=tls)
@@ -57,9 +57,9 @@ def run(
                 announce(cluster)
                 watch(cluster)
     except Stopped:
-        typer.echo("Ended.")
+        typer.echo("Stopped.")
     if code:
-        typer.echo(f"Logs are below {folder} (servers: server.log, drivers: drivers/*/stderr).")
+        typer.echo(f"The logs are in {folder} (servers: server.log, drivers: drivers/*/stderr).")
     elif directory is None:
         shutil.rmtree(folder, ignore_errors=True)
     return 1 if code is None else code

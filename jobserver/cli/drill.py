@@ -36,10 +36,13 @@ class Order:
 def show_drills() -> None:
     """Prints what each drill breaks, and the promise that it tests."""
     show(
-        table(["drill", "what it does", "promise"], ([d.name, d.breaks, d.promise] for d in DRILLS)),
+        table(["drill", "description", "promise"], ([d.name, d.breaks, d.promise] for d in DRILLS)),
         fitting=True,
     )
-    say("Name some, or `all`. Servers that are killed, frozen or drained are so for all their contexts.")
+    say(
+        "Specify drills by name, or use `all`. Killing, freezing or draining a server affects all of its "
+        "contexts."
+    )
 
 
 def scala_jar() -> bytes:
@@ -77,7 +80,8 @@ def run(cluster: Cluster, order: Order) -> int:
     for file in filter(None, (order.json_file, order.junit_file)):
         file.write_bytes(b"")  # a file that cannot be written is refused before anything is broken
     print(
-        f"Drills on {', '.join(cluster.urls)} with seed {order.programme.seed}. Their context starts …\n",
+        f"Running drills on {', '.join(cluster.urls)} with seed {order.programme.seed}. Starting the drill "
+        "context …\n",
         flush=True,
     )
     try:
@@ -98,6 +102,6 @@ def _report(cluster: Cluster, card: Scorecard, order: Order) -> int:
     try:
         keep(cluster, card)
     except JobServerError as error:
-        say(f"The cluster has not kept the scorecard: {error.message}")
+        say(f"The scorecard could not be saved in the cluster: {error.message}")
         return EXIT_CODES[card.verdict] or EXIT_CODES[Verdict.UNKNOWN]
     return EXIT_CODES[card.verdict]

@@ -62,10 +62,10 @@ def submit(
     `code` is a file, which is uploaded first, or the name of an upload, or an address. `key`: see `JobClient.submit`.
     """
     if key is not None and re.fullmatch("[ -~]{1,255}", key) is None:
-        raise BadRequest(f"--key takes 1 to 255 printable ASCII characters, not {key!r}")
+        raise BadRequest(f"--key must be 1 to 255 printable ASCII characters, not {key!r}")
     name = client.upload(code) if Path(code).is_file() else code
     if "/" in name and not is_address(name):  # no upload has such a name, so it is a wrong path
-        raise BadRequest(f"there is no file {code}")
+        raise BadRequest(f"file not found: {code}")
     return run(client, _with_binary(work, name), key=key, sync=sync, seconds=seconds, as_json=as_json)
 
 
@@ -115,9 +115,9 @@ def save(client: JobClient, work: Work, file: Path, *, seconds: float | None, as
     """Runs a query and writes its rows to a file, in the format of its ending; returns the exit code. Raises BadRequest."""
     accept = FORMATS.get(file.suffix.lower())
     if accept is None:
-        raise BadRequest(f"'{file}' has none of the endings {', '.join(FORMATS)}")
+        raise BadRequest(f"'{file}' has an unsupported file extension; expected one of {', '.join(FORMATS)}")
     if not file.parent.is_dir():
-        raise BadRequest(f"there is no folder {file.parent}")
+        raise BadRequest(f"directory not found: {file.parent}")
     if accept == JSON and work.parameters.get("limit") is None:  # other formats hold all rows in any case
         work = replace(work, parameters={**work.parameters, "limit": "all"})
     with plain_refusals():
@@ -134,7 +134,7 @@ def save(client: JobClient, work: Work, file: Path, *, seconds: float | None, as
         with file.open("wb") as out:
             shutil.copyfileobj(rows, out)
     told = {"jobId": job.id, "status": job.status, "file": str(file), "bytes": size}
-    Told(f"{file}: {size} bytes.", told).show(as_json=as_json)
+    Told(f"Wrote {size} bytes to {file}.", told).show(as_json=as_json)
     _warn_if_cut(job.value)
     return 0
 
@@ -146,13 +146,13 @@ def plain_refusals() -> Iterator[None]:
         yield
     except Refused as refused:
         if unknown := _UNKNOWN.fullmatch(refused.message):
-            raise BadRequest(f"there is no file and no upload {unknown[1]}") from refused
+            raise BadRequest(f"no file or uploaded binary is named {unknown[1]}") from refused
         if invalid := _INVALID.fullmatch(refused.message):
             raise BadRequest(invalid[1].replace("), SparkJobInvalid(", "\n")) from refused
         raise
 
 
-def pairs(texts: Sequence[str], option: str = "--conf takes key=value") -> dict[str, str]:
+def pairs(texts: Sequence[str], option: str = "--conf expects key=value") -> dict[str, str]:
     """The keys and values in texts like `key=value`. Raises BadRequest."""
     found = {}
     for text in texts:
@@ -165,7 +165,7 @@ def pairs(texts: Sequence[str], option: str = "--conf takes key=value") -> dict[
 
 def arguments(given: Sequence[str]) -> dict[str, Any]:
     """The parameters of a statement, from texts like `name=value`. Raises BadRequest."""
-    return {name: _value(text) for name, text in pairs(given, "--arg takes name=value").items()}
+    return {name: _value(text) for name, text in pairs(given, "--arg expects name=value").items()}
 
 
 def _value(text: str) -> Any:
@@ -198,8 +198,9 @@ def configuration(
         values |= {f"{OWN_SETTINGS}{key}": values[key] for key in for_spark}
     elif for_spark:
         print(
-            f"{', '.join(for_spark)}: Spark does not heed this, only the job can read it, as context {context} has its "
-            "settings already. Give them to `jobserver create`, or let the job call spark.conf.set.",
+            f"warning: Spark ignores {', '.join(for_spark)} because context {context} is already configured; "
+            "the job can still read the values. Pass Spark settings to `jobserver create`, or call "
+            "spark.conf.set in the job.",
             file=sys.stderr,
         )
     return laid_over(text, values)
@@ -212,7 +213,7 @@ def _text_of(file: Path) -> str:
     try:
         return data.decode("utf-16" if marked else "utf-8-sig")
     except UnicodeDecodeError as error:
-        raise BadRequest(f"{file} is not UTF-8 at byte {error.start}") from error
+        raise BadRequest(f"{file} is not valid UTF-8 (at byte {error.start})") from error
 
 
 def _hocon(value: str) -> str:
@@ -297,7 +298,7 @@ def _warn_if_cut(value: Any) -> None:
     """Says on stderr if a query has more rows than were printed or written."""
     if (_is_rows(value) or _is_about_rows(value)) and value["truncated"]:
         count = len(value["rows"]) if "rows" in value else value["rowCount"]
-        print(f"the first {count} rows; there are more", file=sys.stderr)
+        print(f"The result was truncated to the first {count} rows.", file=sys.stderr)
 
 
 def _show_rows(value: Mapping[str, Any]) -> None:
@@ -315,12 +316,12 @@ def _cell(value: Any) -> str:
 def show_jobs(client: JobClient, limit: int, status: str | None, *, as_json: bool) -> None:
     """Prints the newest jobs, and says on stderr if there are more. Raises BadRequest for a state that no job has."""
     if status and status.upper() not in list(JobState):
-        raise BadRequest(f"no job is ever '{status}'; the states are {', '.join(JobState)}")
+        raise BadRequest(f"unknown job status '{status}'; expected one of {', '.join(JobState)}")
     jobs = client.read("/jobs", limit=limit, status=status)
     rows = [[str({**job, "context": _of_context(job)}[name]) for name in COLUMNS] for job in jobs]
     _show(jobs, rows, COLUMNS, as_json=as_json, always=ALWAYS)
     if jobs and client.read("/jobs", limit=1, offset=len(jobs), status=status):
-        print(f"the newest {len(jobs)} jobs; there are more", file=sys.stderr)
+        print(f"Showing only the newest {len(jobs)} jobs. Use --limit to list more.", file=sys.stderr)
 
 
 def show_contexts(client: JobClient, *, as_json: bool) -> None:

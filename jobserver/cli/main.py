@@ -79,8 +79,8 @@ def main() -> None:
         if find_spec("jobserver.daemon") is not None:
             raise
         sys.exit(
-            "This command needs the whole package, and only its client is installed. "
-            "Uninstall ha-spark-job-server-client, then install ha-spark-job-server."
+            "This command requires the server package, but only the client is installed. Uninstall "
+            "ha-spark-job-server-client, then install ha-spark-job-server."
         )
 
 

@@ -26,8 +26,8 @@ def switchover(client: JobClient, context: str, to: str | None, grace: str, *, k
     with _refusals():
         moved = client.switchover(context, to, grace=_seconds(grace), keep_driver=keep_driver)
     return Told(
-        f"Context {moved['context']} went from {moved['from']} to {moved['to']} in {moved['seconds']:.1f} s; "
-        f"its epoch is {moved['epoch']}.",
+        f"Context {moved['context']} moved from {moved['from']} to {moved['to']} in {moved['seconds']:.1f} s. "
+        f"Its epoch is now {moved['epoch']}.",
         moved,
     )
 
@@ -42,17 +42,21 @@ def drain(
     with _refusals():
         client.drain(server, grace=_seconds(grace), keep_drivers=keep_drivers)
     if not wait:
-        sentence = f"Server {server} drains; `jobserver status` shows how far it is."
+        sentence = f"Server {server} is draining. Run `jobserver status` to see the progress."
         return Told(sentence, {"server": server, "state": "draining"})
     found = _drained(client, server, keep_drivers=keep_drivers, patience=patience)
     if found["state"] != "drained":
         kept = found["kept_drivers"]
         sentence = (
-            f"Server {server} owns nothing and is given nothing: stop it, or undrain it. Its machine has to stay on: "
-            f"the drivers of these contexts run there: {', '.join(kept)}. `jobserver drain {server}` moves them."
+            f"Server {server} owns no contexts and accepts no new ones, so you can stop or undrain it. Keep "
+            f"its host running, because it still runs the drivers of these contexts: {', '.join(kept)}. To "
+            f"move them, run `jobserver drain {server}`."
         )
         return Told(sentence, {"server": server, "state": found["state"], "kept_drivers": kept})
-    sentence = f"Server {server} is drained: it owns nothing and is given nothing. Stop it, or undrain it."
+    sentence = (
+        f"Server {server} is drained: it owns no contexts and accepts no new ones. You can now stop or "
+        "undrain it."
+    )
     return Told(sentence, {"server": server, "state": "drained"})
 
 
@@ -60,7 +64,7 @@ def undrain(client: JobClient, server: str) -> Told:
     """Lets a server take contexts again. Raises as `switchover`."""
     with _refusals():
         client.undrain(server)
-    return Told(f"Server {server} takes contexts again.", {"server": server, "state": "alive"})
+    return Told(f"Server {server} accepts contexts again.", {"server": server, "state": "alive"})
 
 
 def _drained(client: JobClient, server: str, *, keep_drivers: bool, patience: float) -> dict[str, Any]:
@@ -69,11 +73,13 @@ def _drained(client: JobClient, server: str, *, keep_drivers: bool, patience: fl
     Raises MoveRefused if the server is gone, or if no other server takes contexts.
     """
     taken = time.monotonic()
-    with Console(stderr=True).status(Text(f"{server} drains")) as line:
+    with Console(stderr=True).status(Text(f"Draining {server}")) as line:
         while True:
             servers = {each["id"]: each for each in client.cluster()["servers"]}
             if server not in servers:
-                raise MoveRefused(f"Server {server} is gone; its contexts are taken over by the others.")
+                raise MoveRefused(
+                    f"Server {server} has left the cluster. The other servers take over its contexts."
+                )
             left = _left(servers[server], keep_drivers=keep_drivers)
             if not left:
                 return dict(servers[server])
@@ -81,10 +87,10 @@ def _drained(client: JobClient, server: str, *, keep_drivers: bool, patience: fl
                 taken = time.monotonic()
             elif time.monotonic() - taken >= patience:
                 raise MoveRefused(
-                    f"Server {server} is not drained: {left} contexts are left, and no other server takes contexts. "
-                    "Start or undrain one, and the drain goes on; or undrain this one."
+                    f"Server {server} is not drained: {left} contexts remain, and no other server accepts "
+                    "contexts. Start or undrain another server to let the drain continue, or undrain this one."
                 )
-            line.update(Text(f"{server} drains: {left} contexts left"))
+            line.update(Text(f"Draining {server}: {left} contexts remaining"))
             time.sleep(LOOK)
 
 
@@ -102,7 +108,7 @@ def _refusals() -> Iterator[None]:
         yield
     except Refused as refused:
         kind = MoveRefused if refused.status == 409 else BadRequest
-        raise kind(f"Refused ({refused.status}): {refused.message}") from refused
+        raise kind(f"Request rejected ({refused.status}): {refused.message}") from refused
 
 
 def _seconds(grace: str) -> float:

@@ -19,7 +19,7 @@ from jobserver.model.errors import BadRequest
 def show_kept(client: JobClient, ids: Sequence[str], limit: int, *, as_json: bool) -> None:
     """Without ids a list, with one its scorecard, with two both side by side."""
     if len(ids) > 2:
-        raise BadRequest("Name one scorecard to see it, or two to compare them.")
+        raise BadRequest("Specify one scorecard to show it, or two to compare them.")
     plain = [client.read(f"/drills/{quote(one, safe='')}") for one in ids] or client.read(
         "/drills", limit=limit
     )
@@ -41,7 +41,9 @@ def show_kept(client: JobClient, ids: Sequence[str], limit: int, *, as_json: boo
 
 def show_score(score: Score) -> None:
     """Prints one drill with the evidence of each verdict."""
-    head = f"{score.name}, round {score.round}: {score.verdict} after {score.seconds:g} s. Broken: {score.broken}"
+    head = (
+        f"{score.name}, round {score.round}: {score.verdict} after {score.seconds:g} s. Fault: {score.broken}"
+    )
     print(harmless(f"{head}\n{_evidence(score)}\n"), flush=True)
 
 
@@ -58,9 +60,9 @@ def show_card(card: Scorecard) -> None:
         ]
         for s in card.drills
     )
-    show(table(["drill", "broken", "longest wait", "failed requests", "data", "verdict"], rows), fitting=True)
+    show(table(["drill", "fault", "longest wait", "failed requests", "data", "verdict"], rows), fitting=True)
     for name, why in card.skipped.items():
-        say(f"Not run: {name}, as {why}.")
+        say(f"Skipped {name}: {why}.")
     say(
         f"Scorecard {card.id}: {card.verdict} ({_counted(card)}) after {card.seconds:.0f} s, seed {card.seed}."
     )

@@ -34,7 +34,8 @@ def main_class(code: str, given: str | None, arguments: Sequence[str]) -> str:
         return f"{given}{SCRIPT}"
     if arguments and not is_script(given):
         raise Unclear(
-            f"{' '.join(arguments)}: only scripts take arguments; give {given} what it needs by --conf key=value"
+            f"unexpected arguments: {' '.join(arguments)}. Only scripts accept arguments; configure {given} "
+            "with --conf key=value"
         )
     return given
 
@@ -42,7 +43,7 @@ def main_class(code: str, given: str | None, arguments: Sequence[str]) -> str:
 def _of_jar(jar: Path, given: str | None, arguments: Sequence[str]) -> str:
     name = given or manifest_main(jar)
     if name is None:
-        raise Unclear(f"the manifest of {jar} names no Main-Class. Say --main package.Class")
+        raise Unclear(f"the manifest of {jar} has no Main-Class. Specify one with --main package.Class")
     entry = entry_of([jar], name)
     if arguments and entry.java and not entry.has_main:
         raise Unclear(
@@ -56,16 +57,17 @@ def _of_file(code: str) -> str:
     file = Path(code)
     if file.suffix.lower() != ".py" or is_address(code):
         raise Unclear(
-            f"what of {code} is to run? Say --main package.module:function or package.module.Class, or "
-            f"package.module{SCRIPT} for a script"
+            f"cannot determine the entry point of {code}. Specify --main package.module:function or "
+            f"package.module.Class, or package.module{SCRIPT} for a script"
         )
     if not file.is_file():
-        raise Unclear(f"there is no file {code}")
+        raise Unclear(f"file not found: {code}")
     module = re.sub(r"^(?=\d)|\W", "_", file.stem)
     if jobs := list(jobs_in(file.read_bytes())):
         names = " or ".join(f"--main {module}{name}" for name in jobs)
         raise Unclear(
-            f"{code} is no script, as it calls nothing of its own. Say {names}; {module}{SCRIPT} runs it as one"
+            f"{code} defines jobs and does not look like a script. Specify {names}, or use --main "
+            f"{module}{SCRIPT} to run it as a script"
         )
     return f"{module}{SCRIPT}"
 

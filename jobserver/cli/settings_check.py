@@ -25,7 +25,7 @@ def check(file: Path) -> Told:
     # the servers' environment may name the user, and is not known here
     parsed(database_url(settings.database, {"JOBSERVER_DATABASE_USER": "somebody", **os.environ}))
     _check_files(settings)
-    return Told(f"{file} is good.", {"file": str(file), "good": True})
+    return Told(f"{file} is valid.", {"file": str(file), "good": True})
 
 
 def _check_files(settings: Settings) -> None:

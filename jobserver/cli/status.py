@@ -29,7 +29,7 @@ def show(client: JobClient, *, as_json: bool) -> None:
             shown.show(table)
             print()
     for trouble in troubles(picture):
-        print(f"Trouble: {trouble}.")
+        print(f"Warning: {trouble}.")
 
 
 def troubles(picture: Picture) -> list[str]:
@@ -44,7 +44,7 @@ def servers_table(picture: Picture) -> Table:
         (server["id"], server["url"], _text(server["pid"]), waiting_text(server), state_text(server, picture))
         for server in picture["servers"]
     )
-    return shown.table(("server", "url", "pid", "waiting drivers", "state"), rows, "Servers")
+    return shown.table(("server", "url", "pid", "standby drivers", "state"), rows, "Servers")
 
 
 def contexts_table(picture: Picture) -> Table:
@@ -69,7 +69,7 @@ def failovers_table(picture: Picture) -> Table:
         for context in picture["contexts"]
         if (last := context["last_failover"])
     )
-    return shown.table(("context", "time", "kind", "took", "epoch"), rows, "Last failovers")
+    return shown.table(("context", "time", "kind", "duration", "epoch"), rows, "Last failovers")
 
 
 def waiting_text(server: Picture) -> str:

@@ -51,7 +51,7 @@ def run(
             announce(cluster)
             return watch(cluster)
     except Stopped:
-        typer.echo("Everything has ended; the data stays in " + str(directory))
+        typer.echo("The cluster has stopped. Its data remains in " + str(directory))
         return 0
 
 
@@ -99,12 +99,15 @@ def announce(cluster: LocalCluster) -> None:
         typer.echo(f"Spark Connect at {name}: sc://localhost:{port}/;context=NAME{tls}")
     if cluster.ca is not None:
         urls = shlex.quote(" ".join(server.url for server in cluster.picture.servers))
-        typer.echo(f"For commands: export JOBSERVER_URL={urls} JOBSERVER_CA={shlex.quote(str(cluster.ca))}")
+        typer.echo(
+            f"To configure the CLI, run: export JOBSERVER_URL={urls} JOBSERVER_CA={shlex.quote(str(cluster.ca))}"
+        )
     if cluster.mariadb is not None:
         typer.echo(f"MariaDB {cluster.mariadb.url}")
     typer.echo(
-        f"ZooKeeper {cluster.picture.zookeeper}; checkpoints {cluster.picture.checkpoint_root}; "
-        f"more in {cluster.layout.picture}. Ctrl-C ends all of it."
+        f"ZooKeeper is at {cluster.picture.zookeeper}, and checkpoints are in "
+        f"{cluster.picture.checkpoint_root}. See {cluster.layout.picture} for details. Press Ctrl-C to stop "
+        "the cluster."
     )
 
 
@@ -119,7 +122,7 @@ def watch(cluster: LocalCluster) -> int:
                 told.add(name)
                 typer.echo(ended_text(name, child.handle.returncode, cluster.layout.settings_file(name)))
         time.sleep(WATCH_INTERVAL)
-    typer.echo("No server is left.", err=True)
+    typer.echo("All servers have exited.", err=True)
     return 1
 
 
@@ -147,7 +150,7 @@ def _supervise(cluster: LocalCluster, over: threading.Event) -> None:
 def ended_text(name: str, code: int, settings: Path) -> str:
     """That a server has ended, and the command that starts it again."""
     command = f"jobserver serve --config {shlex.quote(str(settings))}"
-    return f"Server {name} has ended ({_how(code)}). Start it again in another terminal: {command}"
+    return f"Server {name} has exited ({_how(code)}). To restart it, run this in another terminal: {command}"
 
 
 def _how(code: int) -> str:

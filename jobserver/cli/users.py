@@ -31,7 +31,10 @@ def entry(name: str, permissions: Sequence[str], roles: Sequence[str]) -> Told:
     # refuses an entry that no server would accept
     users_of({"users": {name: fields}, "roles": {role: [] for role in roles}})
     if not roles and not permissions:
-        print(f"{name} may do nothing yet: give --role, or --permission, such as jobs or *", file=sys.stderr)
+        print(
+            f"warning: {name} has no permissions. Use --role, or --permission with a value such as jobs or *.",
+            file=sys.stderr,
+        )
     text = yaml.safe_dump({name: fields}, sort_keys=False, allow_unicode=True, width=1000)
     return Told("\n".join(f"  {line}" for line in text.splitlines()), {name: fields})
 
@@ -41,13 +44,13 @@ def check(file: Path) -> Told:
     from jobserver.api.requests.principals import read_users
 
     count = len(read_users(file))
-    return Told(f"{file} is good: {count} user{'s' * (count != 1)}.", {"file": str(file), "users": count})
+    return Told(f"{file} is valid: {count} user{'s' * (count != 1)}.", {"file": str(file), "users": count})
 
 
 def _password(name: str) -> str:
     if sys.stdin.isatty():
-        first = getpass.getpass(f"Password of {name}: ")
-        if getpass.getpass("Again: ") != first:
-            raise BadRequest("the two passwords differ")
+        first = getpass.getpass(f"Password for {name}: ")
+        if getpass.getpass("Repeat the password: ") != first:
+            raise BadRequest("the passwords do not match")
         return first
     return sys.stdin.readline().rstrip("\r\n")

@@ -53,8 +53,8 @@ TYPES = {
 """The endings of files of code, and their content types."""
 
 _TLS_ADVICE = (
-    "The server must speak TLS, with a certificate for that host; name the file of its authority by --ca or JOBSERVER_CA,"
-    " in Python by ca="
+    "The server must have TLS enabled and a certificate for that host name. Specify its CA bundle with --ca "
+    "or JOBSERVER_CA, or with ca= in Python"
 )
 _OPENING = re.compile(r"(?>\s|#.*|//.*)*+\{")
 """The brace that opens a whole configuration, behind comments."""
@@ -99,7 +99,7 @@ class Response:
             return json.loads(self.body)
         except ValueError as error:
             raise Unavailable(
-                f"the answer is not JSON, so it is not from a job server: {self.body[:200]!r}"
+                f"the response is not JSON, so it did not come from a job server: {self.body[:200]!r}"
             ) from error
 
 
@@ -124,7 +124,9 @@ class Token:
 
     def __post_init__(self) -> None:
         if not re.fullmatch(r"[!-~]+", self.text.strip()):
-            raise BadRequest("this is no token: a token is one word, as `jobserver token create` prints it")
+            raise BadRequest(
+                "invalid token format: expected a single word, as printed by `jobserver token create`"
+            )
 
     def headers(self) -> dict[str, str]:
         """Returns the `Authorization` header for bearer authentication (RFC 6750)."""
@@ -228,7 +230,7 @@ class Conversations:
         addresses = [servers] if isinstance(servers, str) else servers
         self._servers = [server_of(address, credentials) for address in addresses]
         if not self._servers:
-            raise BadRequest("a client needs the address of at least one server, like http://127.0.0.1:8090")
+            raise BadRequest("at least one server URL is required, such as http://127.0.0.1:8090")
         self._now = now
         self._patience = patience
         self._at = 0
@@ -253,7 +255,7 @@ class Conversations:
         Raises Refused and TimedOut, and Unavailable if no server answers in time.
         """
         deadline = self._now() + self._patience
-        trouble, asked = "no server was asked", 0
+        trouble, asked = "no request was sent", 0
         distrusted: set[int] = set()
         while True:
             server = self._servers[self._at]
@@ -264,12 +266,12 @@ class Conversations:
                 return checked(response)
             if response is None and not repeatable:
                 raise Unavailable(
-                    f"{server.url} did not answer, so it is not known whether {method} {path} was carried out"
+                    f"{server.url} did not respond, so the outcome of {method} {path} is unknown"
                 )
             heard = None if response is UNSENT else response
-            trouble = f"{server.url} does not answer" if heard is None else _sentence(heard)
+            trouble = f"{server.url} is not responding" if heard is None else _sentence(heard)
             if heard is not None and heard.status == UNSENT.status:
-                trouble = f"no TLS connection to {server.url} can be made: {trouble}. {_TLS_ADVICE}"
+                trouble = f"cannot establish a TLS connection to {server.url}: {trouble}. {_TLS_ADVICE}"
                 distrusted.add(self._at)
                 if len(distrusted) == len(self._servers):
                     raise Unavailable(trouble)
@@ -277,14 +279,16 @@ class Conversations:
             asked += 1
             pause = _retry_after(response) if asked % len(self._servers) == 0 else 0.0
             if asked >= len(self._servers) and self._now() + pause >= deadline:
-                raise Unavailable(f"no server could answer within {self._patience:g} s; the last: {trouble}")
+                raise Unavailable(
+                    f"no server was available within {self._patience:g} s; last error: {trouble}"
+                )
             if pause > 0:
                 yield Pause(pause)
 
     def upload(self, name: str, data: bytes, kind: str) -> Conversation[None]:
         """Uploads code. `kind`: an ending in `TYPES`; raises BadRequest for any other."""
         if kind not in TYPES:
-            raise BadRequest(f"'{kind}' is no kind of code; the kinds are {', '.join(TYPES)}")
+            raise BadRequest(f"unsupported file type '{kind}'; expected one of {', '.join(TYPES)}")
         path, headers = f"/binaries/{_quoted(name)}", {"Content-Type": TYPES[kind]}
         yield from self.request("POST", path, data, headers, wait=len(data) / SLOWEST_UPLOAD)
 
@@ -324,7 +328,7 @@ class Conversations:
             if progress is not None:
                 progress((yield from self.read(f"/jobs/{_quoted(job_id)}/progress")))
             if deadline is not None and self._now() >= deadline:
-                raise TimedOut(f"Job {job_id} did not end within {seconds:g} s; it goes on", job_id)
+                raise TimedOut(f"Job {job_id} did not end within {seconds:g} s and is still running", job_id)
 
     def run(
         self,
@@ -440,7 +444,7 @@ def server_of(address: str, credentials: Credentials | Token | None = None) -> S
     parts = urlsplit(address)
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise BadRequest(
-            f"'{parts.hostname or address}' is not the address of a server, like http://127.0.0.1:8090"
+            f"'{parts.hostname or address}' is not a valid server URL; expected a URL such as http://127.0.0.1:8090"
         )
     if parts.username is not None:
         credentials = Credentials(unquote(parts.username), unquote(parts.password or ""))
@@ -483,7 +487,7 @@ def _sentence(response: Response) -> str:
         body = json.loads(response.body)
         result = f"{body['result']}: {body['detail']}" if "detail" in body else body["result"]
     except (ValueError, KeyError, TypeError):
-        return response.body.decode(errors="replace")[:500] or f"the server answers {response.status}"
+        return response.body.decode(errors="replace")[:500] or f"the server returned HTTP {response.status}"
     return str(result.get("message") if isinstance(result, dict) else result)
 
 

@@ -228,7 +228,7 @@ def trusting(ca: str | Path | None) -> ssl.SSLContext | None:
         return connecting(ca) if ca else None
     except BadCertificates as error:
         raise BadRequest(
-            f"{ca} is no readable file with certificates in PEM format: {error.__cause__}"
+            f"cannot read PEM certificates from the CA bundle {ca}: {error.__cause__}"
         ) from error
 
 
@@ -245,7 +245,7 @@ def unsent(error: BaseException | None) -> Response:
     if isinstance(error, ssl.SSLCertVerificationError):
         return core.untrusted(error.verify_message.rstrip("."))
     if isinstance(error, ssl.SSLError) and getattr(error, "reason", None) in _NO_TLS:
-        return core.untrusted("it answers without TLS")
+        return core.untrusted("the server responded without TLS")
     return UNSENT
 
 

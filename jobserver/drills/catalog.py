@@ -53,10 +53,10 @@ _GOES_ON = "contexts go on"
 DRILLS = (
     Drill("kill-server", "kills the owner", "its driver and running jobs go on", Nemesis.kill_owner),
     Drill("kill-driver", "kills the driver", _RESTORED, Nemesis.kill_driver),
-    Drill("kill-both", "kills owner and driver", _RESTORED, Nemesis.kill_both),
+    Drill("kill-both", "kills the owner and the driver", _RESTORED, Nemesis.kill_both),
     Drill(
         "kill-writer",
-        "kills the driver while it writes named data",
+        "kills the driver while it writes named objects",
         "what was acknowledged is whole",
         Nemesis.kill_driver,
         clients=("rewrite", "update"),
@@ -64,7 +64,7 @@ DRILLS = (
     ),
     Drill(
         "kill-standby",
-        "kills the hot standby, later the driver",
+        "kills the hot standby, then the driver",
         "a new standby comes, and has the data",
         Nemesis.kill_standby,
         settings={"standby": "hot"},
@@ -78,19 +78,28 @@ DRILLS = (
         clients=(),
         settings={"idle-timeout": f"{IDLE:g}s"},
     ),
-    Drill("freeze-server", "freezes the owner, and wakes it", _FENCED, Nemesis.freeze_owner),
-    Drill("freeze-both", "freezes owner and driver, and wakes them", _FENCED, Nemesis.freeze_both),
+    Drill("freeze-server", "freezes the owner, then resumes it", _FENCED, Nemesis.freeze_owner),
+    Drill("freeze-both", "freezes the owner and the driver, then resumes them", _FENCED, Nemesis.freeze_both),
     Drill(
-        "cut-servers", "cuts all links between servers", "requests wait, nothing is lost", Nemesis.cut_servers
+        "cut-servers",
+        "partitions the servers from each other",
+        "requests wait, nothing is lost",
+        Nemesis.cut_servers,
     ),
-    Drill("switchover", "moves the context", _PLANNED, Nemesis.switchover, forbidden=_FAILED),
-    Drill("drain", "drains the owner, and undrains it", _PLANNED, Nemesis.drain, forbidden=_FAILED),
+    Drill(
+        "switchover", "moves the context to another server", _PLANNED, Nemesis.switchover, forbidden=_FAILED
+    ),
+    Drill("drain", "drains the owner, then undrains it", _PLANNED, Nemesis.drain, forbidden=_FAILED),
     # a connection breaks if it arrives just when its server stops listening
     Drill(
-        "rolling-restart", "stops each server in turn", _PLANNED, Nemesis.restart_all, forbidden=[Why.LATER]
+        "rolling-restart",
+        "restarts the servers one at a time",
+        _PLANNED,
+        Nemesis.restart_all,
+        forbidden=[Why.LATER],
     ),
     Drill(
-        "job-exits", "runs a job that ends its process", "one job cannot harm another", Nemesis.end_process
+        "job-exits", "runs a job that exits its process", "one job cannot harm another", Nemesis.end_process
     ),
     Drill(
         "out-of-memory",
@@ -109,7 +118,7 @@ DRILLS = (
     ),
     _local(
         Fault.STOP_STORE,
-        "takes the checkpoint store away",
+        "makes the checkpoint store unavailable",
         "updates wait or say why they fail",
         "checkpoint store away for {seconds}",
         excused="(?i)checkpoint|StoreUnavailable",
@@ -123,7 +132,7 @@ def named(names: Sequence[str]) -> list[Drill]:
     for name in names:
         if name not in known:
             near = "".join(f" Did you mean {one}?" for one in get_close_matches(name, known, 1))
-            raise BadRequest(f"There is no drill {name}; `jobserver drill` lists them.{near}")
+            raise BadRequest(f"Unknown drill {name}. Run `jobserver drill` to list the drills.{near}")
     return [known[name] for name in names]
 
 

@@ -32,10 +32,10 @@ class Cluster:
         self.patience = patience
         self._turns = itertools.count()
         if len(self.urls) < 2:
-            raise FaultRefused("Drills need two servers at least: one to break, and one to take over.")
+            raise FaultRefused("Drills require at least two servers: one that fails and one that takes over.")
         for one in picture["servers"]:
             if trouble := trouble_of(one):
-                raise FaultRefused(f"Drills begin with a whole cluster, and {trouble}.")
+                raise FaultRefused(f"Drills require a healthy cluster, but {trouble}.")
 
     def send(
         self,

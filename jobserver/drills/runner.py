@@ -70,11 +70,12 @@ class Runner:
         why = "it breaks only what `jobserver up` has made"
         self._skipped = {one.name: why for one in wanted if one not in self._drills}
         if programme.drills and self._skipped:
-            raise FaultRefused(f"This cluster cannot have the drill {next(iter(self._skipped))}: {why}.")
+            raise FaultRefused(f"The drill {next(iter(self._skipped))} cannot run on this cluster: {why}.")
         for context in cluster.read("/cluster")["contexts"]:
             if context["name"].rpartition("~")[2].startswith(CONTEXT):
                 raise ContextExists(
-                    f"Another drill runs, or one has died. If none runs: jobserver delete {context['name']}"
+                    "Another drill is running or was interrupted. If none is running, delete its context: "
+                    f"jobserver delete {context['name']}"
                 )
 
     def run(self) -> None:

@@ -80,9 +80,11 @@ class Breaker:
     async def order(self, fault: Fault, context_id: str | None, seconds: float, principal: str) -> None:
         """Notes the fault in the audit, and lets it begin in a moment. Raises FaultRefused, StoreUnavailable."""
         if fault not in self.offered():
-            raise FaultRefused(f"{fault} is only for parts that `jobserver up` has made")
+            raise FaultRefused(
+                f"the fault {fault} is available only for components that `jobserver up` manages"
+            )
         if self.broken:
-            raise FaultRefused(f"another fault lasts on server {self.me.id}; ask again when it is over")
+            raise FaultRefused(f"another fault is active on server {self.me.id}; retry when it has ended")
         self._ordered, self._process = True, None
         try:
             driver = await self._driver(fault, context_id) if fault in _OF_DRIVERS else []
@@ -95,7 +97,7 @@ class Breaker:
         except BaseException:
             self._ordered = False
             raise
-        log.warning("a drill of %s asks for the fault %s %s", principal, fault, detail or "")
+        log.warning("user %s requested the drill fault %s %s", principal, fault, detail or "")
         asyncio.get_running_loop().call_later(DELAY, self._begin, begin)
 
     def _begin(self, begin: Callable[[], None]) -> None:
@@ -138,11 +140,14 @@ class Breaker:
         # where contexts belong to their callers, the caller's name stands in front
         if context is None or not context.name.rpartition("~")[2].startswith(CONTEXT):
             raise FaultRefused(
-                f"{fault} needs `context`: the id of a context whose name begins with {CONTEXT}"
+                f"the fault {fault} requires the `context` parameter, with the ID of a context whose name "
+                f"starts with {CONTEXT}"
             )
         driver = self.standby_of(context.id) if fault is Fault.KILL_STANDBY else context.driver
         if driver is None or not self.runs_here(driver):
-            raise FaultRefused(f"no such driver of {context.name} runs on the machine of server {self.me.id}")
+            raise FaultRefused(
+                f"context {context.name} has no matching driver on the host of server {self.me.id}"
+            )
         first = ProcessId(driver.pid, driver.pid_started)
         return [first, *(one for one in await asyncio.to_thread(session_of, first) if one != first)]
 

@@ -47,7 +47,7 @@ def prepare(outage: Outage) -> subprocess.Popen[bytes]:
         if process.stdout.readline():
             return process
     process.wait()
-    raise FaultRefused("the process that would end the outage did not start; the server's log says why")
+    raise FaultRefused("the helper process that ends the outage failed to start; see the server log")
 
 
 def carry_out(outage: Outage) -> None:
@@ -87,7 +87,7 @@ def _hidden(folder: str | None) -> Iterator[None]:
         return
     aside = Path(f"{folder}.away")
     with aside.open("x") as note:
-        note.write(f"A drill has moved this folder to {aside}. If none runs, move it back.\n")
+        note.write(f"A drill moved this directory to {aside}. If no drill is running, move it back.\n")
     try:
         _exchange(Path(folder), aside)
         try:

@@ -41,7 +41,7 @@ class Traces:
             node = await self.has_node(context_id)
             checkpoint = context_id in await asyncio.to_thread(catalog.contexts, self.files)
         except (HaError, CheckpointError) as error:
-            raise Unavailable(f"what is left of the context cannot be seen now: {error}") from error
+            raise Unavailable(f"cannot check for leftover resources of the context: {error}") from error
         return {
             "owns": self.registry.is_mine(context_id),
             "serves": next(

@@ -92,8 +92,8 @@ def _make_authority(files: Certificates) -> None:
 
 def _authority(files: Certificates) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     foreign = BadRequest(
-        f"{files.ca.parent} has certificates, but no {files.ca.name} and {files.ca_key.name} that this command has made."
-        " Nothing was changed: name another folder."
+        f"{files.ca.parent} contains certificates, but no {files.ca.name} and {files.ca_key.name} created by "
+        "this command. Nothing was changed. Specify another directory."
     )
     try:
         authority = x509.load_pem_x509_certificate(files.ca.read_bytes())
@@ -127,7 +127,10 @@ def _name(host: str) -> x509.GeneralName:
     except ValueError:
         if _HOST.fullmatch(host):
             return x509.DNSName(host)
-    raise BadRequest(f"{host!r} is no host name or address, like a1.example.org or 10.0.0.7, without a port")
+    raise BadRequest(
+        f"{host!r} is not a valid host name or IP address; expected a value without a port, such as "
+        "a1.example.org or 10.0.0.7"
+    )
 
 
 def _write(

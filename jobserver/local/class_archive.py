@@ -28,7 +28,7 @@ def prepare(java: Path, folder: Path, environ: Mapping[str, str], say: Callable[
     archive = path_for(config, find_java(config))
     if archive is None or archive.exists():
         return
-    say("Making the class archive with which drivers start quickly (once for this Spark and Java) …")
+    say("Creating the JVM class archive that speeds up driver startup (once per Spark and Java version) …")
     with tempfile.TemporaryDirectory(prefix="jobserver-archive-") as work:
         file = Path(work) / "config.json"
         file.write_text(json.dumps(_plain(replace(config, dir=Path(work)))))
@@ -38,7 +38,7 @@ def prepare(java: Path, folder: Path, environ: Mapping[str, str], say: Callable[
             environ,
         )
     if not archive.exists():
-        say(f"No class archive was made ({words}); drivers start more slowly.")
+        say(f"The class archive could not be created ({words}), so drivers will start more slowly.")
 
 
 def _run(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> str:
@@ -51,7 +51,7 @@ def _run(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> st
         try:
             maker.wait(LIMIT)
         except subprocess.TimeoutExpired:
-            return f"it took more than {LIMIT:g} s"
+            return f"timed out after {LIMIT:g} s"
         finally:
             maker.kill()
             maker.communicate()

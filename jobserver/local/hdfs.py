@@ -49,7 +49,7 @@ def hadoop_version() -> str:
     for jar in spark_jars().glob("hadoop-client-api-*.jar"):
         return jar.stem.removeprefix("hadoop-client-api-")
     raise LocalPartFailed(
-        f"{spark_jars()} holds no hadoop-client-api, so no HDFS of its release can be started."
+        f"Cannot start HDFS: {spark_jars()} has no hadoop-client-api jar, which determines the Hadoop version."
     )
 
 
@@ -127,7 +127,9 @@ class LocalHdfs:
         answered = wait_until(lambda: self.serving() or not self._running(), timeout)
         if not answered or not self._running():
             words = "; ".join(f"{child.name}: {child.last_words(3)}" for child in self.children)
-            raise LocalPartFailed(f"HDFS did not serve at {self.url} within {timeout:g} s: {words}")
+            raise LocalPartFailed(
+                f"HDFS did not become available at {self.url} within {timeout:g} s: {words}"
+            )
 
     def _running(self) -> bool:
         return all(child.running for child in self.children)
@@ -182,11 +184,13 @@ class LocalHdfs:
             answer = connection.getresponse()
             status, text = answer.status, answer.read().decode(errors="replace")
         except (OSError, http.client.HTTPException) as error:
-            raise LocalPartFailed(f"The NameNode did not answer {operation} of {path}: {error!r}") from error
+            raise LocalPartFailed(
+                f"The NameNode did not respond to {operation} on {path}: {error!r}"
+            ) from error
         finally:
             connection.close()
         if status != 200:
-            raise LocalPartFailed(f"The NameNode refused {operation} of {path}: {status} {text[:300]}")
+            raise LocalPartFailed(f"The NameNode rejected {operation} on {path}: {status} {text[:300]}")
 
     def _launch(self, name: str, main: str, java: Path, jar: Path) -> Child:
         log = self.directory / f"{name.lower()}.log"
@@ -205,7 +209,7 @@ class LocalHdfs:
         )
         if done.returncode != 0:
             words = " ".join((done.stdout + done.stderr).strip().splitlines()[-3:])
-            raise LocalPartFailed(f"The NameNode's directory could not be made: {words}")
+            raise LocalPartFailed(f"The NameNode's directory could not be formatted: {words}")
 
     def _command(self, java: Path, jar: Path, main: str) -> list[str | Path]:
         own = f"-Djava.io.tmpdir={self._temporary}"  # a killed process leaves folders of its web server there

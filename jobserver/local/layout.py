@@ -155,7 +155,8 @@ def with_tls(base: Mapping[str, Any], layout: Layout, named: Mapping[str, str] |
             write_atomically(password, secrets.token_hex(32) + "\n")
     elif values["server"].get("tls_cert"):
         raise SettingsRefused(
-            "server.tls_cert is set, but a local cluster makes its own certificates: leave it out, and say --tls."
+            "server.tls_cert is set, but a local cluster generates its own certificates. Remove the setting "
+            "and use --tls."
         )
     if password.exists():
         values["zookeeper"] |= {"password_file": str(password), "password_required": named is not None}

@@ -77,7 +77,7 @@ class MariaDbServer:
         """Starts the process; `wait_serving` waits until it serves. Raises LocalPartFailed."""
         self._temporary.mkdir(exist_ok=True)
         if busy_ports([self.port]):
-            raise LocalPartFailed(f"MariaDB cannot serve on {LOOPBACK}:{self.port}: the port is in use.")
+            raise LocalPartFailed(f"MariaDB cannot listen on {LOOPBACK}:{self.port}: the port is in use.")
         self.child = start(
             "MariaDB",
             [self.base / "bin/mariadbd", *self._arguments(), *self.options],
@@ -93,7 +93,8 @@ class MariaDbServer:
         answered = wait_until(lambda: greets(self.port) or not child.running, timeout)
         if not answered or not child.running:
             raise LocalPartFailed(
-                f"MariaDB did not serve on {LOOPBACK}:{self.port} within {timeout:g} s: {child.last_words()}"
+                f"MariaDB did not become available on {LOOPBACK}:{self.port} within {timeout:g} s: "
+                f"{child.last_words()}"
             )
 
     def stop(self, grace: float = 20.0) -> None:

@@ -34,7 +34,7 @@ def free_ports(count: int) -> list[int]:
                 continue
             found.append(port)
     raise LocalPartFailed(
-        f"there are no {count} free ports from {first - SPAN} to {first - 1} on {LOOPBACK}."
+        f"cannot find {count} free ports between {first - SPAN} and {first - 1} on {LOOPBACK}."
     )
 
 

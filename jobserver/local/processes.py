@@ -47,7 +47,7 @@ class Child:
     def last_words(self, lines: int = 5) -> str:
         """The end of its log, for an error's sentence."""
         text = self.log.read_text(errors="replace") if self.log.exists() else ""
-        return "\n".join(text.splitlines()[-lines:]) or "(it wrote nothing)"
+        return "\n".join(text.splitlines()[-lines:]) or "(no output)"
 
 
 def identify(pid: int) -> ProcessId | None:

@@ -176,13 +176,13 @@ class LocalCluster:
         except BlockingIOError:
             lock.close()
             raise LocalPartFailed(
-                f"{self.layout.root} is in use by another `jobserver up` that is running."
+                f"{self.layout.root} is in use by another running `jobserver up`."
             ) from None
         self._lock = lock
         left = files.read_leftovers(self.layout)
         if left:
             end_all(left, grace=1.0)
-            self._say("Ended what a killed `jobserver up` had left running in this directory.")
+            self._say("Stopped the processes that an earlier `jobserver up` left running in this directory.")
 
     def _start_parts(self) -> None:
         java = find_java(_java_of(self.plan.base)).command
@@ -245,7 +245,7 @@ class LocalCluster:
 
     def _with_hdfs(self, java: Path, base: Mapping[str, Any]) -> dict[str, Any]:
         """Starts HDFS; returns the sections with its URL."""
-        self._say("Starting HDFS (its jar, 56 MB, is fetched once) …")
+        self._say("Starting HDFS (the first start downloads a 56 MB jar) …")
         self._hdfs = LocalHdfs(self.layout.hdfs, impersonator=_impersonator(base))
         self._hdfs.start(java, fetch_jar(java), self._note_leftovers)
         values = files.with_hdfs(base, HdfsPlace(self._hdfs.url, self._hdfs.web_url))
@@ -290,14 +290,15 @@ class LocalCluster:
                 child = self.servers[server_id]
                 if not child.running:
                     raise LocalPartFailed(
-                        f"Server {server_id} could not start: {child.last_words()}\n(its whole log: {child.log})"
+                        f"Server {server_id} could not start: {child.last_words()}\n(full log: {child.log})"
                     )
                 if healthy(waiting[server_id], ca=self.ca):
                     del waiting[server_id]
             if waiting and time.monotonic() > deadline:
                 names = ", ".join(waiting)
                 raise LocalPartFailed(
-                    f"No answer from {names} within {START_TIMEOUT:g} s; see server.log below {self.layout.root}"
+                    f"No response from {names} within {START_TIMEOUT:g} s. See the server.log files in "
+                    f"{self.layout.root}"
                 )
             time.sleep(0.05)
 
@@ -335,7 +336,7 @@ class LocalCluster:
         while drivers := self.drivers():
             if end_all(drivers, DRIVER_GRACE):
                 raise LocalPartFailed(
-                    f"These processes do not end: {', '.join(str(d.pid) for d in drivers)}."
+                    f"These processes could not be stopped: {', '.join(str(d.pid) for d in drivers)}."
                 )
 
 

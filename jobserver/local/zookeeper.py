@@ -64,7 +64,7 @@ class ZooKeeperNode:
         """Starts the process; `wait_serving` waits until it serves. Raises LocalPartFailed."""
         if busy_ports([self.port]):
             # Checked before the start: later, another program at this port could be taken for this server.
-            raise LocalPartFailed(f"ZooKeeper cannot serve on {self.address}: the port is in use.")
+            raise LocalPartFailed(f"ZooKeeper cannot listen on {self.address}: the port is in use.")
         data = self.directory / "data"
         data.mkdir(parents=True, exist_ok=True)
         (data / "myid").write_text(f"{self.number}\n")
@@ -97,7 +97,7 @@ class ZooKeeperNode:
         answered = wait_until(lambda: mode(self.port) is not None or not child.running, timeout)
         if not answered or not child.running:
             raise LocalPartFailed(
-                f"ZooKeeper did not serve on {self.address} within {timeout:g} s: {child.last_words()}"
+                f"ZooKeeper did not become available on {self.address} within {timeout:g} s: {child.last_words()}"
             )
 
     def stop(self, grace: float = 5.0) -> None:

@@ -36,7 +36,7 @@ def _filled(value: Any, environ: Mapping[str, str], key: str, absent: list[str])
     name, default = found.groups()
     if default is None and name not in environ:
         absent.append(
-            f"{key}: the environment has no variable {name}. Set it, or write a default: ${{{name}:-…}}."
+            f"{key}: the environment variable {name} is not set. Set it, or specify a default: ${{{name}:-…}}."
         )
     return _typed(environ.get(name) or default or "")
 

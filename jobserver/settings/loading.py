@@ -20,9 +20,9 @@ from jobserver.settings.model import ClusterSettings, DatabaseSettings, Settings
 from jobserver.settings.yaml_files import SettingsLoader, fault_in
 
 _EXPECTED = {
-    "int_type": "a whole number",
+    "int_type": "an integer",
     "float_type": "a number",
-    "string_type": "a text",
+    "string_type": "a string",
     "bool_type": "true or false",
     "dict_type": "a mapping of keys to values",
     "model_type": "a section (a mapping of keys to values)",
@@ -49,7 +49,7 @@ def read_sections(path: Path) -> dict[str, Any]:
     try:
         text = path.read_text(encoding="utf-8-sig")
     except (OSError, UnicodeDecodeError) as error:
-        raise SettingsRefused(f"The settings file {path} cannot be read: {error}.") from error
+        raise SettingsRefused(f"The configuration file {path} cannot be read: {error}.") from error
     return filled(_parsed(text, path), os.environ)
 
 
@@ -110,7 +110,7 @@ def _first_line(key: str, file: Path | None) -> str:
     except (OSError, UnicodeDecodeError) as error:
         raise SettingsRefused(f"{key} cannot be read: {error}.") from error
     if not secret:
-        raise SettingsRefused(f"{key} {file} holds no secret on its first line.")
+        raise SettingsRefused(f"The first line of {key} {file} is empty, but it must contain the secret.")
     return secret
 
 
@@ -118,11 +118,15 @@ def _parsed(text: str, path: Path) -> dict[str, Any]:
     try:
         values = yaml.load(text, Loader=SettingsLoader)
     except yaml.YAMLError as error:
-        raise SettingsRefused(f"The settings file {path} is not valid YAML: {fault_in(error)}.") from error
+        raise SettingsRefused(
+            f"The configuration file {path} is not valid YAML: {fault_in(error)}."
+        ) from error
     if values is None:
         return {}
     if not isinstance(values, dict):
-        raise SettingsRefused(f"The settings file {path} must hold sections, but it holds {values!r}.")
+        raise SettingsRefused(
+            f"The configuration file {path} must contain a mapping of sections, but it contains {values!r}."
+        )
     # A section whose keys are all commented out reads as null; it means: nothing set here.
     return {str(key): {} if value is None else value for key, value in values.items()}
 
@@ -153,15 +157,15 @@ def _expected(fault: ErrorDetails) -> str:
         case "string_pattern_mismatch":
             return f"of the form {context['pattern']}"
         case "string_too_short":
-            return f"a text of at least {context['min_length']} character"
+            return f"a string of at least {context['min_length']} character"
         case kind:
-            return _EXPECTED.get(kind, f"usable ({fault['msg']})")
+            return _EXPECTED.get(kind, f"valid ({fault['msg']})")
 
 
 def _unknown_key(key: str) -> str:
     near = nearest_key(key)
     hint = f"; did you mean {near}?" if near else "."
-    return f"{key} is not a setting{hint}"
+    return f"{key} is not a known setting{hint}"
 
 
 def nearest_key(key: str) -> str | None:

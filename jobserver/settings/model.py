@@ -52,7 +52,7 @@ def _as_posted(value: dict[str, Any]) -> dict[str, Any]:
     try:
         json.dumps(value, allow_nan=False)
     except (TypeError, ValueError) as error:
-        raise ValueError("a configuration that could be posted as JSON") from error
+        raise ValueError("a JSON-compatible configuration") from error
     return value
 
 

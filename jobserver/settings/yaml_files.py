@@ -32,7 +32,7 @@ class SettingsLoader(yaml.SafeLoader):
                 continue
             if key.value in seen:
                 raise yaml.constructor.ConstructorError(
-                    None, None, f"the key '{key.value}' is written twice", key.start_mark
+                    None, None, f"duplicate key '{key.value}'", key.start_mark
                 )
             seen.add(key.value)
             key.tag = _TEXT
@@ -76,6 +76,10 @@ def fault_in(error: yaml.YAMLError) -> str:
     if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark is not None:
         mark = error.problem_mark
         before, found, _ = (mark.buffer or "").partition("\xa0")
-        hint = f"; line {before.count(chr(10)) + 1} has a no-break space: type a blank there" if found else ""
+        hint = (
+            f"; line {before.count(chr(10)) + 1} contains a no-break space; replace it with a regular space"
+            if found
+            else ""
+        )
         return f"{error.problem} (line {mark.line + 1}, column {mark.column + 1}){hint}"
     return " ".join(str(error).split())

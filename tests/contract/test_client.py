@@ -166,7 +166,7 @@ async def test_a_machine_that_is_off_costs_a_part_of_the_patience_only(
 
 
 async def test_nobody_there_is_one_sentence() -> None:
-    with pytest.raises(Unavailable, match=r"no server could answer within 0\.1 s"):
+    with pytest.raises(Unavailable, match=r"no server was available within 0\.1 s"):
         await asyncio.to_thread(JobClient([DEAD], patience=0.1).read, "/jobs")
 
 
@@ -248,7 +248,7 @@ async def test_settings_of_spark_reach_the_jobs_own_context_and_else_it_is_said_
     await command(url, "create", "ctx")
     told = await command(url, *words, "--context", "ctx")
     assert told[0] == 0
-    assert told[2].startswith("spark.sql.shuffle.partitions: Spark does not heed this")
+    assert told[2].startswith("warning: Spark ignores spark.sql.shuffle.partitions because")
     assert behind.submissions[-1].config["spark"]["sql"]["shuffle"]["partitions"] == 7, "as the job reads it"
 
 
@@ -259,7 +259,7 @@ async def test_submit_with_the_same_key_gives_the_same_job(url: str, code: Path)
     assert await command(url, *words, "order 4711") == first
     assert await command(url, *words, "order 4712") != first
     refused = await command(url, *words, "")
-    assert (refused[0], refused[2]) == (1, "--key takes 1 to 255 printable ASCII characters, not ''\n")
+    assert (refused[0], refused[2]) == (1, "--key must be 1 to 255 printable ASCII characters, not ''\n")
 
 
 async def test_exit_codes_tell_how_a_job_ended(url: str, code: Path, behind: OneServer) -> None:
@@ -269,13 +269,13 @@ async def test_exit_codes_tell_how_a_job_ended(url: str, code: Path, behind: One
     assert "this job fails" in failed[2]
     over = await command(url, *words, "contract_jobs.Sleeping", "--timeout", "0.1")
     assert over[0] == 5
-    assert "it goes on" in over[2]
+    assert "is still running" in over[2]
     refused = await command(url, *words, "contract_jobs.Absent")
     assert (refused[0], refused[2]) == (1, "classPath contract_jobs.Absent not found\n")
     absent = await command(url, "submit", "no/such/file.py", "--main", "x")
-    assert (absent[0], absent[2]) == (1, "there is no file no/such/file.py\n")
+    assert (absent[0], absent[2]) == (1, "file not found: no/such/file.py\n")
     absent = await command(url, "submit", "nofile.py", "--main", "x")
-    assert (absent[0], absent[2]) == (1, "there is no file and no upload nofile.py\n")
+    assert (absent[0], absent[2]) == (1, "no file or uploaded binary is named nofile.py\n")
     waiting = asyncio.create_task(command(url, *words, "contract_jobs.Sleeping"))
     await behind.service.jobs.kill((await behind.running(2))[1])
     assert (await waiting)[0] == 4
@@ -294,7 +294,7 @@ async def test_lists_are_for_people_and_for_programs(url: str, code: Path) -> No
     assert "contract_jobs" in (await command(url, "binaries"))[1]
     (context,) = json.loads((await command(url, "contexts", "--json"))[1])
     assert (context["name"], context["id"]) == (listed[0]["context"], listed[0]["contextId"])
-    assert await command(url, "kill", job) == (0, f"Job {job} is killed.\n", "")
+    assert await command(url, "kill", job) == (0, f"Job {job} was killed.\n", "")
     again = await command(url, "kill", job)
     assert (again[0], again[2]) == (1, f"No running job with ID {job}\n")
 
@@ -332,7 +332,7 @@ async def test_data_of_a_deleted_context_stay_for_a_new_one_if_that_is_said(
     assert is_kept(behind.files, known["id"])
     await command(url, "create", "shop")
     (later,) = json.loads((await command(url, "contexts", "--json"))[1])
-    assert await command(url, "delete", "shop") == (0, "Context shop has ended.\n", "")
+    assert await command(url, "delete", "shop") == (0, "Context shop was deleted.\n", "")
     assert not is_kept(behind.files, later["id"])
 
 
@@ -433,7 +433,7 @@ async def test_rows_of_a_query_go_to_a_file_in_the_format_of_its_ending(url: str
     await command(url, "sql", "select 1", "--out", str(tmp_path / "rows.json"))
     assert json.loads((tmp_path / "rows.json").read_bytes())["rows"] == [[1]]
     refused = await command(url, "sql", "select 1", "--out", str(tmp_path / "rows.xls"))
-    assert (refused[0], "none of the endings" in refused[2]) == (1, True)
+    assert (refused[0], "unsupported file extension" in refused[2]) == (1, True)
 
 
 async def test_parameters_of_a_query_are_numbers_and_texts_as_they_were_typed(
@@ -447,7 +447,7 @@ async def test_parameters_of_a_query_are_numbers_and_texts_as_they_were_typed(
     expected = {"least": 5, "region": "north = up", "zip": "00501", "code": "7", "none": None, "nan": "NaN"}
     assert json.loads(query.args) == expected
     refused = await command(url, "sql", "select :least", "--arg", "least")
-    assert (refused[0], refused[2]) == (1, "--arg takes name=value, not 'least'\n")
+    assert (refused[0], refused[2]) == (1, "--arg expects name=value, not 'least'\n")
 
 
 async def test_a_statement_may_begin_with_a_comment(url: str, behind: OneServer) -> None:
@@ -487,14 +487,20 @@ async def test_who_gets_a_part_of_the_rows_is_told_on_stderr(
     url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...]
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert (await command(url, "sql", "select 1", *words))[2] == "the first 1 rows; there are more\n"
+    assert (await command(url, "sql", "select 1", *words))[
+        2
+    ] == "The result was truncated to the first 1 rows.\n"
 
 
 async def test_a_list_of_jobs_says_where_there_are_more(url: str) -> None:
     for _ in range(3):
         await command(url, "sql", "select 1")
-    assert (await command(url, "jobs", "--limit", "2"))[2] == "the newest 2 jobs; there are more\n"
-    assert (await command(url, "jobs", "--limit", "2", "--json"))[2] == "the newest 2 jobs; there are more\n"
+    assert (await command(url, "jobs", "--limit", "2"))[
+        2
+    ] == "Showing only the newest 2 jobs. Use --limit to list more.\n"
+    assert (await command(url, "jobs", "--limit", "2", "--json"))[
+        2
+    ] == "Showing only the newest 2 jobs. Use --limit to list more.\n"
     assert (await command(url, "jobs", "--limit", "3"))[2] == ""
     assert (await command(url, "jobs", "--status", "error"))[2] == ""
 
@@ -544,7 +550,7 @@ async def test_a_download_that_cannot_be_written_says_why(ask: Ask) -> None:
 async def test_rows_of_a_query_are_a_table_for_people(url: str) -> None:
     done = await command(url, "sql", "select 1")
     assert [line.split() for line in done[1].splitlines()] == [["[n]"], ["1"]]
-    assert done[2] == "the first 1 rows; there are more\n"
+    assert done[2] == "The result was truncated to the first 1 rows.\n"
     assert json.loads((await command(url, "sql", "select 1", "--json"))[1])["result"]["rows"] == [[1]]
 
 

@@ -44,7 +44,7 @@ async def test_its_command_and_its_class_ask_a_cluster(installed, behind):
         assert '"a": 2' in await told("jobserver", "submit", *job, "--context", "shop", "--sync")
         assert "shop" in await told("jobserver", "status")
         [server] = json.loads(await told("jobserver", "status", "--json"))["servers"]
-        assert "takes contexts again" in await told("jobserver", "undrain", server["id"])
+        assert "accepts contexts again" in await told("jobserver", "undrain", server["id"])
         program = f"from jobserver.client import JobClient; print(JobClient({url!r}).read('/contexts'))"
         assert await told("python", "-c", program) == "['shop']\n"
         await told("jobserver", "delete", "shop")
@@ -56,4 +56,4 @@ async def test_its_command_and_its_class_ask_a_cluster(installed, behind):
 def test_a_command_of_servers_says_what_to_install(installed, command):
     code, output = installed.run("jobserver", *command.split())
     assert (code, output.count("\n")) == (1, 1), output
-    assert "needs the whole package" in output
+    assert "requires the server package" in output

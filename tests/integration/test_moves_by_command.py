@@ -54,7 +54,7 @@ def test_a_drain_says_which_drivers_it_was_asked_to_leave_on_the_machine_and_els
     said(apart, "switchover", "ctx", "--to", owner, "--keep-driver")
     told = json.loads(said(apart, "drain", left, "--keep-drivers", "--json"))
     assert told == {"server": left, "state": "draining", "kept_drivers": ["ctx"]}
-    assert "the drivers of these contexts run there: ctx." in said(apart, "drain", left, "--keep-drivers")
+    assert "it still runs the drivers of these contexts: ctx." in said(apart, "drain", left, "--keep-drivers")
     kept = context_at(apart, "s1", "ctx")
     assert kept is not None
     assert kept["driver"] == before["driver"]
@@ -78,7 +78,7 @@ def test_contexts_are_moved_and_servers_drained_and_undrained_by_command(servers
     moved = told("switchover", "ctx", "--to", other, "--grace", "1s")
     assert (moved["context"], moved["from"], moved["to"]) == ("ctx", owner, other)
     back = said(servers, "switchover", "ctx", "--to", owner, "--keep-driver")
-    assert back.startswith(f"Context ctx went from {other} to {owner} in ")
+    assert back.startswith(f"Context ctx moved from {other} to {owner} in ")
 
     assert told("drain", owner, "--grace", "1s") == {"server": owner, "state": "drained"}
     assert state(owner) == "drained"

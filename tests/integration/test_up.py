@@ -30,7 +30,7 @@ def up(tmp_path, row_of_ports):
         process.layout = Layout(folder)
         running.append(process)
         known = (tmp_path / "up.log").stat().st_size
-        told = lambda: "Ctrl-C ends all of it" in (tmp_path / "up.log").read_text()[known:]  # noqa: E731
+        told = lambda: "Ctrl-C to stop the cluster" in (tmp_path / "up.log").read_text()[known:]  # noqa: E731
         assert wait_until(lambda: told() or process.poll() is not None, STARTED)
         assert process.poll() is None, (tmp_path / "up.log").read_text()
         process.picture = read_picture(process.layout)
@@ -90,7 +90,7 @@ def test_a_directory_of_a_living_up_is_refused(up, tmp_path):
         check=False,
     )
     assert again.returncode == 1
-    assert again.stderr == f"{process.layout.root} is in use by another `jobserver up` that is running.\n"
+    assert again.stderr == f"{process.layout.root} is in use by another running `jobserver up`.\n"
     assert healthy(process.picture.servers[0].url)
 
 
@@ -101,13 +101,13 @@ def test_what_a_killed_up_has_left_is_ended_by_the_next_one_in_the_directory(up)
     second = up(first.layout.root)
     assert all(healthy(server.url) for server in second.picture.servers)
     assert not {server.pid for server in first.picture.servers} & {p.pid for p in naming(first.layout.root)}
-    assert "Ended what a killed `jobserver up` had left" in second.told()
+    assert "Stopped the processes that an earlier `jobserver up` left" in second.told()
 
 
 def test_a_server_that_dies_is_told_and_not_started_again(up):
     process = up()
     os.kill(process.picture.servers[0].pid, signal.SIGKILL)
-    assert wait_until(lambda: "Server s1 has ended (killed by SIGKILL)" in process.told(), 10)
+    assert wait_until(lambda: "Server s1 has exited (killed by SIGKILL)" in process.told(), 10)
     assert process.poll() is None
     assert healthy(process.picture.servers[1].url)
     assert not healthy(process.picture.servers[0].url)

@@ -73,7 +73,7 @@ def up(tmp_path: Path, row_of_ports: Callable[[int], int]) -> Iterator[Callable[
             process = subprocess.Popen(command, stdout=output, stderr=output, text=True)
         one = Up(Layout(tmp_path / "c"), process, log)
         running.append(one)
-        told = lambda: "Ctrl-C ends all of it" in log.read_text()  # noqa: E731
+        told = lambda: "Ctrl-C to stop the cluster" in log.read_text()  # noqa: E731
         assert wait_until(lambda: told() or process.poll() is not None, STARTED), log.read_text()
         assert process.poll() is None, log.read_text()
         return one

@@ -70,7 +70,7 @@ def mode_of(node):
 def test_a_node_whose_port_is_taken_says_so_in_one_error(own_zookeeper, java, tmp_path):
     second = zk.single(tmp_path / "second", own_zookeeper.port)
     with pytest.raises(
-        LocalPartFailed, match=rf"cannot serve on {own_zookeeper.address}: the port is in use"
+        LocalPartFailed, match=rf"cannot listen on {own_zookeeper.address}: the port is in use"
     ):
         zk.start_all([second], java)
     assert second.child is None

@@ -73,14 +73,14 @@ def test_half_a_renewal_changes_nothing_and_is_logged_once(ours, others, caplog)
 
 def test_certificates_from_elsewhere_are_never_overwritten(tmp_path):
     trustme.CA().cert_pem.write_to_path(tmp_path / "cert.pem")
-    with pytest.raises(BadRequest, match="name another folder"):
+    with pytest.raises(BadRequest, match="Specify another directory"):
         make(tmp_path)
     assert [file.name for file in tmp_path.iterdir()] == ["cert.pem"]
 
 
 @pytest.mark.parametrize("host", ["a1:8090", "https://a1", "", "ä"])
 def test_only_hosts_get_certificates(tmp_path, host):
-    with pytest.raises(BadRequest, match="is no host name"):
+    with pytest.raises(BadRequest, match="is not a valid host name"):
         make(tmp_path, [host])
 
 
@@ -104,10 +104,10 @@ def test_a_server_does_not_start_with_a_certificate_that_the_others_would_refuse
 @pytest.mark.parametrize(
     ("sections", "why"),
     [
-        ({"server": {"tls_cert": "c"}}, "server.tls_cert and server.tls_key belong together"),
+        ({"server": {"tls_cert": "c"}}, "server.tls_cert and server.tls_key must be set together"),
         (
             {"server": {"tls_cert": "c", "tls_key": "k", "advertise": "http://localhost:1"}},
-            "begin with https://",
+            "Use an https:// URL",
         ),
         ({"zookeeper": {"tls_ca": "c"}}, "zookeeper.tls is false"),
         ({"zookeeper": {"tls": True, "tls_ca": "absent"}}, "section zookeeper cannot be used"),

@@ -98,7 +98,7 @@ def test_a_good_settings_file_is_called_good(tmp_path):
     file = tmp_path / "a.yaml"
     file.write_text("ha: {claim_stagger: 50ms}\n")
     done = jobserver("config", "check", file)
-    assert (done.returncode, done.stdout) == (0, f"{file} is good.\n")
+    assert (done.returncode, done.stdout) == (0, f"{file} is valid.\n")
 
 
 def test_a_bad_settings_file_is_refused_with_its_sentences_and_no_stack(tmp_path):
@@ -107,7 +107,7 @@ def test_a_bad_settings_file_is_refused_with_its_sentences_and_no_stack(tmp_path
     for command in (("config", "check", file), ("serve", "--config", file), ("up", "--config", file)):
         done = jobserver(*command)
         assert done.returncode == 1
-        assert done.stderr == "ha.claim_stager is not a setting; did you mean ha.claim_stagger?\n"
+        assert done.stderr == "ha.claim_stager is not a known setting; did you mean ha.claim_stagger?\n"
 
 
 def test_an_address_that_no_server_could_use_is_no_good_setting(tmp_path):
@@ -160,8 +160,8 @@ def test_a_file_that_cannot_be_read_or_written_is_named_in_a_sentence(tmp_path, 
     latin.write_bytes("a = ü".encode("latin-1"))
     absent = tmp_path / "absent" / "rows.json"
     for words, sentence in (
-        (("submit", "x", "--main", "y", "--config", latin), f"{latin} is not UTF-8 at byte 4"),
-        (("sql", "select 1", "--out", absent), f"there is no folder {absent.parent}"),
+        (("submit", "x", "--main", "y", "--config", latin), f"{latin} is not valid UTF-8 (at byte 4)"),
+        (("sql", "select 1", "--out", absent), f"directory not found: {absent.parent}"),
     ):
         done = jobserver(*words, *(("--url", service.url) if words[0] != "db" else ()))
         assert (done.returncode in (1, 2), sentence in done.stderr, "Traceback" in done.stderr) == (
@@ -174,7 +174,7 @@ def test_a_file_that_cannot_be_read_or_written_is_named_in_a_sentence(tmp_path, 
 def test_who_makes_a_user_that_may_do_nothing_is_told_so():
     for words, hint in (((), True), (("--permission", "jobs"), False)):
         done = CliRunner().invoke(app, ["config", "user", "ann", *words], input="secret\n")
-        assert ("ann may do nothing yet" in done.stderr) == hint
+        assert ("ann has no permissions" in done.stderr) == hint
         assert done.stdout.startswith("  ann:\n")
 
 
@@ -215,7 +215,7 @@ def test_status_of_nobody_is_one_sentence():
     url = f"http://127.0.0.1:{free_ports(1)[0]}"
     done = jobserver("status", "--url", url)
     assert done.returncode == 1
-    assert f"No server answers at {url}. `jobserver up`" in done.stderr
+    assert f"Cannot connect to a server at {url}. Start a local cluster" in done.stderr
     assert done.stderr.count("\n") == 1
 
 
@@ -224,7 +224,10 @@ def test_who_asks_at_a_terminal_where_no_server_is_learns_at_once_what_to_do():
     began = time.monotonic()
     drawn = on_terminal("jobs", JOBSERVER_URL=" ".join(urls))
     assert time.monotonic() - began < PATIENCE
-    assert f"{', '.join(urls)}. `jobserver up` starts servers on this machine; `--url` names others." in drawn
+    assert (
+        f"{', '.join(urls)}. Start a local cluster with `jobserver up`, or specify other servers with `--url`."
+        in drawn
+    )
 
 
 def test_a_script_may_ask_a_server_that_is_still_starting(service):
@@ -236,7 +239,7 @@ def test_a_script_may_ask_a_server_that_is_still_starting(service):
         stderr=subprocess.PIPE,
         text=True,
     )
-    assert "No server answers" in asking.stderr.readline()
+    assert "Cannot connect to a server" in asking.stderr.readline()
     late = HTTPServer(("127.0.0.1", port), service.RequestHandlerClass)
     late.handle_request()
     late.server_close()
@@ -263,13 +266,13 @@ def test_an_invalid_query_is_told_without_the_words_of_older_clients(service, tm
 def test_a_drain_that_has_nowhere_to_move_contexts_to_is_not_waited_for_for_ever(service):
     last = {"id": "s1", "state": "draining", "contexts": 2, "leaving": ["a", "b"], "kept_drivers": []}
     service.answers += [(202, {}), (200, {"servers": [last, {"id": "s2", "state": "drained"}]})]
-    with pytest.raises(MoveRefused, match="2 contexts are left, and no other server takes contexts"):
+    with pytest.raises(MoveRefused, match="2 contexts remain, and no other server accepts contexts"):
         moves.drain(client([service.url]), "s1", "1s", keep_drivers=False, wait=True, patience=0.0)
 
 
 def test_a_refused_move_is_told_with_its_status(service):
     service.answers += [(409, {"status": "ERROR", "result": "s2 drains"}), (404, {"result": "no server s9"})]
-    with pytest.raises(MoveRefused, match=r"^Refused \(409\): s2 drains$"):
+    with pytest.raises(MoveRefused, match=r"^Request rejected \(409\): s2 drains$"):
         moves.switchover(client([service.url]), "ctx", "s2", "30", keep_driver=False)
     with pytest.raises(BadRequest, match=r"^Refused \(404\): no server s9$"):
         moves.undrain(client([service.url]), "s9")
@@ -379,14 +382,14 @@ def test_lists_fit_into_80_columns_and_cut_nothing(service):
 def test_who_deletes_a_context_at_a_terminal_is_asked_about_its_data(service, typed, sent):
     service.answers += [(200, {"id": "c1"})] * 2
     drawn = on_terminal("delete", "shop", "--url", service.url, typed=f"{typed}\n")
-    assert "its named objects are removed for good" in drawn
+    assert "permanently deletes its named objects" in drawn
     assert [path for path, *_ in service.asked] == sent
-    assert ("Nothing is deleted." in drawn) == (not sent)
+    assert ("Nothing was deleted." in drawn) == (not sent)
 
 
 def test_nobody_is_asked_who_says_yes_before(service):
     service.answers.append((200, {}))
-    assert on_terminal("delete", "shop", "--yes", "--url", service.url) == "Context shop has ended.\n"
+    assert on_terminal("delete", "shop", "--yes", "--url", service.url) == "Context shop was deleted.\n"
 
 
 def test_names_are_shown_as_they_were_typed(service):
@@ -450,14 +453,18 @@ class Largest:
 @pytest.mark.parametrize(
     ("source", "words", "told"),
     [
-        (JOBS, ["code.py"], "Say --main code:totals or --main code.Largest; code:__main__ runs it as one"),
+        (
+            JOBS,
+            ["code.py"],
+            "Specify --main code:totals or --main code.Largest, or use --main code:__main__ to run it as a script",
+        ),
         (
             JOBS,
             ["code.py", "--main", "code:totals", "--", "--day", "1"],
-            "--day 1: only scripts take arguments",
+            "--day 1. Only scripts accept arguments",
         ),
-        ("", ["code"], "what of code is to run? Say --main package.module:function"),
-        ("", ["absent.py"], "there is no file absent.py"),
+        ("", ["code"], "the entry point of code. Specify --main package.module:function"),
+        ("", ["absent.py"], "file not found: absent.py"),
     ],
 )
 def test_who_does_not_say_what_to_run_is_told_what_there_is(tmp_path, monkeypatch, source, words, told):
@@ -490,7 +497,7 @@ def test_status_asks_the_next_server_of_several_when_one_is_away(service, given)
 
 def test_the_demo_refuses_a_directory_with_the_data_of_another_cluster(tmp_path):
     (tmp_path / "jobserver.db").touch()
-    with pytest.raises(LocalPartFailed, match="needs an empty directory"):
+    with pytest.raises(LocalPartFailed, match="requires an empty directory"):
         demo.run(tmp_path, 3, 18000, None, keep=False)
 
 
@@ -533,14 +540,14 @@ def test_settings_are_no_good_whose_files_no_server_could_read(tmp_path):
 def test_settings_are_checked_before_anything_is_started(tmp_path):
     file = tmp_path / "a.yaml"
     file.write_text("driver: {warm_drivers: 0}\n")
-    with pytest.raises(SettingsRefused, match="none would ever be ready"):
+    with pytest.raises(SettingsRefused, match="no warm standby would ever be available"):
         base_sections("warm", file)
 
 
 def test_who_loses_a_server_of_up_is_told_the_command_that_starts_it_again(tmp_path):
     settings = tmp_path / "my cluster" / "server.yaml"
     told = ended_text("s1", -signal.SIGKILL, settings)
-    assert told.startswith("Server s1 has ended (killed by SIGKILL). ")
+    assert told.startswith("Server s1 has exited (killed by SIGKILL). ")
     assert shlex.split(told.partition(": ")[2]) == ["jobserver", "serve", "--config", str(settings)]
 
 

@@ -80,7 +80,7 @@ def test_ls_goes_without_sql(config: Path, tmp_path: Path, capsys: pytest.Captur
     tool.ls(config, as_json=True)
     seen = capsys.readouterr()
     assert len(json.loads(seen.out)) == 4
-    assert "SQL cannot be asked" in seen.err
+    assert "Cannot read context names and states from the database" in seen.err
     with pytest.raises(StoreUnavailable):
         tool.prune(config, [], yes=True, as_json=False)
 
@@ -94,7 +94,7 @@ def test_show_tells_the_objects_of_a_manifest(config: Path, capsys: pytest.Captu
     assert told(capsys)["objects"] == []  # type: ignore[index]
     tool.show(config, ENDED, None, as_json=False)
     assert "manifest 000000000001-000000000004 of 5" in capsys.readouterr().out
-    with pytest.raises(tool.CheckpointToolFailed, match="no checkpoint of nobody"):
+    with pytest.raises(tool.CheckpointToolFailed, match="no checkpoint found for nobody"):
         tool.show(config, "nobody", None, as_json=False)
 
 
@@ -120,7 +120,7 @@ def test_prune_only_tells_until_it_is_told_to_and_never_touches_what_lives_or_wa
     assert len(list(place.iterdir())) == 4
     tool.prune(config, [], yes=True, as_json=False)
     assert sorted(entry.name for entry in place.iterdir()) == sorted([LIVING, KEPT, UNKNOWN])
-    with pytest.raises(tool.CheckpointToolFailed, match="is RUNNING: its checkpoint is in use"):
+    with pytest.raises(tool.CheckpointToolFailed, match="is RUNNING, so its checkpoint is in use"):
         tool.prune(config, [LIVING, KEPT], yes=True, as_json=False)
     assert sorted(entry.name for entry in place.iterdir()) == sorted([LIVING, KEPT, UNKNOWN])
     tool.prune(config, [KEPT, UNKNOWN], yes=True, as_json=False)

@@ -94,7 +94,7 @@ def test_when_all_are_busy_the_client_waits_as_long_as_they_ask() -> None:
 
 def test_after_its_patience_a_client_says_what_the_last_answer_was() -> None:
     world = World(BUSY)
-    with pytest.raises(Unavailable, match="within 10 s; the last: nobody owns it"):
+    with pytest.raises(Unavailable, match="within 10 s; last error: nobody owns it"):
         world.hear(world.talk().read("/jobs"))
     assert world.time <= 110.0
 
@@ -105,7 +105,7 @@ def test_after_its_patience_a_client_says_what_the_last_answer_was() -> None:
         (b'{"status":"ERROR","result":"no such job"}', "ERROR", "no such job"),
         (b'{"status":"VALIDATION FAILED","result":{"message":"m","errorClass":"c","stack":"s"}}', "VALIDATION FAILED", "m"),
         (b"plain words", "ERROR", "plain words"),
-        (b"", "ERROR", "the server answers 404"),
+        (b"", "ERROR", "the server returned HTTP 404"),
     ],
 )  # fmt: skip
 def test_a_refusal_is_told_in_its_own_words_whatever_its_form(body: bytes, title: str, message: str) -> None:
@@ -128,7 +128,7 @@ def test_a_submission_is_repeated_under_its_key() -> None:
 
 def test_a_context_is_not_created_twice_when_the_first_answer_is_lost() -> None:
     world = World(None, reply({"status": "SUCCESS"}))
-    with pytest.raises(Unavailable, match="is not known"):
+    with pytest.raises(Unavailable, match=r"the outcome of .* is unknown"):
         world.hear(world.talk().create_context("c", {"num-cpu-cores": 2}))
     assert [step.path for step in world.sent] == ["/contexts/c?num-cpu-cores=2"]
 
@@ -138,14 +138,14 @@ def test_a_server_that_cannot_be_connected_to_has_done_nothing_so_the_next_is_as
     world.hear(world.talk().create_context("c", {}))
     assert [step.url for step in world.sent] == [A, B]
     nobody = World(UNSENT)
-    with pytest.raises(Unavailable, match=r"the last: http://(a:1|b:2) does not answer"):
+    with pytest.raises(Unavailable, match=r"last error: http://(a:1|b:2) is not responding"):
         nobody.hear(nobody.talk().create_context("c", {}))
 
 
 @pytest.mark.parametrize("answer", [None, BUSY])
 def test_a_context_is_not_moved_twice_when_the_first_move_may_have_been_made(answer: Response | None) -> None:
     world = World(answer, reply({}))
-    with pytest.raises(Unavailable, match=r"is not known|nobody owns it"):
+    with pytest.raises(Unavailable, match=r"is unknown|nobody owns it"):
         world.hear(world.talk().switchover("c", None, 1.5, keep_driver=True))
     assert [step.path for step in world.sent] == ["/contexts/c/switchover?grace=1500ms&keep-driver=true"]
     assert world.sent[0].timeout > 1.5 + MOVE_TIME
@@ -197,7 +197,7 @@ def test_progress_is_told_between_the_waits() -> None:
 
 def test_a_wait_that_is_over_says_that_the_job_goes_on() -> None:
     world = World(job("RUNNING"), seconds=2.0)
-    with pytest.raises(TimedOut, match="it goes on") as told:
+    with pytest.raises(TimedOut, match="is still running") as told:
         world.hear(world.talk().end("j", 5.0, None))
     assert told.value.job_id == "j"
     assert world.time == 106.0
@@ -210,7 +210,7 @@ def test_what_is_no_address_is_refused_at_once(servers: tuple[str, ...]) -> None
 
 
 def test_a_file_that_is_no_code_is_refused_before_it_is_sent() -> None:
-    with pytest.raises(BadRequest, match=r"'\.txt' is no kind of code"):
+    with pytest.raises(BadRequest, match=r"unsupported file type '\.txt'"):
         World().hear(World().talk().upload("a", b"", ".txt"))
 
 

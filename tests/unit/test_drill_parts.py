@@ -131,7 +131,7 @@ def test_two_drills_never_run_at_once():
 
 
 def test_a_local_drill_that_is_named_is_refused_elsewhere():
-    with pytest.raises(FaultRefused, match="cannot have the drill stop-store"):
+    with pytest.raises(FaultRefused, match="drill stop-store cannot run on this cluster"):
         Runner(remote(), Programme(named(["stop-store"])), print)
 
 

@@ -149,7 +149,7 @@ def cluster_in(folder, **plan):
 def test_a_directory_in_use_by_a_living_up_is_refused_by_name(tmp_path):
     first, second = cluster_in(tmp_path), cluster_in(tmp_path)
     first._take_directory()
-    with pytest.raises(LocalPartFailed, match=rf"^{tmp_path} is in use by another `jobserver up`"):
+    with pytest.raises(LocalPartFailed, match=rf"^{tmp_path} is in use by another running `jobserver up`"):
         second.start()
     first.stop()
     second._take_directory()

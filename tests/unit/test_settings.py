@@ -89,21 +89,21 @@ def test_settings_cannot_be_changed_after_loading():
 def test_an_unknown_key_is_refused_by_its_full_name_with_the_near_one(key, near):
     section, _, name = key.partition(".")
     message = refusal({section: {name: "1s"} if name else {}})
-    assert message == f"{key} is not a setting; did you mean {near}?"
+    assert message == f"{key} is not a known setting; did you mean {near}?"
 
 
 def test_an_unknown_key_unlike_any_other_gets_no_suggestion():
-    assert refusal({"server": {"qqqqq": 1}}) == "server.qqqqq is not a setting."
+    assert refusal({"server": {"qqqqq": 1}}) == "server.qqqqq is not a known setting."
 
 
 @pytest.mark.parametrize(
     ("section", "key", "value", "expected"),
     [
-        ("server", "port", "8090", "server.port: '8090' is not a whole number."),
+        ("server", "port", "8090", "server.port: '8090' is not an integer."),
         ("server", "port", 70000, "server.port: 70000 is not at most 65535."),
-        ("server", "host", 7, "server.host: 7 is not a text."),
+        ("server", "host", 7, "server.host: 7 is not a string."),
         ("contexts", "max_jobs", 0, "contexts.max_jobs: 0 is not at least 1."),
-        ("contexts", "max_jobs", True, "contexts.max_jobs: True is not a whole number."),
+        ("contexts", "max_jobs", True, "contexts.max_jobs: True is not an integer."),
         ("ha", "standby", "hott", "ha.standby: 'hott' is not one of 'cold', 'warm' or 'hot'."),
         ("driver", "driver_timeout", "1s", "driver.driver_timeout: '1s' is not at least 3."),
         ("zookeeper", "hosts", "zk1", "zookeeper.hosts: 'zk1' is not of the form"),
@@ -159,47 +159,47 @@ def test_all_faults_are_told_at_once():
         (
             {"checkpoint": {"async_interval": "10m"}},
             ["checkpoint.async_max_lag", "checkpoint.async_interval"],
-            "refused although",
+            "rejected even when",
         ),
         (
             {"driver": {"adopt_timeout": "30s"}, "ha": {"takeover_timeout": "30s"}},
             ["driver.adopt_timeout", "ha.takeover_timeout"],
-            "given up before it stops waiting for the old driver",
+            "times out while it waits for the old driver",
         ),
         (
             {"driver": {"start_timeout": "50s"}, "ha": {"takeover_timeout": "40s"}},
             ["driver.start_timeout", "ha.takeover_timeout"],
-            "a slow but good start",
+            "a healthy driver is still starting",
         ),
         (
             {"contexts": {"creation_timeout": "30s"}},
             ["driver.start_timeout", "contexts.creation_timeout"],
-            "still allowed to start",
+            "creating a context can time out",
         ),
         (
             {"driver": {"orphan_timeout": "11s"}, "zookeeper": {"session_timeout": "8s"}},
             ["driver.orphan_timeout", "zookeeper.session_timeout", "driver.adopt_timeout"],
-            "end before another server can adopt them",
+            "exit before another server can adopt them",
         ),
         (
             {"driver": {"orphan_timeout": "20s", "driver_timeout": "20s"}},
             ["driver.orphan_timeout", "driver.driver_timeout"],
-            "before the owner may count it as dead",
+            "before the owner considers it failed",
         ),
         (
             {"ha": {"incumbent_grace": "58s", "takeover_timeout": "58s"}, "driver": {"start_timeout": "5s"}},
             ["ha.incumbent_grace", "ha.takeover_timeout"],
-            "waits before a takeover",
+            "delay the start of a takeover",
         ),
         (
             {"zookeeper": {"session_timeout": "2s"}},
             ["zookeeper.call_timeout", "zookeeper.session_timeout"],
-            "a session that has already ended",
+            "after its session has expired",
         ),
         (
             {"driver": {"warm_drivers": 0}},
             ["ha.standby", "driver.warm_drivers"],
-            "none would ever be ready",
+            "no warm standby would ever be available",
         ),
         (
             {"cluster": {"secret": "a", "secret_file": "b"}},
@@ -209,37 +209,37 @@ def test_all_faults_are_told_at_once():
         (
             {"server": {"host": "10.0.0.1"}},
             ["server.host", "cluster.secret"],
-            "anybody could speak as a server",
+            "anyone could impersonate a server",
         ),
         (
             {"server": {"host": "0.0.0.0"}, "cluster": {"secret": "a"}},
             ["server.host", "server.advertise"],
-            "cannot connect to that address",
+            "have no address to connect to",
         ),
         (
             {"server": {"host": "0.0.0.0", "advertise": "http://0.0.0.0:8090"}, "cluster": {"secret": "a"}},
             ["server.advertise"],
-            "each server would reach itself",
+            "each server would connect to itself",
         ),
         (
             {"server": {"advertise": "a.example:8090"}},
             ["server.advertise"],
-            "no URL such as http://host:8090",
+            "not a valid URL",
         ),
         (
             {"server": {"advertise": "http://127.0.0.1:8090/path"}},
             ["server.advertise"],
-            "must end after its port",
+            "must not have a path or a trailing slash",
         ),
         (
             {"server": {"advertise": "http://a.example:8090"}},
             ["server.advertise", "server.host", "driver.host"],
-            "none could adopt a driver",
+            "could not adopt them",
         ),
         (
             {"driver": {"host": "0.0.0.0"}},
             ["driver.host"],
-            "every machine's own address",
+            "a wildcard address",
         ),
         (
             {"contexts": {"predefined": {"bad": {"num-cpu-cores": "four"}}}},
@@ -319,7 +319,7 @@ def test_settings_of_spark_are_the_texts_that_were_typed(tmp_path):
 
 
 def test_a_no_break_space_that_breaks_a_file_is_named(tmp_path):
-    with pytest.raises(SettingsRefused, match=r"\(line 3, column 7\); line 2 has a no-break space"):
+    with pytest.raises(SettingsRefused, match=r"\(line 3, column 7\); line 2 contains a no-break space"):
         load(file_with(tmp_path, "server:\n  id:\N{NO-BREAK SPACE}s1\n  port: 8091\n"))
 
 
@@ -338,15 +338,13 @@ def test_defaults_of_jobs_are_read_as_if_they_were_posted(tmp_path):
         **{"country": "NO", "zip": "010", "day": "2026-01-31", "list": ["off", "1.10", 2]},
         **{"on": True, "n": 2, "r": 0.5, "none": None},
     }
-    with pytest.raises(
-        SettingsRefused, match=r"job_defaults: .* is not a configuration that could be posted"
-    ):
+    with pytest.raises(SettingsRefused, match=r"job_defaults: .* is not a JSON-compatible configuration"):
         load(file_with(tmp_path, "contexts:\n  job_defaults: {a: .inf}\n"))
 
 
 def test_a_key_written_twice_is_refused_with_its_line(tmp_path):
     file = file_with(tmp_path, "server:\n  port: 1\n  port: 2\n")
-    with pytest.raises(SettingsRefused, match=r"the key 'port' is written twice \(line 3, column 3\)"):
+    with pytest.raises(SettingsRefused, match=r"duplicate key 'port' \(line 3, column 3\)"):
         load(file)
 
 
@@ -380,7 +378,7 @@ def test_the_secret_comes_from_its_key_or_the_first_line_of_its_file(tmp_path):
 def test_an_empty_secret_file_is_refused(tmp_path, text):
     file = tmp_path / "secret"
     file.write_text(text)
-    with pytest.raises(SettingsRefused, match="holds no secret"):
+    with pytest.raises(SettingsRefused, match="must contain the secret"):
         secret_of(settings_of({"cluster": {"secret_file": str(file)}}).cluster)
 
 
@@ -430,8 +428,8 @@ def test_absent_variables_are_all_refused_with_their_keys(tmp_path, monkeypatch)
     with pytest.raises(SettingsRefused) as refused:
         load(file_with(tmp_path, 'server: {port: "${PORT0}"}\ncluster: {secret: "${SECRET}"}\n'))
     assert refused.value.message.splitlines() == [
-        "server.port: the environment has no variable PORT0. Set it, or write a default: ${PORT0:-…}.",
-        "cluster.secret: the environment has no variable SECRET. Set it, or write a default: ${SECRET:-…}.",
+        "server.port: the environment variable PORT0 is not set. Set it, or specify a default: ${PORT0:-…}.",
+        "cluster.secret: the environment variable SECRET is not set. Set it, or specify a default: ${SECRET:-…}.",
     ]
 
 

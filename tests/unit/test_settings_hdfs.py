@@ -49,16 +49,16 @@ def test_a_directory_needs_none_of_it() -> None:
 @pytest.mark.parametrize(
     ("values", "words"),
     [
-        ({"checkpoint": {"root": "s3://bucket/x"}}, "a directory or hdfs://host:port/path"),
-        ({"checkpoint": {"root": "hdfs://nn:8020"}}, "must name a folder of HDFS"),
-        ({"checkpoint": {"root": "hdfs://nn:8020/"}}, "must name a folder of HDFS"),
-        ({"checkpoint": {"root": "hdfs://nn:8020/a#LATEST"}}, "without any of"),
+        ({"checkpoint": {"root": "s3://bucket/x"}}, "a directory path or hdfs://host:port/path"),
+        ({"checkpoint": {"root": "hdfs://nn:8020"}}, "must be an HDFS directory"),
+        ({"checkpoint": {"root": "hdfs://nn:8020/"}}, "must be an HDFS directory"),
+        ({"checkpoint": {"root": "hdfs://nn:8020/a#LATEST"}}, "must not contain any of"),
         ({"checkpoint": {"root": "hdfs:///jobs"}}, "Set webhdfs.namenodes"),
-        ({"webhdfs": {"namenodes": ["http://nn:9870"]}}, "is a directory"),
+        ({"webhdfs": {"namenodes": ["http://nn:9870"]}}, "is a local directory"),
         ({"webhdfs": {"namenodes": ["nn:9870"]}}, "webhdfs.namenodes"),
         ({"checkpoint": {"root": "hdfs://nn/j"}, "webhdfs": {"auth": "token"}}, "webhdfs.token_file is not set"),
-        ({"checkpoint": {"root": "hdfs://nn/j"}, "webhdfs": {"token_file": "t"}}, "belongs to 'token'"),
-        ({"checkpoint": {"root": "hdfs://nn/j"}, "webhdfs": {"auth": "kerberos", "user": "u"}}, "leave webhdfs.user out"),
+        ({"checkpoint": {"root": "hdfs://nn/j"}, "webhdfs": {"token_file": "t"}}, "other methods do not accept one"),
+        ({"checkpoint": {"root": "hdfs://nn/j"}, "webhdfs": {"auth": "kerberos", "user": "u"}}, "Remove webhdfs.user"),
     ],
 )  # fmt: skip
 def test_what_cannot_work_is_refused_with_a_sentence(values: dict[str, object], words: str) -> None:

@@ -89,7 +89,7 @@ def config_certificates(
     from jobserver.local import certificates
 
     made = certificates.make(directory, hosts or (), days)
-    advice = f"# Clients need only {made.ca.name}. Keep {made.ca_key.name} away from the servers."
+    advice = f"# Clients need only {made.ca.name}. Do not copy {made.ca_key.name} to the servers."
     Told(yaml.safe_dump({"server": made.settings}, sort_keys=False) + advice, made.settings).show(
         as_json=as_json
     )
@@ -284,4 +284,4 @@ def token_revoke(
     from jobserver.cli.credentials import client
 
     client(url).withdraw_token(token)
-    Told(f"Token {token} is withdrawn.", {"id": token}).show(as_json=as_json)
+    Told(f"Token {token} was revoked.", {"id": token}).show(as_json=as_json)

@@ -210,7 +210,7 @@ def upload(
     from jobserver.cli.credentials import client
 
     stored = client(url).upload(file, name)
-    Told(f"{file} is uploaded as {stored}.", {"binary": stored}).show(as_json=as_json)
+    Told(f"Uploaded {file} as {stored}.", {"binary": stored}).show(as_json=as_json)
 
 
 @app.command()
@@ -227,7 +227,7 @@ def create(
     from jobserver.cli.credentials import client
 
     client(url, jobs.START_PATIENCE).create_context(context, jobs.pairs(conf or []))
-    Told(f"Context {context} runs.", {"context": context, "state": "RUNNING"}).show(as_json=as_json)
+    Told(f"Context {context} is running.", {"context": context, "state": "RUNNING"}).show(as_json=as_json)
 
 
 @app.command()
@@ -269,7 +269,7 @@ def kill(
     from jobserver.cli.credentials import client
 
     client(url).kill(job)
-    Told(f"Job {job} is killed.", {"jobId": job, "status": "KILLED"}).show(as_json=as_json)
+    Told(f"Job {job} was killed.", {"jobId": job, "status": "KILLED"}).show(as_json=as_json)
 
 
 @app.command()
