@@ -1,3 +1,4 @@
 """The HA Spark job server: REST service, metadata, contexts and the command line."""
 
-__version__ = "0.1.0"
+# The only definition of the version. In the archive of a development build, `scripts/package.py` appends the commit.
+__version__ = "0.2.0"

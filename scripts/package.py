@@ -2,12 +2,16 @@
 
 What is bundled comes from the environment that runs this, as `make setup` has made it from requirements.lock. The same commit,
 requirements and Python give the same bytes: files are sorted, belong to root and have the time of the commit.
+
+A build of an unmodified checkout of the tag v<version> is a release, such as 0.2.0. Other builds have a suffix that identifies
+their commit, such as 0.2.0+g1a2b3c4d.
 """
 
 from __future__ import annotations
 
 import argparse
 import gzip
+import hashlib
 import marshal
 import os
 import platform
@@ -26,6 +30,8 @@ from pathlib import Path
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from jobserver import __version__
+
 ROOT = Path(__file__).parent.parent
 PYTHON = f"{sys.version_info[0]}.{sys.version_info[1]}"
 NO_COMMIT = 315_532_800
@@ -41,29 +47,36 @@ Files = Mapping[str, Path | bytes]
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """What the archive is made from. `seconds`: its time, since 1970."""
+    """The commit from which the archive is built. `seconds`: its time since 1970. `dirty`: files have been changed since."""
 
     name: str
     seconds: int
+    tags: tuple[str, ...] = ()
+    dirty: bool = False
+
+
+OUTSIDE_GIT = Commit("unknown", NO_COMMIT)
 
 
 def main() -> None:
     """Writes the archive and prints its path."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--jre", action="store_true", help="bundle a Java runtime, too")
-    parser.add_argument("--to", type=Path, default=ROOT / "dist", help="folder for the archive")
+    parser.add_argument("--jre", action="store_true", help="include a Java runtime")
+    parser.add_argument("--to", type=Path, default=ROOT / "dist", help="output directory")
     given = parser.parse_args()
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
-    release = f"jobserver-{project['project']['version']}"
     commit = commit_of(ROOT)
     bundled = requirements(project["project"]["name"], {"jre"} if given.jre else {""})
     packages = [each.rstrip("*") for each in project["tool"]["setuptools"]["packages"]["find"]["include"]]
+    own = ours(ROOT, packages)
+    version = build_version(__version__, commit, own)
+    release = f"jobserver-{version}"
     parts = {each.name: files_of(each) for each in bundled}
     if bare := without_licence(parts):
-        again = "remove the environment, and `make setup` installs them with theirs"
-        print(f"These packages have no licence here: {', '.join(bare)}; {again}.", file=sys.stderr)
+        remedy = "Delete the virtual environment and run `make setup` to reinstall them."
+        print(f"These packages have no license file: {', '.join(bare)}. {remedy}", file=sys.stderr)
     files = {name: file for part in parts.values() for name, file in part.items()}
-    files |= {**ours(ROOT, packages), "VERSION": described(release, commit.name, bundled)}
+    files |= {**with_version(own, version), "VERSION": described(release, commit, bundled)}
     files |= scala_api()
     archive = given.to / f"{release}-py{PYTHON}-{platform.machine()}.tar.gz"
     write(archive, release, {**files, **compiled(files)}, commit.seconds)
@@ -71,14 +84,39 @@ def main() -> None:
 
 
 def commit_of(folder: Path) -> Commit:
-    """The commit that a work tree shows, `…-dirty` if it was changed since; `unknown` outside of git."""
+    """The commit that is checked out in `folder`; OUTSIDE_GIT unless `folder` is the root of a working tree."""
 
-    def git(*words: str) -> str | None:
-        done = subprocess.run(["git", *words], cwd=folder, capture_output=True, text=True, check=False)
-        return done.stdout.strip() if done.returncode == 0 else None
+    def git(*words: str) -> str:
+        return subprocess.check_output(["git", *words], cwd=folder, text=True).strip()
 
-    name = git("describe", "--always", "--dirty", "--abbrev=40", "--exclude=*")
-    return Commit(name or "unknown", int(git("log", "-1", "--format=%ct") or NO_COMMIT))
+    if not (folder / ".git").exists():
+        return OUTSIDE_GIT
+    name, seconds = git("log", "-1", "--format=%H %ct").split()
+    tags = tuple(git("tag", "--points-at", "HEAD").split())
+    return Commit(name, int(seconds), tags, dirty=bool(git("status", "--porcelain")))
+
+
+def build_version(version: str, commit: Commit, files: Files) -> str:
+    """The version of a build, with a local version label (PEP 440) unless it is a release.
+
+    Sources outside of git count as a release. Uncommitted changes add a digest of `files`, so that two such builds differ.
+    """
+    if commit == OUTSIDE_GIT or (f"v{version}" in commit.tags and not commit.dirty):
+        return version
+    label = f"g{commit.name[:8]}"
+    if commit.dirty:
+        digest = hashlib.sha256()
+        for name in sorted(files):
+            digest.update(member(name, files[name], commit.seconds))
+        label += f".dirty{digest.hexdigest()[:8]}"
+    return f"{version}+{label}"
+
+
+def with_version(files: Files, version: str) -> Files:
+    """The same files, with `jobserver.__version__` set to `version`."""
+    name = "lib/jobserver/__init__.py"
+    source = content(files[name]).replace(f'"{__version__}"'.encode(), f'"{version}"'.encode())
+    return {**files, name: source}
 
 
 def requirements(project: str, extras: Iterable[str]) -> list[Distribution]:
@@ -155,12 +193,12 @@ def scala_api() -> Files:
     return {**{f"{folder}/{jar.name}": jar for jar in jars}, f"{folder}/NOTICE": notice.encode()}
 
 
-def described(release: str, commit: str, bundled: Iterable[Distribution]) -> bytes:
+def described(release: str, commit: Commit, bundled: Iterable[Distribution]) -> bytes:
     """The content of VERSION, a word and its value on each line. `bin/jobserver` reads the version of Python."""
     versions = {each.name: each.version for each in bundled}
     lines = [
         release.replace("-", " "),
-        f"commit {commit}",
+        f"commit {commit.name}{'-dirty' if commit.dirty else ''}",
         f"python {PYTHON}",
         f"spark {versions['pyspark']}",
     ]

@@ -13,7 +13,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
       containers:
         - name: upgrade
-          image: jobserver:0.1.0
+          image: jobserver:0.2.0
           command: [jobserver, db, upgrade, --config, /etc/jobserver/cluster.yaml]
           env:                        # the settings ask for them; nothing is served here
             - {name: SERVER_ID, value: schema}

@@ -55,7 +55,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
       containers:
         - name: server
-          image: jobserver:0.1.0
+          image: jobserver:0.2.0
           command: [jobserver-task]
           env:
             - {name: JOBSERVER_CONFIG, value: /etc/jobserver/cluster.yaml}

@@ -87,3 +87,39 @@ def test_compiled_code_is_used_whatever_time_its_source_has(tmp_path: Path):
         env={"PYTHONPATH": str(tmp_path / "lib")}, capture_output=True, text=True, check=True,
     )  # fmt: skip
     assert f"# code object from '{tmp_path}/lib/__pycache__/packed." in done.stderr
+
+
+def test_only_an_unmodified_checkout_of_the_version_tag_is_a_release(tmp_path: Path):
+    def git(*words: str) -> str:
+        identity = ["-c", "user.name=Ann", "-c", "user.email=ann@example.org"]
+        return subprocess.check_output(["git", *identity, *words], cwd=tmp_path, text=True).strip()
+
+    def version() -> str:
+        return package.build_version("1.2.0", package.commit_of(tmp_path), {"code.py": code})
+
+    code = tmp_path / "code.py"
+    code.write_text("n = 1")
+    git("init", "--quiet")
+    git("add", ".")
+    git("commit", "--quiet", "--message", "First")
+    git("tag", "v1.1.0")
+    development = f"1.2.0+g{git('rev-parse', 'HEAD')[:8]}"
+    assert version() == development
+    git("tag", "v1.2.0")
+    assert version() == "1.2.0"
+    modified = set()
+    for text in ("n = 2", "n = 3"):
+        code.write_text(text)
+        modified.add(version())
+    assert [one.startswith(f"{development}.dirty") for one in modified] == [True, True]
+
+
+def test_exported_sources_do_not_take_the_commit_of_a_repository_around_them():
+    assert package.build_version("1.2.0", package.commit_of(package.ROOT / "deploy"), {}) == "1.2.0"
+
+
+def test_the_packaged_code_reports_the_version_of_the_build():
+    files = package.with_version(package.ours(package.ROOT, ["jobserver"]), "1.2.0+g1a2b3c4d")
+    module = {}
+    exec(files["lib/jobserver/__init__.py"], module)
+    assert module["__version__"] == "1.2.0+g1a2b3c4d"
