@@ -78,7 +78,7 @@ async def test_a_fault_that_the_audit_cannot_note_does_not_happen(enabled, behin
         (f"{FAULTS}?fault=freeze-server&seconds=1h", 400, "at most 300"),
         (f"{FAULTS}?fault=freeze-server&seconds=0", 400, "above 0"),
         (f"{FAULTS}?fault=kill-zookeeper", 409, "jobserver up"),
-        (f"{FAULTS}?fault=kill-both", 409, "needs `context`"),
+        (f"{FAULTS}?fault=kill-both", 409, "requires the `context` parameter"),
     ],
 )
 async def test_what_is_refused_breaks_nothing(enabled, process, path, status, words):
@@ -88,7 +88,7 @@ async def test_what_is_refused_breaks_nothing(enabled, process, path, status, wo
 
 
 @pytest.mark.parametrize(
-    ("name", "words"), [("shop", "begins with jobserver-drill"), ("jobserver-drill", "no such driver")]
+    ("name", "words"), [("shop", "starts with jobserver-drill"), ("jobserver-drill", "no matching driver")]
 )
 async def test_only_a_drills_driver_on_this_machine_is_broken(enabled, behind, name, words):
     context = await behind.service.contexts.create(name, {})
@@ -99,7 +99,7 @@ async def test_only_a_drills_driver_on_this_machine_is_broken(enabled, behind, n
 async def test_a_server_has_one_fault_at_a_time(enabled):
     assert (await enabled("POST", f"{FAULTS}?fault=cut-server&seconds=5m")).status == 202
     reply = await enabled("POST", f"{FAULTS}?fault=kill-server")
-    assert (reply.status, "another fault lasts" in reply.text) == (409, True)
+    assert (reply.status, "another fault is active" in reply.text) == (409, True)
 
 
 async def test_scorecards_are_kept_and_never_replaced(enabled):

@@ -63,9 +63,11 @@ async def test_a_client_speaks_only_to_servers_that_it_trusts(read, serve, files
         (good, None, "issuer"),
         (plain, files.ca, "without TLS"),
     ]:
-        with pytest.raises(Unavailable, match=f"^no TLS connection to {url}.*{why}.*JOBSERVER_CA"):
+        with pytest.raises(
+            Unavailable, match=f"^cannot establish a TLS connection to {url}.*{why}.*JOBSERVER_CA"
+        ):
             await read(url, ca=ca)
-    with pytest.raises(BadRequest, match="no readable file with certificates"):
+    with pytest.raises(BadRequest, match="cannot read PEM certificates"):
         await read(good, ca=files.key)
 
 

@@ -23,7 +23,7 @@ def running(tmp_path_factory, mariadb_base):
             cluster.start_server(host)
         cluster.wait_until_well()
         cluster.post("h1", "/binaries/code", "def run(): pass", {"Content-Type": "text/x-python"})
-        assert "Context shop runs." in cluster.do("h4", "try")
+        assert "Context shop is running." in cluster.do("h4", "try")
         yield cluster
 
 

@@ -91,7 +91,7 @@ def served(archive: Path, folder: Path, zookeeper: str) -> Iterator[str]:
 def test_a_command_starts_where_it_may_write_to_its_data_folder_only(archive: Path, tmp_path: Path) -> None:
     settings = ROOT / "config" / "jobserver.yaml"
     check = ("jobserver", "config", "check", settings)
-    assert told(command(archive, *check, DATA_DIR=tmp_path)) == (0, f"{settings} is good.\n", "")
+    assert told(command(archive, *check, DATA_DIR=tmp_path)) == (0, f"{settings} is valid.\n", "")
     assert told(command(archive, *check)) == (
         1, "", f"jobserver may not write to {archive}. Set DATA_DIR to a folder where it may.\n"
     )  # fmt: skip

@@ -130,5 +130,5 @@ def test_any_bytes_have_a_meaning_or_are_a_bad_request(kind, data):
 
 def test_the_port_is_closed_unless_asked_for_and_cannot_be_that_of_http():
     assert settings_of({}).server.connect_port is None
-    with pytest.raises(SettingsRefused, match="needs a port of its own"):
+    with pytest.raises(SettingsRefused, match="requires a separate port"):
         settings_of({"server": {"connect_port": 8090}})

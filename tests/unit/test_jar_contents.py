@@ -109,7 +109,7 @@ def test_submit_runs_main_methods_as_programs_and_jobs_as_jobs(tmp_path):
         main_class(str(path), None, []) == main_class("uploaded", "a.Program", ["x"]) == "a.Program:__main__"
     )
     assert main_class(str(path), "a.Job", []) == "a.Job"
-    with pytest.raises(Unclear, match="names no Main-Class"):
+    with pytest.raises(Unclear, match="has no Main-Class"):
         main_class(str(jar(tmp_path / "b.jar", classes)), None, [])
     with pytest.raises(Unclear, match=r"a\.Job has no main method"):
         main_class(str(path), "a.Job", ["x"])

@@ -188,10 +188,10 @@ HDFS = {"checkpoint": {"root": "hdfs://nn/j"}}
         ({"access": {"proxy_users": "yes"}}, "access.proxy_users"),
         (
             {**HDFS, "access": {"proxy_users": "named"}, "webhdfs": {"auth": "token", "token_file": "t"}},
-            "HDFS lets nobody act for others by a token",
+            "HDFS does not allow impersonation with a delegation token",
         ),
-        ({"contexts": {"defaults": {"spark.proxy.user": "joe"}}}, "contexts.defaults names spark.proxy.user"),
-        ({"driver": {"spark_conf": {"spark.proxy.user": "joe"}}}, "driver.spark_conf names spark.proxy.user"),
+        ({"contexts": {"defaults": {"spark.proxy.user": "joe"}}}, "contexts.defaults sets spark.proxy.user"),
+        ({"driver": {"spark_conf": {"spark.proxy.user": "joe"}}}, "driver.spark_conf sets spark.proxy.user"),
         ({"contexts": {"predefined": {"c": {"spark.proxy.user": "joe"}}}}, "access.proxy_users is 'none'"),
         (
             {

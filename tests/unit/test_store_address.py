@@ -113,9 +113,9 @@ def test_tls_and_readers_come_from_the_settings() -> None:
 @pytest.mark.parametrize(
     ("values", "words"),
     [
-        ({"password": "a", "password_file": "/b"}, "only one of them can be the password"),
+        ({"password": "a", "password_file": "/b"}, "password_file are both set"),
         ({"tls_ca": "/ca"}, "would not be encrypted"),
-        ({"tls": True, "tls_key": "/k"}, "belong together"),
+        ({"tls": True, "tls_key": "/k"}, "must be set together"),
     ],
 )
 def test_settings_that_exclude_each_other_are_refused(values: dict[str, object], words: str) -> None:

@@ -104,7 +104,7 @@ def test_users_have_the_names_that_were_typed(tmp_path):
 def test_a_user_who_stands_twice_in_the_file_is_refused_without_showing_a_hash(tmp_path):
     file = tmp_path / "users.yaml"
     file.write_text("users:\n  ann: {password: one}\n  ann: {password: two}\n")
-    with pytest.raises(SettingsRefused, match=r"the key 'ann' is written twice \(line 3, column 3\)$"):
+    with pytest.raises(SettingsRefused, match=r"duplicate key 'ann' \(line 3, column 3\)$"):
         read_users(file)
 
 

@@ -89,10 +89,10 @@ def test_the_command_says_where_there_are_more_rows(live: Live, context: str, tm
     shown = command(live, context, tmp_path, QUERY)
     assert (len(shown.stdout.splitlines()), shown.stderr) == (
         10_001,
-        "the first 10000 rows; there are more\n",
+        "The result was truncated to the first 10000 rows.\n",
     )
     written = command(live, context, tmp_path, QUERY, "--limit", "12000", "--out", "rows.parquet")
-    assert written.stderr == "the first 12000 rows; there are more\n"
+    assert written.stderr == "The result was truncated to the first 12000 rows.\n"
     assert ids((tmp_path / "rows.parquet").read_bytes(), PARQUET) == list(range(12_000))
 
 
