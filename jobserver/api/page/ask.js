@@ -29,7 +29,7 @@ export async function askView({ query, signal }) {
   });
   const parameters = parameterFields();
   const go = h("button.primary", "Run query");
-  const answer = h("div.stack", nothing("Run a query to see its rows here."));
+  const answer = h("div.stack", nothing("Run a query to see its result here."));
   const data = namedData((sql) => load({ sql }));
   const asked = () => ({ context: context.value, sql: editor.value, args: parameters.values() });
   let savedAs;
@@ -86,8 +86,8 @@ export async function askView({ query, signal }) {
   data.show(context.value);
   return h(
     "div.columns",
-    h("div.stack", card("Query", box, field("Context", context)), card("Answer", answer)),
-    h("aside.stack", may("contexts:read") && card("Named data", data.element), may("jobs:read") && savedQueries(signal, load)),
+    h("div.stack", card("Query", box, field("Context", context)), card("Result", answer)),
+    h("aside.stack", may("contexts:read") && card("Named objects", data.element), may("jobs:read") && savedQueries(signal, load)),
   );
 }
 
@@ -109,7 +109,7 @@ async function showAnswer(place, asked, signal, rowsOf) {
         h("span.gap"),
         hasColumns && downloads(asked, result),
       ),
-      result.truncated && warning(`These are only the first ${rows}. A download has all of them.`),
+      result.truncated && warning(`Showing only the first ${rows}. Download the result to get all rows.`),
       hasColumns && rowsOf(result),
     );
   } catch (error) {
@@ -121,12 +121,12 @@ async function share() {
   const address = connection.base + location.hash;
   try {
     await navigator.clipboard.writeText(address);
-    notice("The address of this query is copied.");
+    notice("The link to this query was copied.");
   } catch {
     // pages from plain HTTP have no clipboard
     tell(
       "Share this query",
-      field("Address", h("input", { value: address, readonly: true, onfocus: (event) => event.target.select() })),
+      field("Link", h("input", { value: address, readonly: true, onfocus: (event) => event.target.select() })),
     );
   }
 }

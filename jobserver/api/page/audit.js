@@ -6,16 +6,16 @@ import { follow, get } from "./requests.js";
 import { card, list, soft } from "./widgets.js";
 
 const COLUMNS = {
-  When: ({ at }) => moment(at),
-  Who: ({ principal }) => principal,
-  What: ({ action, target }) => [`${action} `, h("strong", target)],
+  Time: ({ at }) => moment(at),
+  User: ({ principal }) => principal,
+  Action: ({ action, target }) => [`${action} `, h("strong", target)],
   Details: ({ detail }) =>
     soft(
       Object.entries(detail)
         .map(([name, value]) => `${name}=${textOf(value)}`)
         .join(", "),
     ),
-  Through: ({ server }) => server,
+  Server: ({ server }) => server,
 };
 
 export function auditView({ query, signal }) {
@@ -26,11 +26,11 @@ export function auditView({ query, signal }) {
       const operations = await get(`audit?limit=${limit}`, { signal });
       update(
         place,
-        list(operations, COLUMNS, "Nobody has changed anything yet."),
+        list(operations, COLUMNS, "The audit log is empty."),
         operations.length === limit && h("a", { href: `#/audit?limit=${limit * 4}` }, "Show more"),
       );
     },
     5000,
   );
-  return card("Audit", [trouble, place]);
+  return card("Audit log", [trouble, place]);
 }

@@ -12,7 +12,7 @@ const SHOWN = 30;
 
 /** `write` gets a statement for the query box. The list is not followed: an open page must not keep a context awake. */
 export function namedData(write) {
-  const filter = h("input", { type: "search", placeholder: "Find a name", "aria-label": "Find a name", hidden: true });
+  const filter = h("input", { type: "search", placeholder: "Filter by name", "aria-label": "Filter by name", hidden: true });
   const place = h("div.catalog");
   let [wanted, drawn] = [];
 
@@ -24,7 +24,7 @@ export function namedData(write) {
       place,
       found.slice(0, SHOWN).map((object) => entry(context, object, write, found.length <= 3)),
       found.length > SHOWN && soft(`and ${found.length - SHOWN} more`),
-      !objects.length && nothing("None yet. Jobs keep data with env.named_objects."),
+      !objects.length && nothing("No named objects yet. Jobs create them with env.named_objects."),
     );
   }
 
@@ -37,7 +37,7 @@ export function namedData(write) {
           context,
           row(
             soft(`${context} is asleep.`),
-            action("Wake it", () => show(context, true)),
+            action("Wake", () => show(context, true)),
           ),
         );
       }
@@ -114,7 +114,7 @@ export function savedQueries(signal, load) {
     signal,
     async () => {
       const queries = await get("queries?limit=10000", { signal, read: exactly });
-      update(place, queries.length ? queries.map(line) : nothing("None yet."));
+      update(place, queries.length ? queries.map(line) : nothing("No saved queries yet."));
     },
     30_000,
   );
@@ -128,14 +128,14 @@ export function saveQuery(known, { sql, args, context }) {
       field(
         "Name",
         h("input", { name: "name", value: known, required: true }),
-        "All users see it. The values of its parameters become its defaults.",
+        "The query is visible to all users. The current parameter values become its defaults.",
       ),
-      may("jobs:read") ? checkbox("replace", "Replace a query of this name") : h("p", "It replaces a query of this name."),
+      may("jobs:read") ? checkbox("replace", "Overwrite an existing query") : h("p", "An existing query is overwritten."),
     ],
     verb: "Save",
     async act({ name, replace }) {
       const taken = !replace && may("jobs:read") && (await get("queries?limit=10000")).some((query) => query.name === name);
-      if (taken) throw new Error(`There is a query named ${name}. Replace it, or choose another name.`);
+      if (taken) throw new Error(`A query named ${name} already exists. Overwrite it, or choose another name.`);
       await request("POST", path`queries/${name}`, { body: JSON.stringify({ sql, args, context: context || null }) });
       return `Saved as ${name}.`;
     },
@@ -145,9 +145,9 @@ export function saveQuery(known, { sql, args, context }) {
 function deleteQuery(name) {
   confirm({
     title: `Delete the query ${name}?`,
-    body: h("p", "It is gone for all users, and programs that run it by its name will fail."),
+    body: h("p", "The query is deleted for all users. Programs that run it by name will fail."),
     verb: "Delete",
     danger: true,
-    act: () => request("DELETE", path`queries/${name}`).then(() => `${name} is deleted.`),
+    act: () => request("DELETE", path`queries/${name}`).then(() => `${name} was deleted.`),
   });
 }

@@ -83,14 +83,14 @@ function living(server, { leader, contexts }) {
     server,
     server.id === leader && "leader",
     soft(holds.filter(Boolean).join(" · ")),
-    server.leaving.length > 0 && h("p.waiting", `Still to leave: ${server.leaving.join(", ")}`),
-    server.kept_drivers.length > 0 && soft(`Drivers that stay on its machine: ${server.kept_drivers.join(", ")}`),
+    server.leaving.length > 0 && h("p.waiting", `Contexts still to move: ${server.leaving.join(", ")}`),
+    server.kept_drivers.length > 0 && soft(`Drivers still running on its host: ${server.kept_drivers.join(", ")}`),
     server.unreachable?.map(({ kind, name }) => pill(`cannot reach ${kind} ${name}`, "warn")),
     row(h("a.gap", { href: server.url }, server.url), may("cluster:move") && order),
   );
 }
 
-const gone = (server) => tile(server, null, soft("Gone since ", moment(server.since)), row(soft(server.url)));
+const gone = (server) => tile(server, null, soft("Offline since ", moment(server.since)), row(soft(server.url)));
 
 function askDrain(id, owned) {
   confirm({
@@ -98,11 +98,11 @@ function askDrain(id, owned) {
     body: [
       h(
         "p",
-        owned.length ? `These contexts move to other servers: ${owned.join(", ")}.` : "It owns no context.",
-        " It gets no new ones until you undrain it.",
+        owned.length ? `These contexts will move to other servers: ${owned.join(", ")}.` : "The server owns no contexts.",
+        " No new contexts are assigned to this server until you undrain it.",
       ),
       graceField(),
-      checkbox("keep", "Keep the drivers running on its machine"),
+      checkbox("keep", "Keep the drivers running on this host"),
     ],
     verb: "Drain",
     async act({ grace, keep }) {

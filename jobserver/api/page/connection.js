@@ -38,7 +38,7 @@ export async function exchange(method, path, { key, headers, body, signal }, rea
       await check();
       if (last)
         throw new Error(
-          method === "GET" ? "No server answers." : "The server did not answer. Check whether it was done before you try again.",
+          method === "GET" ? "No server is responding." : "The server did not respond. Check the outcome before you retry.",
         );
     }
     await pause(500);

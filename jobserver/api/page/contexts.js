@@ -11,7 +11,7 @@ import { button, checkbox, code, field, list, pill, row, select, soft, toneOf } 
 export async function contextChoice(chosen) {
   const names = may("contexts:read") ? await get("contexts") : null;
   const control = names
-    ? select([...names, ["", "a new one for this job"]], names[0], { name: "context" })
+    ? select([...names, ["", "New context for this job"]], names[0], { name: "context" })
     : h("input", { name: "context" });
   control.choose = (given) => {
     const name = callersName(given, names ?? []);
@@ -35,10 +35,10 @@ export function contextList({ contexts, servers }) {
     {
       Context: ({ name }) => h("strong", name),
       State: (context) => [
-        row(stateOf(context), context.trouble && pill("in trouble", "bad")),
+        row(stateOf(context), context.trouble && pill("degraded", "bad")),
         context.keptAwakeBy?.length > 0 && h("small", `Kept awake by ${context.keptAwakeBy.join("; ")}`),
       ],
-      Owner: ({ owner, epoch }) => [owner ?? "nobody", " ", h("small", `epoch ${epoch}`)],
+      Owner: ({ owner, epoch }) => [owner ?? "none", " ", h("small", `epoch ${epoch}`)],
       Standbys: ({ standbys }) => (standbys.length ? row(standbys.map(standbyOf)) : soft("none")),
       "": (context) =>
         actionsOf(
@@ -46,26 +46,26 @@ export function contextList({ contexts, servers }) {
           servers.filter(({ id, state }) => state === "alive" && id !== context.owner),
         ),
     },
-    "No context runs.",
+    "No contexts are running.",
   );
 }
 
 function stateOf({ state, asleep }) {
-  if (asleep) return h("span", { title: "It has no driver now. Its next job wakes it." }, pill("asleep"));
+  if (asleep) return h("span", { title: "The context has no driver. The next job wakes it." }, pill("asleep"));
   return pill(state, state === "RUNNING" ? "good" : undefined);
 }
 
-const READINESS = { hot: "A driver has the context's data", warm: "A driver is started", cold: "A driver would have to start" };
+const READINESS = { hot: "A driver has the data loaded", warm: "A driver is running", cold: "A driver must be started first" };
 
 function standbyOf({ server, mode, rehearsed }) {
-  const readiness = mode === "hot" ? `hot, ${rehearsed ? "ready" : "getting ready"}` : mode;
+  const readiness = mode === "hot" ? `hot, ${rehearsed ? "ready" : "warming up"}` : mode;
   return h(`span.pill.${toneOf(mode)}`, { title: READINESS[mode] }, `${server} ${readiness}`);
 }
 
 function actionsOf(context, targets) {
   const { name } = context;
   return row(
-    may("jobs:start") && h("a.button", { href: withQuery("#/ask", { context: name }) }, "Ask"),
+    may("jobs:start") && h("a.button", { href: withQuery("#/ask", { context: name }) }, "Query"),
     may("jobs:read") && h("a.button", { href: withQuery("#/jobs", { context: name }) }, "Jobs"),
     may("cluster:move") && targets.length > 0 && button("Move", () => askMove(name, targets)),
     may("contexts:delete") && button("Delete", () => askDelete(context)),
@@ -80,19 +80,19 @@ export function askCreate() {
       field(
         "Settings",
         h("textarea", { name: "body", rows: 4, spellcheck: "false", placeholder: "standby = hot\nmax-jobs = 8" }),
-        "JSON or HOCON; may be empty.",
+        "Optional settings in JSON or HOCON format.",
       ),
     ],
     verb: "Create",
-    act: ({ name, body }) => request("POST", path`contexts/${name}`, { body }).then(() => `${name} runs.`),
+    act: ({ name, body }) => request("POST", path`contexts/${name}`, { body }).then(() => `${name} is running.`),
   });
 }
 
 export function graceField() {
   return field(
-    "Time for running jobs",
-    h("input", { name: "grace", placeholder: "as configured; or 30s, 5m" }),
-    "Jobs that have not ended by then run again.",
+    "Grace period",
+    h("input", { name: "grace", placeholder: "For example, 30s or 5m" }),
+    "Jobs still running after this period are retried. Leave it empty to use the configured default.",
   );
 }
 
@@ -100,9 +100,9 @@ function askMove(name, targets) {
   confirm({
     title: `Move ${name}`,
     body: [
-      field("To", select([["", "the best placed server"], ...targets.map(({ id }) => id)], "", { name: "to" })),
+      field("To", select([["", "Most suitable server"], ...targets.map(({ id }) => id)], "", { name: "to" })),
       graceField(),
-      checkbox("keep", "Keep the driver: only the owner changes, and jobs run on"),
+      checkbox("keep", "Keep the driver (only the owner changes, and jobs keep running)"),
     ],
     verb: "Move",
     async act({ to, grace, keep }) {
@@ -121,14 +121,18 @@ function askDelete({ name, id, asleep }) {
   const detail = (place, found) =>
     found.then(
       (text) => fill(place, `: ${text}`),
-      () => fill(place, " (they cannot be listed now)"),
+      () => fill(place, " (the list is currently unavailable)"),
     );
   if (may("jobs:read")) detail(jobs, unfinishedJobs(name));
   if (may("contexts:read") && !asleep) detail(data, namedObjects(name)); // the list would wake it
   confirm({
     title: `Delete ${name}?`,
     body: [
-      h("ul", h("li", "Its unfinished jobs end", jobs), h("li", h("strong", "Its named objects are removed for good"), data)),
+      h(
+        "ul",
+        h("li", "Unfinished jobs will be stopped", jobs),
+        h("li", h("strong", "Named objects will be permanently deleted"), data),
+      ),
       checkbox("keep", "Keep the named objects for a new context"),
     ],
     verb: "Delete",
@@ -137,11 +141,11 @@ function askDelete({ name, id, asleep }) {
       const ended = await request("DELETE", withQuery(path`contexts/${name}`, { "keep-checkpoint": keep && "true" }));
       if (keep)
         tell(
-          `The data of ${name} is kept`,
-          h("p", "A new context starts with it if it has this setting:"),
+          `The data of ${name} was kept`,
+          h("p", "To restore the data, create a context with this setting:"),
           code(`restore-from = "${id}"`),
         );
-      return ended ? `${name} has ended.` : `${name} is stopping.`;
+      return ended ? `${name} was deleted.` : `${name} is stopping.`;
     },
   });
 }
@@ -155,6 +159,6 @@ async function namedObjects(context) {
   const objects = await get(path`contexts/${context}/objects`);
   const named = objects.slice(0, 10).map((object) => (object.bytes ? `${object.name} (${bytes(object.bytes)})` : object.name));
   return (
-    (named.join(", ") || "it has none") + (objects.length > named.length ? ` and ${objects.length - named.length} more` : "")
+    (named.join(", ") || "none") + (objects.length > named.length ? ` and ${objects.length - named.length} more` : "")
   );
 }

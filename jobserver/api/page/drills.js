@@ -14,7 +14,7 @@ const COLUMNS = {
       h("p.soft", promise),
       checks.map((check) => h("p", pill(check.verdict), ` ${check.name}: ${check.evidence}`)),
     ),
-  Broken: (drill) => drill.broken,
+  Fault: (drill) => drill.broken,
   "Longest wait": (drill) => duration(drill.longest_wait),
   "Failed requests": (drill) => `${drill.failed_requests} of ${drill.requests}`,
   Data: (drill) => pill(drill.data),
@@ -29,12 +29,12 @@ export function drillsView({ signal }) {
       const [last] = await get("drills?limit=1", { signal });
       update(
         place,
-        last ? scorecard(last) : nothing("No failover was rehearsed here yet: ", h("code", "jobserver drill"), " does it."),
+        last ? scorecard(last) : nothing("No drills have run yet. Run ", h("code", "jobserver drill"), " to test failover."),
       );
     },
     10_000,
   );
-  return card("Last scorecard", [trouble, place]);
+  return card("Latest scorecard", [trouble, place]);
 }
 
 function scorecard({ verdict, drills, began, seconds, seed, version, skipped }) {
@@ -42,7 +42,7 @@ function scorecard({ verdict, drills, began, seconds, seed, version, skipped }) 
     row(
       pill(verdict),
       soft(
-        `${count(drills.length, "drill")} in ${duration(seconds)} · began `,
+        `${count(drills.length, "drill")} in ${duration(seconds)} · started `,
         moment(began),
         ` · seed ${seed} · version ${version}`,
       ),

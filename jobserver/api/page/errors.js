@@ -17,7 +17,7 @@ export class Refusal extends Error {
     try {
       return new Refusal(JSON.parse(body).result, status);
     } catch {
-      return new Refusal(body || `The server answered ${status}.`, status);
+      return new Refusal(body || `The server returned HTTP ${status}.`, status);
     }
   }
 }
@@ -30,7 +30,7 @@ export function problem({ message, kind, trace }) {
     kind ? h("strong", kind) : null,
     h(message.includes("\n") ? "pre" : "p", message),
     own ? h("pre.frames", own) : null,
-    trace ? h("details", h("summary", "Whole stack trace"), code(trace)) : null,
+    trace ? h("details", h("summary", "Full stack trace"), code(trace)) : null,
   );
 }
 

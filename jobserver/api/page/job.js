@@ -93,8 +93,8 @@ function headOf(job, { principal, cp, sql, args, pool, onFailover, session }) {
 }
 
 function barsOf({ status, fraction, message, stages, tasks, activeStages }) {
-  if (status === "QUEUED") return h("p.waiting", "It waits for a free slot in its context.");
-  if (status === "RESTARTING") return h("p.waiting", "It waits for its next attempt.");
+  if (status === "QUEUED") return h("p.waiting", "The job is waiting for a free slot in its context.");
+  if (status === "RESTARTING") return h("p.waiting", "The job is waiting to be retried.");
   const percent = Math.round(fraction * 100);
   return [
     fraction === null
@@ -132,8 +132,8 @@ function moveOf({ state, attempt, server, at, reason }) {
 
 function outcomeOf({ jobId, classPath, status, result, tooLong }) {
   if (status !== "FINISHED")
-    return card(status === "ERROR" ? "Error" : "Killed", problem(new Refusal(result ?? "No reason is known.")));
-  if (result === undefined && !tooLong) return card("Result", nothing("The result is no longer kept."));
+    return card(status === "ERROR" ? "Error" : "Killed", problem(new Refusal(result ?? "The cause is unknown.")));
+  if (result === undefined && !tooLong) return card("Result", nothing("The result is no longer stored."));
   const shown = classPath === "livy statement" ? outputOf : resultOf;
   const body = tooLong ? nothing("The result is too large to show here.") : shown(result);
   return card(
@@ -145,7 +145,7 @@ function outcomeOf({ jobId, classPath, status, result, tooLong }) {
 
 /** What a Livy statement has answered, under its media type. */
 function outputOf({ "text/plain": text, "image/png": picture, "application/json": json, ...other }) {
-  if (picture) return h("img", { src: `data:image/png;base64,${picture}`, alt: "Its picture", style: "max-width: 100%" });
+  if (picture) return h("img", { src: `data:image/png;base64,${picture}`, alt: "Image output", style: "max-width: 100%" });
   if (!Array.isArray(json?.schema?.fields)) return resultOf(text ?? json ?? other);
   const schema = json.schema.fields.map(({ name, type }) => ({ name, type: SQL_TYPES[type] ?? type?.type ?? type }));
   return resultOf({ schema, rows: json.data });
@@ -154,7 +154,7 @@ function outputOf({ "text/plain": text, "image/png": picture, "application/json"
 function resultOf(result) {
   const isFrame = result?.schema?.every?.((column) => column?.name && column.type) && result.rows?.every?.(Array.isArray);
   if (!isFrame) return code(typeof result === "string" ? result : JSON.stringify(result, null, 2));
-  return [result.truncated && warning("The query has more rows than this job has kept."), rowsView(result)];
+  return [result.truncated && warning("The result is truncated: the job stored only the first rows."), rowsView(result)];
 }
 
 async function download(id) {

@@ -20,7 +20,7 @@ export const hasEnded = (job) => ["FINISHED", "ERROR", "KILLED"].includes(job.st
 export const titleOf = (job) => TITLES.get(job.classPath) ?? job.classPath;
 export const timeTaken = (job) =>
   duration(hasEnded(job) ? parseFloat(job.duration) : (Date.now() - new Date(job.startTime)) / 1000);
-export const reusedPill = () => h("span", { title: "An earlier answer: its data has not changed since." }, pill("reused"));
+export const reusedPill = () => h("span", { title: "Served from the result cache." }, pill("cached"));
 
 export function killButton(job) {
   return (
@@ -29,10 +29,10 @@ export function killButton(job) {
     button("Kill", () =>
       confirm({
         title: `Kill ${titleOf(job)}?`,
-        body: h("p", `Job ${job.jobId} ends and does not run again. What it has written so far stays.`),
+        body: h("p", `Job ${job.jobId} will be killed and not retried. Data that it has already written is not rolled back.`),
         verb: "Kill",
         danger: true,
-        act: () => request("DELETE", path`jobs/${job.jobId}`).then(() => "The job has ended."),
+        act: () => request("DELETE", path`jobs/${job.jobId}`).then(() => "The job was killed."),
       }),
     )
   );
@@ -44,7 +44,7 @@ const COLUMNS = {
   State: (job) => row(pill(job.status), job.reused && reusedPill()),
   Context: (job) => job.context,
   Started: (job) => moment(job.startTime),
-  Time: timeTaken,
+  Duration: timeTaken,
   "": killButton,
 };
 
@@ -56,7 +56,7 @@ export function jobsView({ query: { status, context, cursor }, signal }) {
     const [jobs, next] = await get(withQuery("jobs", { status, context, cursor }), { signal, read });
     update(
       place,
-      list(jobs, COLUMNS, "No such jobs."),
+      list(jobs, COLUMNS, "No jobs found."),
       row(
         cursor && h("a", { href: address() }, "Newest"),
         next && h("a", { href: address({ cursor: decodeURIComponent(next) }) }, "Older"),

@@ -12,7 +12,7 @@ const SHOWN = 100_000;
 export function jobOutput(id, signal) {
   const address = path`jobs/${id}/log`;
   const text = new Text();
-  const [screen, cut] = [h("pre.output", { tabindex: 0, hidden: true }, text), h("small", "Nothing is printed.")];
+  const [screen, cut] = [h("pre.output", { tabindex: 0, hidden: true }, text), h("small", "No output.")];
   const withSize = async (response) => [await response.text(), Number(response.headers.get("X-Log-Size"))];
   let known = {};
 
@@ -26,7 +26,7 @@ export function jobOutput(id, signal) {
     else text.data = end;
     known = { size: whole, attempt };
     screen.hidden = false;
-    fill(cut, whole > SHOWN && "This is only the end. The download has all of it.");
+    fill(cut, whole > SHOWN && "Showing only the end of the output. Download it to see the rest.");
     if (follows) screen.scrollTop = screen.scrollHeight;
   }
 

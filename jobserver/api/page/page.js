@@ -19,7 +19,7 @@ import { button, nothing, pill, row, warning } from "./widgets.js";
 // A view gets { id, query, signal } and returns its elements; `signal` tells that it is left. It needs one of its permissions.
 const VIEWS = [
   { name: "cluster", title: "Cluster", needs: ["cluster:read", "contexts:read"], show: clusterView },
-  { name: "ask", title: "Ask", needs: ["jobs:start"], show: askView },
+  { name: "ask", title: "Query", needs: ["jobs:start"], show: askView },
   { name: "run", title: "Run", needs: ["jobs:start", "binaries:read", "binaries:upload"], show: runView },
   { name: "jobs", title: "Jobs", needs: ["jobs:read"], show: (place) => (place.id ? jobView(place) : jobsView(place)) },
   { name: "sessions", title: "Sessions", needs: ["jobs:read"], show: sessionsView },
@@ -46,9 +46,9 @@ async function show() {
 
 async function contentOf(view, place) {
   if (!user) return loginView(enter);
-  if (!view) return nothing("You have no permission for anything on this page. Ask who runs the cluster.");
+  if (!view) return nothing("You do not have permission to use any view. Contact your cluster administrator.");
   if (!view.needs.some(may))
-    return nothing(`${view.title} needs the permission ${view.needs.join(" or ")}, which you do not have.`);
+    return nothing(`The ${view.title} view requires the permission ${view.needs.join(" or ")}, which you do not have.`);
   return view.show(place);
 }
 
@@ -57,7 +57,7 @@ function showFrame(allowed, shown) {
   document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
   const link = (view) => h("a", { href: `#/${view.name}`, "aria-current": view === shown && "page" }, view.title);
   update(document.getElementById("views"), allowed.map(link));
-  const permissions = () => tell(`What ${user.name} may do`, row(user.permissions.map((each) => pill(each))));
+  const permissions = () => tell(`Permissions of ${user.name}`, row(user.permissions.map((each) => pill(each))));
   const ownLogin = sessionStorage.getItem("authorization"); // else a proxy or the browser sends one
   fill(
     document.getElementById("user"),
@@ -72,8 +72,8 @@ function showConnection() {
   update(
     document.getElementById("connection"),
     lost
-      ? h("p.message.bad", "No server answers. What you see may be out of date; the page keeps trying.")
-      : base !== HOME && warning(`${location.host} stopped answering. The page goes on with `, other, "."),
+      ? h("p.message.bad", "No server is responding, so the data shown may be out of date. Reconnecting …")
+      : base !== HOME && warning(`${location.host} stopped responding. The web UI switched to `, other, "."),
   );
   for (const link of document.querySelectorAll("footer a")) link.href = base + (link.dataset.path ??= link.getAttribute("href"));
 }

@@ -31,7 +31,7 @@ async function read(response) {
 
 /** Buttons that save every row of a query whose first rows are `shown`. */
 export function downloads(asked, shown) {
-  const again = "Runs the statement again, for all of its rows";
+  const again = "Runs the statement again to fetch all rows";
   const all = async () => (shown.truncated ? (await runQuery(asked, { limit: "all" })).result : shown);
   const parquet = async () => (await runQuery(asked, { accept: PARQUET })).file;
   return [

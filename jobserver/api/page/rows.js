@@ -14,7 +14,7 @@ export function rowsView(result, look = {}, chosen = () => {}) {
   const numbers = result.schema.filter(isNumber).map((column) => column.name);
   const offered = numbers.length && result.rows.length ? ["Table", "Bars", "Lines"] : [];
   const axis = (key, choices) => select(choices, look[key], { onchange: (event) => choose({ [key]: event.target.value }) });
-  const [x, y] = [axis("x", names), axis("y", [["", "all numbers"], ...numbers])];
+  const [x, y] = [axis("x", names), axis("y", [["", "all numeric columns"], ...numbers])];
 
   function choose(change) {
     Object.assign(look, change);

@@ -25,7 +25,7 @@ export async function runView({ query, signal }) {
     may("jobs:start") && card("Start a job", await startForm(upload, query)),
     (may("binaries:read") || may("binaries:upload")) &&
       card(
-        "Uploads",
+        "Binaries",
         may("binaries:read") && uploads(signal, choose),
         may("binaries:upload") && button("Upload code", () => askUpload(choose)),
       ),
@@ -61,23 +61,23 @@ async function startForm(upload, query) {
     start,
     h(
       "div.fields",
-      field("Upload", upload, "Separate several by commas"),
+      field("Binaries", upload, "Separate multiple names with commas."),
       field("Function or class", main, "sales:totals, sales.Largest, daily:__main__"),
       field("Context", context),
     ),
     field(
       "Configuration",
       h("textarea", { name: "body", rows: 8, spellcheck: "false", placeholder: "rows = 1000" }, config),
-      'JSON or HOCON. A script gets arguments = ["--rows", "20"].',
+      'Use JSON or HOCON. To pass arguments to a script, set arguments = ["--rows", "20"].',
     ),
     h(
       "div.fields",
       saved.length > 0 &&
-        field("On top of", select([["", "nothing saved"], ...saved.map(({ name }) => name)], "", { name: "config" })),
-      field("Pool", select([["", "as configured"], "interactive", "batch", "background"], query.pool, { name: "pool" })),
+        field("Base configuration", select([["", "none"], ...saved.map(({ name }) => name)], "", { name: "config" })),
+      field("Pool", select([["", "default"], "interactive", "batch", "background"], query.pool, { name: "pool" })),
       field(
-        "If its driver dies",
-        select([["", "as configured"], ["rerun", "run again"], "fail"], query.onFailover, { name: "onFailover" }),
+        "On driver failure",
+        select([["", "default"], ["rerun", "rerun"], "fail"], query.onFailover, { name: "onFailover" }),
       ),
     ),
     trouble,
@@ -97,7 +97,7 @@ function uploads(signal, choose) {
     signal,
     async () => {
       const found = Object.entries(await get("binaries", { signal }));
-      update(place, found.length ? found.map(line) : nothing("Nothing is uploaded yet."));
+      update(place, found.length ? found.map(line) : nothing("No binaries have been uploaded yet."));
       update(
         names,
         found.map(([value]) => h("option", { value })),
@@ -119,25 +119,25 @@ function askUpload(uploaded) {
     title: "Upload code",
     body: [
       field("File", h("input", { type: "file", name: "file", accept: endings, required: true, onchange }), endings),
-      field("Name", named, "New jobs use it in place of an older upload of this name."),
+      field("Name", named, "If a binary with this name exists, new jobs use this version instead."),
     ],
     verb: "Upload",
     async act({ file, name }) {
       const type = TYPES[file.name.split(".").pop().toLowerCase()];
-      if (!type) throw new Error(`The name of the file must end in one of ${endings}.`);
+      if (!type) throw new Error(`The file extension must be one of ${endings}.`);
       await request("POST", path`binaries/${name}`, { body: file, headers: { "Content-Type": type } });
       uploaded(name);
-      return `${name} is uploaded.`;
+      return `${name} was uploaded.`;
     },
   });
 }
 
 function askDelete(name) {
   confirm({
-    title: `Delete the upload ${name}?`,
-    body: h("p", "No new job can use it. Jobs that have ended keep their results."),
+    title: `Delete the binary ${name}?`,
+    body: h("p", "New jobs cannot use the binary. The results of completed jobs are kept."),
     verb: "Delete",
     danger: true,
-    act: () => request("DELETE", path`binaries/${name}`).then(() => `${name} is deleted.`),
+    act: () => request("DELETE", path`binaries/${name}`).then(() => `${name} was deleted.`),
   });
 }

@@ -29,11 +29,11 @@ function stateOf({ endedAt, reason, unfinishedJobs }) {
 
 function askEnd({ id, user, context, ownsContext }) {
   confirm({
-    title: `End ${id} of ${user}?`,
+    title: `End session ${id} of user ${user}?`,
     body: h(
       "p",
-      "Its unfinished jobs are killed, and its variables and temporary views are lost. ",
-      ownsContext ? `Its context ${context} ends, with all named data.` : `The context ${context} goes on.`,
+      "Its unfinished jobs will be killed, and its variables and temporary views will be lost. ",
+      ownsContext ? `Its context ${context} and all named objects will be deleted.` : `The context ${context} keeps running.`,
     ),
     verb: "End",
     danger: true,
@@ -50,12 +50,12 @@ function allSessions({ query, signal }) {
     const sessions = await get(withQuery("clients", { limit, since }), { signal });
     update(
       place,
-      list(sessions, COLUMNS, "No sessions of Livy, JDBC or Spark Connect clients."),
+      list(sessions, COLUMNS, "No Livy, JDBC or Spark Connect sessions found."),
       sessions.length === limit && h("a", { href: withQuery("#/sessions", { ended, limit: limit * 4 }) }, "Show more"),
     );
   });
   const choose = (choice) => (location.hash = withQuery("#/sessions", { ended: choice !== "open" }));
-  return card("Sessions", [trouble, place], switches(["open", "also ended"], ended ? "also ended" : "open", choose));
+  return card("Sessions", [trouble, place], switches(["open", "include ended"], ended ? "include ended" : "open", choose));
 }
 
 function oneSession({ id, signal }) {
@@ -64,7 +64,7 @@ function oneSession({ id, signal }) {
   const trouble = follow(signal, async () => {
     const session = await get(path`clients/${id}`, { signal });
     update(head, list([session], COLUMNS));
-    update(jobs, list(session.jobs, columns, "The session holds no jobs. Earlier ones are listed under its context."));
+    update(jobs, list(session.jobs, columns, "The session has no recent jobs. Earlier jobs are listed under its context."));
   });
-  return [card("Session", [trouble, head]), card("Last jobs", jobs)];
+  return [card("Session", [trouble, head]), card("Recent jobs", jobs)];
 }

@@ -7,7 +7,7 @@ import { button, card, nothing, row, soft, toneOf } from "./widgets.js";
 
 const OF_SERVERS = { joined: "joined", stopped: "was stopped", lost: "was lost" };
 const DRIVERS = {
-  adopted: "The driver ran on.",
+  adopted: "The driver kept running.",
   hot: "A hot standby took over.",
   warm: "A warm driver loaded the checkpoint.",
   cold: "A new driver loaded the checkpoint.",
@@ -24,7 +24,7 @@ export function timelineCard(signal) {
     const entries = await get(`timeline?limit=${limit}`, { signal });
     update(
       place,
-      entries.length ? h("ol.timeline", entries.map(entryOf)) : nothing("Nothing has happened."),
+      entries.length ? h("ol.timeline", entries.map(entryOf)) : nothing("No events yet."),
       entries.length === limit && button("Show more", more),
     );
   });
@@ -41,7 +41,7 @@ function takeover({ kind, context, from, server, how, why, seconds, steps, damag
     from === server ? `was restarted on ${server}` : `${kind === "move" ? "moved" : "failed over"} from ${from} to ${server}`;
   return [
     h("p", h("strong", context), ` ${way} in `, h("strong", duration(seconds))),
-    h("p.soft", `Because ${why}. `, DRIVERS[how.split("-").pop()]),
+    h("p.soft", `Cause: ${why}. `, DRIVERS[how.split("-").pop()]),
     stepsOf(Object.entries(steps)),
     damage.map((text) => h("p.message.bad", text)),
   ];

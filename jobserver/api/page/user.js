@@ -30,7 +30,7 @@ export function loginView(entered) {
       entered();
     } catch (error) {
       forget();
-      const message = name ? "The name or the password is wrong." : "This token is not valid. A password needs a name.";
+      const message = name ? "Invalid user name or password." : "Invalid token. To use a password, enter a user name.";
       fill(trouble, problem(error.status === 401 ? { message } : error));
     }
   }
@@ -45,7 +45,7 @@ export function loginView(entered) {
         field(
           "Password or token",
           h("input", { name: "secret", type: "password", autocomplete: "current-password", required: true }),
-          "A token needs no name.",
+          "To log in with a token, leave the name empty.",
         ),
         trouble,
         h("button.primary", "Log in"),

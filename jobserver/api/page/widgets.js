@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 
 const TONES = {
   good: ["finished", "alive", "ok", "joined", "hot"],
-  busy: ["running", "move", "reused", "warm"],
+  busy: ["running", "move", "cached", "warm"],
   warn: ["queued", "restarting", "started", "stopping", "draining", "drained", "unknown", "failover"],
   bad: ["error", "killed", "lost", "failed", "damaged"],
 };

@@ -18,15 +18,15 @@ DRAWN = "canvas => Chart.getChart(canvas).data.datasets.map(one => [one.label, o
 
 async def test_named_data_is_explored_and_values_are_shown_as_they_are(visit):
     tab = await visit("ask")
-    await shows(tab.card("Named data"), "sales 24,000 rows", "KB", "amountinteger", "version", "rates")
+    await shows(tab.card("Named objects"), "sales 24,000 rows", "KB", "amountinteger", "version", "rates")
     await tab.click("Select from sales")
     await tab.click("Run query")
-    await there_are(100, tab.card("Answer").locator("tbody tr"))
+    await there_are(100, tab.card("Result").locator("tbody tr"))
     await tab.ask("select 9007199254740993, '<b>:x</b>', null, cast(struct(1) as struct<a:int>) -- :y")
     await tab.cells("9007199254740993", "<b>:x</b>", "NULL", "[1]")
     await there_are(0, tab.card("Query").locator("input"))
     await tab.ask("selec 1")
-    await shows(tab.card("Answer"), "[PARSE_SYNTAX_ERROR]")
+    await shows(tab.card("Result"), "[PARSE_SYNTAX_ERROR]")
     assert "SparkJobInvalid" not in await tab.main.inner_text()
 
 
@@ -47,7 +47,7 @@ async def test_a_query_is_saved_with_its_parameters_and_replaces_none_unasked(vi
     await tab.cells("42", "7")
     await tab.click("Save")
     await tab.click("Save", tab.dialog)
-    await shows(tab.dialog, "There is a query named next")
+    await shows(tab.dialog, "A query named next already exists")
     await tab.confirm("Close")
     await tab.click("Delete next")
     await tab.confirm("Delete")
@@ -82,20 +82,20 @@ async def test_an_answer_that_was_reused_says_so(visit):
     tab = await visit("ask")
     await tab.ask("select max(id) from sales")
     await tab.cells("23999")
-    await there_are(0, tab.main.get_by_text("reused"))
+    await there_are(0, tab.main.get_by_text("cached"))
     await tab.click("Run query")
-    await shows(tab.card("Answer"), "reused")
+    await shows(tab.card("Result"), "cached")
     await tab.follow("Open job")
-    await shows(tab.page.get_by_role("heading", level=1), "reused")
+    await shows(tab.page.get_by_role("heading", level=1), "cached")
     await shows(tab.card("Statement"), "select max(id) from sales")
 
 
 async def test_an_answer_that_is_cut_says_so_and_is_downloaded_whole(visit):
     tab = await visit("ask")
     await tab.ask("""select id, 'a,"ü"\\n' as text from sales order by id""")
-    await shows(tab.card("Answer"), "only the first 10,000 rows")
+    await shows(tab.card("Result"), "only the first 10,000 rows")
     await tab.click("Show more")
-    await there_are(400, tab.card("Answer").locator("tbody tr"))
+    await there_are(400, tab.card("Result").locator("tbody tr"))
     with (await tab.download("Download CSV")).open(newline="", encoding="utf-8") as file:
         assert list(csv.reader(file)) == [["id", "text"], *([str(n), 'a,"ü"\n'] for n in range(24_000))]
     assert pyarrow.parquet.read_metadata(await tab.download("Download Parquet")).num_rows == 24_000
@@ -108,10 +108,10 @@ async def test_a_query_is_one_job_though_the_server_of_page_and_context_dies_und
     await tab.button("Stop").wait_for()
     job = live.get("/jobs")[0]["jobId"]
     kill_server(live, owner)
-    await shows(tab.banner, "The page goes on with")
+    await shows(tab.banner, "The web UI switched to")
     live.agreed("shop")
     await tab.click("Stop")
-    await shows(tab.card("Answer"), "The query was stopped.")
+    await shows(tab.card("Result"), "The query was stopped.")
     assert live.get("/jobs")[0]["jobId"] == job
     await tab.ask("select count(*) from sales")
     await tab.cells("24000")
@@ -119,8 +119,8 @@ async def test_a_query_is_one_job_though_the_server_of_page_and_context_dies_und
 
 async def test_a_query_that_was_sent_to_a_silent_server_is_answered_by_another(visit):
     tab = await visit("ask")
-    await shows(tab.card("Named data"), "sales")
+    await shows(tab.card("Named objects"), "sales")
     await tab.page.route("http://localhost:*/**", lambda never_answered: None)
     await tab.ask("select 5")
     await tab.cells("5")
-    await shows(tab.banner, "The page goes on with")
+    await shows(tab.banner, "The web UI switched to")

@@ -38,7 +38,7 @@ async def test_a_failed_job_is_found_read_and_run_again(visit, live):
     assert "job_process" not in await tab.card("Error").inner_text()
     await tab.picture("error")
     await tab.follow("Edit and run again")
-    assert await tab.field("If its driver dies").input_value() == "fail"
+    assert await tab.field("On driver failure").input_value() == "fail"
     assert '"parts": 0' in await tab.field("Configuration").input_value()
     await tab.field("Configuration").fill("parts = 8")
     await tab.click("Start job")

@@ -54,13 +54,13 @@ async def test_deleting_a_context_says_what_goes_with_it_and_offers_to_keep_the_
     }
     await rest("POST", f"/jobs?cp={await rest.upload()}&mainClass=contract_jobs.Sleeping&context=trial")
     await tab.click("Delete")
-    await shows(tab.dialog, "unfinished jobs end: 1 job", "removed for good: <i>rows</i> (2.5 KB)")
+    await shows(tab.dialog, "jobs will be stopped: 1 job", "permanently deleted: <i>rows</i> (2.5 KB)")
     await tab.picture("delete")
     await tab.page.get_by_label("Keep the named objects").check()
     await tab.click("Delete", tab.dialog)
     await shows(tab.dialog, f'restore-from = "{next(iter(behind.store.contexts))}"')
     await tab.confirm("Close")
-    await shows(tab.main, "No context runs.")
+    await shows(tab.main, "No contexts are running.")
     assert (await rest("GET", "/audit")).json[0]["detail"] == {"keep-checkpoint": "true"}
 
 
@@ -68,7 +68,7 @@ async def test_a_page_without_any_server_says_so_and_recovers(rest, new_tab):
     tab = await new_tab(rest.base)
     await shows(tab.server("server-1"), "alive")
     await tab.page.context.set_offline(True)
-    await shows(tab.banner, "No server answers")
+    await shows(tab.banner, "No server is responding")
     name = await rest.context()
     await tab.page.context.set_offline(False)
     await shows(tab.card("Contexts"), name)
@@ -86,17 +86,17 @@ async def test_looking_at_a_sleeping_context_does_not_wake_it(rest, behind, new_
     name = await rest.context("?start-asleep=true&idle-timeout=1h")
     tab = await new_tab(rest.base)
     await shows(tab.row(name), "asleep")
-    await tab.follow("Ask")
-    await shows(tab.card("Named data"), "is asleep")
+    await tab.follow("Query")
+    await shows(tab.card("Named objects"), "is asleep")
     assert not behind.cluster.launcher.living()
-    await tab.click("Wake it")
-    await shows(tab.card("Named data"), "None yet")
+    await tab.click("Wake")
+    await shows(tab.card("Named objects"), "No named objects yet")
     assert behind.cluster.launcher.living()
 
 
 async def test_the_last_scorecard_shows_the_evidence_of_what_failed(rest, behind, new_tab):
     tab = await new_tab(f"{rest.base}/#/drills")
-    await shows(tab.main, "No failover was rehearsed")
+    await shows(tab.main, "No drills have run")
     bad = Verdict.FAILED
     checks = (Check("updates", bad, "update 7 is missing"),)
     drill = Score("kill-driver", 1, "Data stays.", "driver killed", 9.1, 80, 2, 0, 0.32, bad, bad, checks)
@@ -117,7 +117,7 @@ async def test_what_a_server_cannot_reach_and_a_context_without_executors_stand_
         (unreachable,), (Starved(context.id, "context far has no executors"),)
     )
     await shows(tab.server("server-1"), "cannot reach driver near")
-    await shows(tab.row("far"), "in trouble")
+    await shows(tab.row("far"), "degraded")
     await shows(tab.main, "h2:7000: no answer in time", "context far has no executors")
 
 
@@ -130,9 +130,9 @@ async def test_the_query_box_aims_at_the_context_that_was_meant(behind, new_tab,
     async with served(behind.service, limits, UsersFile(tmp_path / "users")) as rest:
         tab = await new_tab(rest.base)
         await tab.log_in("ann")
-        await tab.row("ann~second").get_by_role("link", name="Ask").click()
+        await tab.row("ann~second").get_by_role("link", name="Query").click()
         assert await tab.field("Context").input_value() == "second"
-        await tab.field("Context").select_option(label="a new one for this job")
+        await tab.field("Context").select_option(label="New context for this job")
         await tab.page.reload()
         assert await tab.field("Context").input_value() == ""
         await tab.page.goto("about:blank")  # the server is about to close
@@ -161,12 +161,12 @@ async def test_a_session_leads_to_its_statement_and_is_ended_with_it(rest, behin
     await there_are(0, tab.page.get_by_role("link", name="Edit and run again"))
     await tab.follow("livy-1")
     await tab.click("End")
-    await shows(tab.dialog, f"The context {context} goes on.")
+    await shows(tab.dialog, f"The context {context} keeps running.")
     await tab.confirm("End")
     assert behind.store.jobs[job].state == "KILLED"
     await tab.follow("Sessions")
-    await shows(tab.main, "No sessions")
-    await tab.click("also ended")
+    await shows(tab.main, "No Livy, JDBC or Spark Connect sessions")
+    await tab.click("include ended")
     await shows(tab.row("livy-1"), "was ended by anonymous")
 
 

@@ -38,10 +38,13 @@ async def test_servers_that_are_gone_stay_in_sight_and_the_timeline_tells_the_fa
         lambda told: ("joined", owner) in told,
     )
     kill_server(live, owner)
-    await shows(tab.server(owner), "lost", "Gone since")
+    await shows(tab.server(owner), "lost", "Offline since")
     newest = tab.card("Timeline").get_by_role("listitem").filter(has_text="shop").first
     await shows(
-        newest, re.compile(rf"failed over from {owner} to s\d in [\d.]+ m?s"), "Because", "The driver ran on"
+        newest,
+        re.compile(rf"failed over from {owner} to s\d in [\d.]+ m?s"),
+        "Cause: ",
+        "The driver kept running",
     )
     await shows(tab.card("Timeline"), f"{owner} was lost")
     await tab.picture("cluster")
