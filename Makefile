@@ -100,6 +100,7 @@ check: setup
 	$(BIN)/lint-imports
 	$(BIN)/python -m scripts.jvm_compile
 	$(BIN)/python -m scripts.jvm_format --check
+	$(BIN)/python -m scripts.lint_scripts
 
 format: setup
 	$(BIN)/ruff format .

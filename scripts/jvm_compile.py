@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import tempfile
+from graphlib import TopologicalSorter
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -11,15 +13,16 @@ from py4j.java_gateway import JavaGateway
 from py4j.protocol import Py4JJavaError
 
 from jobserver.driver.jvm import java_classes
-from jobserver.driver.spark import session_upkeep
-from jobserver.driver.spark.jar_scopes import JAVA_SOURCES
 from jobserver.jars.locations import spark_jars
 from jobserver.jars.scala_api import api_jars, compile_scala
 from jobserver.local.java import find_java
 from jobserver.model.errors import LocalPartFailed
 
 ROOT = Path(__file__).parent.parent
-ISOLATING = ("PatchedContext", "JobConfigurations", "WriteGuard")
+JAVA_SOURCES = ROOT / "jobserver" / "driver" / "java_source"
+RETIRED = ("JarScopeSpark3", "JarScopeSpark4")
+"""Only drivers of version 0.1.0 compile these, each with one major version of Spark."""
+_COMMENT_OR_STRING = re.compile(r'/\*.*?\*/|//[^\n]*|"(?:\\.|[^"\\\n])*"', re.DOTALL)
 
 
 def main() -> None:
@@ -40,7 +43,7 @@ def main() -> None:
 
 
 def compile_java(java: Path) -> None:
-    """Compiles the driver's catalog and JVM job classes with Janino, in the driver's order. Raises LocalPartFailed."""
+    """Compiles the driver's Java sources with Janino. Raises LocalPartFailed."""
     (py4j,) = spark_jars().glob("py4j-*.jar")
     gateway = JavaGateway.launch_gateway(
         jarpath=str(py4j),
@@ -51,12 +54,22 @@ def compile_java(java: Path) -> None:
     )
     context, loader = SimpleNamespace(_jvm=gateway.jvm, _gateway=gateway), None
     try:
-        for name in (*ISOLATING, *session_upkeep.JAVA_SOURCES, "NamedTables", "StoredRows", *JAVA_SOURCES):
+        for name in java_sources():
             loader = java_classes.compiled(context, name, loader).getClassLoader()
     except Py4JJavaError as error:
         raise LocalPartFailed(f"{name}.java does not compile: {error.java_exception.toString()}") from error
     finally:
         gateway.shutdown()
+
+
+def java_sources() -> list[str]:
+    """Returns the names of the driver's Java sources, each after those that it uses."""
+    words = {
+        file.stem: set(re.findall(r"\w+", _COMMENT_OR_STRING.sub("", file.read_text())))
+        for file in sorted(JAVA_SOURCES.glob("*.java"))
+        if file.stem not in RETIRED
+    }
+    return list(TopologicalSorter({name: used & words.keys() - {name} for name, used in words.items()}).static_order())
 
 
 if __name__ == "__main__":

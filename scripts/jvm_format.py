@@ -1,6 +1,6 @@
 """Formats Scala files with scalafmt and Java files with palantir-java-format.
 
-Usage: `python -m scripts.jvm_format [--check]`. It covers tracked files and untracked files that git does not ignore.
+Usage: `python -m scripts.jvm_format [--check]`. See `checked_files.py` for the files that it covers.
 On first use, Ivy from pyspark's jars downloads each formatter from Maven Central into the user's cache folder.
 """
 
@@ -19,37 +19,11 @@ from pathlib import Path
 from jobserver.jars.locations import archive_cache, spark_jars
 from jobserver.local.java import find_java
 from jobserver.model.errors import LocalPartFailed
+from scripts.checked_files import ROOT, checked_files
 
-ROOT = Path(__file__).parent.parent
 SCALAFMT_CONFIG = ROOT / ".scalafmt.conf"
 PALANTIR_VERSION = "2.103.0"
 TIMEOUT_SECONDS = 300.0
-
-EXEMPT_JAVA_FILES = frozenset(
-    {
-        "examples/WordLengths.java",
-        "jobserver/driver/java_source/AsideCache.java",
-        "jobserver/driver/java_source/Definitions.java",
-        "jobserver/driver/java_source/GeneratedCode.java",
-        "jobserver/driver/java_source/JarScopeSpark3.java",
-        "jobserver/driver/java_source/JarScopeSpark4.java",
-        "jobserver/driver/java_source/JdbcCatalog.java",
-        "jobserver/driver/java_source/JdbcRows.java",
-        "jobserver/driver/java_source/JobCalls.java",
-        "jobserver/driver/java_source/JobPlaces.java",
-        "jobserver/driver/java_source/NamedTables.java",
-        "jobserver/driver/java_source/PlanJudge.java",
-        "jobserver/driver/java_source/PlanReader.java",
-        "jobserver/driver/java_source/PlanWriter.java",
-        "jobserver/driver/java_source/PooledSession.java",
-        "jobserver/driver/java_source/QueryShapes.java",
-        "jobserver/driver/java_source/QuickClosures.java",
-        "jobserver/driver/java_source/SavedPlans.java",
-        "jobserver/driver/java_source/TurnsPool.java",
-        "tests/clients/HiveJdbc.java",
-    }
-)
-"""Files that predate the format check. They are neither checked nor reformatted. Do not add new files."""
 
 JVM_OPTIONS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dfile.encoding=UTF-8")
 """The first two options reduce the CPU time of a short-lived JVM."""
@@ -73,8 +47,8 @@ def main() -> int:
     parser.add_argument("--check", action="store_true", help="report unformatted files without changing them")
     check = parser.parse_args().check
     java = find_java().command
-    scala_files = _source_files("*.scala")
-    java_files = [name for name in _source_files("*.java") if name not in EXEMPT_JAVA_FILES]
+    scala_files = checked_files("*.scala")
+    java_files = checked_files("*.java")
     scala_passed = not scala_files or _format_scala(java, scala_files, check)
     java_passed = not java_files or _format_java(java, java_files, check)
     if not (scala_passed and java_passed):
@@ -83,14 +57,6 @@ def main() -> int:
         return 1
     print(f"{len(scala_files)} Scala and {len(java_files)} Java files {'already ' if check else ''}formatted")
     return 0
-
-
-def _source_files(pattern: str) -> list[str]:
-    """Returns paths relative to ROOT, without tracked files that were deleted from the work tree."""
-    result = _run(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", pattern])
-    if result.returncode != 0:
-        raise FormatterError(f"git could not list the source files: {result.stderr.strip()}")
-    return sorted({name for name in result.stdout.split("\0") if (ROOT / name).is_file()})
 
 
 def _format_scala(java: Path, files: Sequence[str], check: bool) -> bool:

@@ -108,6 +108,16 @@ class Driver:
 
 @pytest.fixture(scope="module")
 def driver(tmp_path_factory):
+    yield from started_driver(tmp_path_factory)
+
+
+@pytest.fixture
+def own_driver(tmp_path_factory):
+    """A driver that a test may break."""
+    yield from started_driver(tmp_path_factory)
+
+
+def started_driver(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(processes, "TEMPLATE", "tests.fakes.job_template")
         patch.setattr(processes, "java_classes", MagicMock())
@@ -409,7 +419,8 @@ def test_the_template_ends_what_jobs_have_begun_also_if_the_driver_had_not_read_
     assert template.wait(LIMIT) == 0
 
 
-def test_the_end_of_the_template_is_that_of_the_driver_whose_jobs_run_again_then(driver):
+def test_the_end_of_the_template_is_that_of_the_driver_whose_jobs_run_again_then(own_driver):
+    driver = own_driver
     gone = threading.Event()
     driver.processes.gone = gone.set
     with pytest.raises(JobFailed, match="SIGKILL"):
