@@ -1,11 +1,13 @@
-# One command for each habit. `make setup` is a part of all others; it does nothing when nothing has changed.
+# docs/contributing.md lists the targets. Each runs `make setup` first, which does nothing if nothing has changed.
 
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
 PYTEST := $(BIN)/python -m pytest -rs
+# For suites in which a single test takes many minutes.
+LONG_PYTEST := $(PYTEST) --timeout=3600
 
-.PHONY: setup demo drill fences test scala parity differential spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences quick test release-check scala parity differential spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -24,7 +26,7 @@ drill: setup
 
 # Real clusters with one fence switched off, which drills must notice.
 fences: setup
-	$(PYTEST) tests/fences $(PART)
+	$(LONG_PYTEST) tests/fences $(PART)
 
 # Scala and Java jobs, their named objects and Scala sessions. They take five minutes, so CI runs them after `make test`.
 SCALA_TESTS := tests/integration/test_scala
@@ -52,6 +54,21 @@ test: setup
 	@$(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
 	$(PYTEST) --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder $(TESTS)
 
+# The unit tests in random order, without a JVM. To repeat an order: PART=--random-order-seed=N
+quick: setup
+	@$(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
+	$(PYTEST) --verbosity=0 --numprocesses $(PROCESSES) --dist loadfile --random-order tests/unit $(PART)
+
+# The suites that CI does not run. `make hosts` needs root. RELEASED is the commit of the previous release.
+RELEASED := b4d756d
+release-check:
+	$(MAKE) quick
+	$(MAKE) deployment FROM=$(RELEASED)
+	$(MAKE) hosts
+	$(MAKE) fences
+	$(MAKE) drill
+	$(MAKE) differential
+
 # What touches Spark, with Spark 3.5 in an environment of its own. Java 17 is needed.
 SPARK35 := 3.5.9
 ON_SPARK := cells_on_spark.py driver driver_rehearsals.py executors_elsewhere.py job_kinds scala same_as_spark main_job.py failover object_strategies.py hdfs_cluster.py
@@ -69,16 +86,16 @@ sim: setup
 # What `make test` tries of reused answers, at length.
 QUERIES ?= 100
 reuse: setup
-	REUSE_QUERIES=$(QUERIES) REUSE_SEED=$(FIRST) $(PYTEST) tests/integration/test_job_kinds/test_reuse*.py
+	REUSE_QUERIES=$(QUERIES) REUSE_SEED=$(FIRST) $(LONG_PYTEST) tests/integration/test_job_kinds/test_reuse*.py
 
 # deploy/ with real servers from real archives, in a quarter of an hour: upgrades, tasks that end, a push. With FROM=190e955 the first
 # upgrade is from an archive of that commit. One part: PART="-k push"
 deployment: setup $(if $(FROM),build/$(FROM)/dist)
-	FROM=$(FROM) $(PYTEST) -o "pythonpath=. tests/integration" tests/deployment $(PART)
+	FROM=$(FROM) $(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/deployment $(PART)
 
 # The cluster of docs/machines.md with Spark and HDFS, on hosts made of namespaces. It needs root.
 hosts: setup
-	$(PYTEST) --capture=no -vv tests/hosts $(PART)
+	$(LONG_PYTEST) --capture=no -vv tests/hosts $(PART)
 
 # Airflow, notebooks, dbt, JDBC and Spark Connect clients on one cluster. They are installed at their first use. One part: PART="-k dbt"
 clients: setup

@@ -12,5 +12,9 @@ UNCHECKED = Path(__file__).with_name("unchecked-files.txt")
 def checked_files(pattern: str) -> list[str]:
     """Returns the paths, relative to ROOT, of the files that git tracks or does not ignore, except those in UNCHECKED."""
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", pattern]
-    names = subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout.split("\0")
-    return sorted({name for name in names if (ROOT / name).is_file()} - set(UNCHECKED.read_text().splitlines()))
+    names = subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout.split(
+        "\0"
+    )
+    return sorted(
+        {name for name in names if (ROOT / name).is_file()} - set(UNCHECKED.read_text().splitlines())
+    )

@@ -69,7 +69,9 @@ def java_sources() -> list[str]:
         for file in sorted(JAVA_SOURCES.glob("*.java"))
         if file.stem not in RETIRED
     }
-    return list(TopologicalSorter({name: used & words.keys() - {name} for name, used in words.items()}).static_order())
+    return list(
+        TopologicalSorter({name: used & words.keys() - {name} for name, used in words.items()}).static_order()
+    )
 
 
 if __name__ == "__main__":
