@@ -1,4 +1,4 @@
-"""`make check`: lints shell scripts with ShellCheck and JavaScript with Oxlint. A linter is needed only if it has files to check."""
+"""`make check`: lints shell scripts with ShellCheck and JavaScript with Oxlint. Each is needed only if it has files."""
 
 from __future__ import annotations
 
