@@ -42,13 +42,13 @@ class DamageReport:
 
     def __str__(self) -> str:
         return (
-            f"manifest {self.manifest} is damaged: {self.why}; lost from later manifests: {_listed(self.lost)}; "
-            f"data that it may have named: {_listed(self.unclaimed)}"
+            f"manifest {self.manifest} is damaged: {self.why}; versions lost from later manifests: "
+            f"{_listed(self.lost)}; unreferenced data that may belong to it: {_listed(self.unclaimed)}"
         )
 
 
 def _listed(items: Sequence[LostVersion]) -> str:
-    return ", ".join(f"{item.name!r} at {item.version or 'its removal'}" for item in items) or "nothing known"
+    return ", ".join(f"{item.name!r} at {item.version or 'its deletion'}" for item in items) or "none known"
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +90,9 @@ def read_manifest(files: FileStore, context_id: str, name: str, secret: bytes) -
     try:
         data = persist(lambda: files.read(layout.manifest_path(context_id, name)))
     except Missing as error:
-        raise Damaged("manifest", name, "it is absent, although listed or named by its successor") from error
+        raise Damaged(
+            "manifest", name, "the file is missing, although it is listed or referenced by the next manifest"
+        ) from error
     except Corrupt as error:
         raise Damaged("manifest", name, str(error)) from error
     manifest = decode(data, secret, name)
@@ -182,10 +184,12 @@ def _chain(files: FileStore, context_id: str, newest: str, secret: bytes) -> lis
     while not chain[-1].manifest.full:
         above = chain[-1].manifest
         if above.base is None or above.base.name >= above.name or len(chain) > LONGEST_CHAIN:
-            raise Damaged("manifest", above.name, "its predecessors lead to no full manifest")
+            raise Damaged("manifest", above.name, "its chain of predecessors does not end in a full manifest")
         below = read_manifest(files, context_id, above.base.name, secret)
         if below.digest != above.base.digest:
-            raise Damaged("manifest", above.name, f"{above.base.name} is not the predecessor it was made for")
+            raise Damaged(
+                "manifest", above.name, f"the checksum of its predecessor {above.base.name} does not match"
+            )
         chain.append(below)
     return chain
 

@@ -31,5 +31,5 @@ def read(files: FileStore, digest: str) -> bytes:
     """The bytes with that digest. Raises Missing, and Damaged if the file holds other bytes."""
     data = persist(lambda: files.read(path(digest)))
     if hashlib.sha256(data).hexdigest() != digest:
-        raise Damaged("binary", digest, "its bytes do not have that digest")
+        raise Damaged("binary", digest, "its content does not match its digest")
     return data

@@ -43,11 +43,11 @@ def _fault(files: FileStore, path: str, entry: FileEntry) -> str | None:
     try:
         size = persist(lambda: files.size(path))
         if size != entry.size:
-            return f"it has {size} bytes instead of {entry.size}"
+            return f"the file has {size} bytes instead of {entry.size}"
         if entry.sha256 is not None and _digest(files, path) != entry.sha256:
-            return "its bytes are not those that were sealed"
+            return "checksum mismatch"
     except Missing:
-        return "it is absent"
+        return "the file is missing"
     except Corrupt as error:
         return str(error)
     return None

@@ -59,7 +59,7 @@ class Superseded(CheckpointError):
     """A higher marker (or a foreign manifest) of `epoch` exists, so this writer may acknowledge nothing."""
 
     def __init__(self, epoch: int) -> None:
-        super().__init__(f"epoch {epoch} has begun: nothing of an older one is acknowledged any more")
+        super().__init__(f"epoch {epoch} has started; writes from older epochs are rejected")
         self.epoch = epoch
 
 
@@ -67,7 +67,7 @@ class StaleAttempt(CheckpointError):
     """Progress was saved by an attempt of a job that a later attempt has replaced."""
 
     def __init__(self, job_id: str, attempt: int, current: int) -> None:
-        super().__init__(f"attempt {attempt} of job {job_id} is over: attempt {current} has begun")
+        super().__init__(f"attempt {attempt} of job {job_id} was superseded by attempt {current}")
         self.job_id = job_id
         self.attempt = attempt
         self.current = current

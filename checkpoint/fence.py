@@ -70,7 +70,7 @@ def epoch_of(manifest: str) -> int:
     """The epoch that sealed the manifest with that name. Raises ValueError."""
     found = layout.parse_pair(manifest)
     if found is None:
-        raise ValueError(f"{manifest!r} is no name of a manifest")
+        raise ValueError(f"invalid manifest name {manifest!r}")
     return found[0]
 
 

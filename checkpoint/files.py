@@ -31,7 +31,7 @@ def below_root(path: str) -> PurePosixPath:
     """Checks the path. Raises ValueError if it leads out of the store's root."""
     parts = PurePosixPath(path).parts
     if not parts or path.startswith("/") or ".." in parts or "\0" in path:
-        raise ValueError(f"{path!r} is no path below the store's root")
+        raise ValueError(f"path {path!r} is not inside the root of the checkpoint store")
     return PurePosixPath(*parts)
 
 

@@ -45,5 +45,5 @@ def _advanced(files: FileStore, context_id: str, known: Base, name: str, secret:
     sealed = read_manifest(files, context_id, name, secret)
     manifest = sealed.manifest
     if not manifest.full and manifest.base not in (known.ref, known.same_as):
-        raise Damaged("manifest", name, f"it does not follow on {known.name}")
+        raise Damaged("manifest", name, f"it is not a successor of {known.name}")
     return base_of(sealed, applied(known.contents, manifest), deltas_after(known, manifest))

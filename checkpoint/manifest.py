@@ -126,18 +126,20 @@ def decode(data: bytes, secret: bytes, name: str) -> Manifest:
     """The manifest sealed under that name. Raises Damaged, Foreign or UnknownFormat."""
     head = _HEAD.match(data)
     if not head or not data.endswith(_END):
-        raise Damaged("manifest", name, f"its {len(data)} bytes are no whole manifest")
+        raise Damaged("manifest", name, f"the file is truncated or is not a manifest ({len(data)} bytes)")
     number, proof, digest = int(head[1]), head[2].decode(), head[3].decode()
     body = memoryview(data)[head.end() : -len(_END)]  # not copied: it may have megabytes
     if hashlib.sha256(body).hexdigest() != digest:
-        raise Damaged("manifest", name, "its digest does not fit its content")
+        raise Damaged("manifest", name, "its content does not match its digest")
     if not hmac.compare_digest(proof, _proof(number, body, secret)):
-        raise Foreign("manifest", name, "it was not sealed with this cluster's secret")
+        raise Foreign("manifest", name, "its signature does not match this cluster's secret")
     if number != FORMAT:
-        raise UnknownFormat(f"manifest {name} has format {number}; this release reads {FORMAT}")
+        raise UnknownFormat(
+            f"manifest {name} has format {number}, but this version supports only format {FORMAT}"
+        )
     manifest = _parsed(data, head.end(), name)
     if manifest.name != name:
-        raise Damaged("manifest", name, f"it says that it is {manifest.name}")
+        raise Damaged("manifest", name, f"its content belongs to manifest {manifest.name}")
     return manifest
 
 
@@ -148,7 +150,7 @@ def digest_of(data: bytes) -> str:
     """
     head = _HEAD.match(data)
     if not head or not data.endswith(_END):
-        raise ValueError("these bytes are no manifest")
+        raise ValueError("the data is not a manifest")
     return head[3].decode()
 
 
@@ -205,7 +207,7 @@ def _wrong(name: str, error: Exception) -> Damaged:
 
     The driver that sealed it had a bug. Its manifest must not pass for good data.
     """
-    return Damaged("manifest", name, f"its content is not as its format has it ({error})")
+    return Damaged("manifest", name, f"its content is malformed ({error})")
 
 
 def _records(data: bytes, first: int, names: bytes, manifest: str) -> Records:
@@ -217,7 +219,7 @@ def _records(data: bytes, first: int, names: bytes, manifest: str) -> Records:
     def split() -> Records:
         try:
             if not data.endswith(_LINES_END + _END):
-                raise ValueError("the list of its objects has no end")
+                raise ValueError("the object list is not terminated")
             text = data[first : -len(_LINES_END + _END)]
             return Records(
                 dict(zip(json.loads(names.decode()), text.split(b",\n") if text else [], strict=True))
@@ -241,7 +243,7 @@ def _manifest(plain: dict[str, Any], objects: Records) -> Manifest:
         forgotten=tuple(plain["forgotten"]),
     )
     if not manifest.full and manifest.base is None:
-        raise ValueError("a delta names no predecessor")
+        raise ValueError("a delta manifest has no predecessor")
     return manifest
 
 

@@ -39,7 +39,7 @@ def read(files: FileStore, context_id: str, name: str, secret: bytes) -> bytes:
     proof, _, body = data.partition(b"\n")
     if not hmac.compare_digest(proof, _proof(context_id, name, body, secret)):
         raise Foreign(
-            "note of queries", name, "it was not written under this name with this cluster's secret"
+            "saved warm-up query", name, "its signature does not match its name and this cluster's secret"
         )
     return body
 

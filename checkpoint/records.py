@@ -69,7 +69,7 @@ class NamedObject:
             self.name.encode()
         except UnicodeEncodeError as error:
             # halves of characters: JSON would join two of them into one character, which is another name
-            raise ValueError(f"{self.name!r} is no valid Unicode text") from error
+            raise ValueError(f"{self.name!r} is not valid Unicode") from error
         if self.inline is not None and len(self.inline) > INLINE_LIMIT:
             raise ValueError(
                 f"{self.name!r} has {len(self.inline)} bytes inline; at most {INLINE_LIMIT} are allowed"
@@ -227,9 +227,9 @@ def _parsed(name: str, line: bytes) -> NamedObject:
     try:
         item = _object(json.loads(line.decode()))
         if item.name != name:
-            raise ValueError(f"it says that it is {item.name!r}")
+            raise ValueError(f"the entry belongs to {item.name!r}")
     except (KeyError, TypeError, ValueError) as error:
-        raise Damaged(name, "that names it", f"its entry is not as the format has it ({error})") from error
+        raise Damaged(name, "unknown", f"its manifest entry is malformed ({error})") from error
     return item
 
 

@@ -32,7 +32,7 @@ def source_of(text: str) -> Source:
     """Reads `<context-id>` or `<context-id>/<manifest>`. Raises ValueError."""
     context_id, slash, manifest = text.partition("/")
     if not context_id or (slash and layout.parse_pair(manifest) is None):
-        raise ValueError(f"{text!r} is neither a context's id nor <context-id>/<manifest>")
+        raise ValueError(f"invalid value {text!r}; expected <context-id> or <context-id>/<manifest>")
     return Source(context_id, manifest or None)
 
 
@@ -43,12 +43,12 @@ def load_source(files: FileStore, source: Source, secret: bytes) -> Base:
     """
     names = list_manifests(files, source.context_id)
     if not names:
-        raise Missing(f"there is no checkpoint of context {source.context_id}")
+        raise Missing(f"no checkpoint found for context {source.context_id}")
     if source.manifest is not None:
         return load(files, source.context_id, source.manifest, secret)
     base = newest_good(files, source.context_id, names, secret)
     for report in base.damaged:
-        older = f"name an older manifest, such as {source.context_id}/{base.name}, to do without it"
+        older = f"to skip it, specify an older manifest, such as {source.context_id}/{base.name}"
         raise Damaged("manifest", report.manifest, f"{report.why}; {older}")
     return base
 

@@ -33,7 +33,7 @@ __all__ = ["Changes", "CheckpointWriter"]
 FULL_EVERY = 16
 """At least one of this many manifests in a row is full."""
 
-_INTERRUPTED = "the seal was interrupted: its outcome is unknown"
+_INTERRUPTED = "the manifest write was interrupted; its outcome is unknown"
 
 
 @dataclass(slots=True, eq=False)
@@ -310,7 +310,7 @@ class CheckpointWriter:
         try:
             read_manifest(self._files, self._context_id, name, self._secret)
         except Damaged as damage:
-            return StoreUnavailable(f"a seal was torn: {damage}")
+            return StoreUnavailable(f"a manifest was only partially written: {damage}")
         self._hold(mine.epoch, mine)
         return Superseded(mine.epoch)
 

@@ -89,11 +89,11 @@ def _grouped(plain: set[Arrow]) -> list[Arrow]:
 
 
 def _boxes() -> Iterator[str]:
-    yield '  subgraph living["the context lives"]'
+    yield '  subgraph living["the context is active"]'
     for phase in _LIVING:
         if phase not in HOLDING:
             yield f"    {phase.value}"
-    yield '    subgraph holding["this server holds it"]'
+    yield '    subgraph holding["this server owns it"]'
     yield '      subgraph takingover["takeover"]'
     for phase in TAKING_OVER:
         yield f"        {phase.value}"

@@ -86,7 +86,7 @@ def step(state: Ownership, event: Event) -> Decision:
     """Decide about an event. Without a rule for it in this phase, nothing changes and nothing is done."""
     rule = TABLE.get((state.phase, type(event)))
     if rule is None:
-        return Decision(state, (), f"{type(event).__name__} means nothing while {state.phase}")
+        return Decision(state, (), f"ignoring {type(event).__name__} in phase {state.phase}")
     return rule(state, event)
 
 
@@ -99,28 +99,32 @@ def _vanished(state: Ownership, event: OwnerVanished) -> Decision:
         return Decision(
             asking,
             (AskIncumbent(),),
-            "there is no owner node, and we have seen none disappear: ask the recorded owner",
+            "there is no owner node and no deletion was observed; checking the recorded owner",
         )
     waiting = replace(state, phase=Phase.WAITING, dead=None, handed=False)
     delay = max(event.delay, BACK_OFF) if state.tired else event.delay
-    return Decision(waiting, (Wait(delay),), f"the owner node is gone: stand for election in {delay:g} s")
+    return Decision(
+        waiting, (Wait(delay),), f"the owner node was deleted; starting an election in {delay:g} s"
+    )
 
 
 def _dead(state: Ownership, event: OwnerDead) -> Decision:
     """A death may be proven several times. The wait does not begin anew, or each proof would put this server's election off."""
     if state.phase is Phase.WAITING and state.dead == event.node:
-        return Decision(state, (), f"{event.node.server} is proven dead once more: wait as before")
+        return Decision(
+            state, (), f"{event.node.server} was confirmed dead again; still waiting for the election"
+        )
     waiting = replace(state, phase=Phase.WAITING, dead=event.node, handed=False)
     return Decision(
         waiting,
         (Wait(event.delay),),
-        f"{event.node.server} is proven dead: stand for election in {event.delay:g} s",
+        f"{event.node.server} is confirmed dead; starting an election in {event.delay:g} s",
     )
 
 
 def _elect(state: Ownership, event: Event) -> Decision:
     electing = replace(state, phase=Phase.ELECTING)
-    return Decision(electing, (Elect(state.dead),), "nobody owns the context: stand for election")
+    return Decision(electing, (Elect(state.dead),), "the context has no owner; starting an election")
 
 
 def _owner_seen(state: Ownership, event: OwnerSeen) -> Decision:
@@ -128,33 +132,37 @@ def _owner_seen(state: Ownership, event: OwnerSeen) -> Decision:
 
 
 def _incumbent_lives(state: Ownership, event: Event) -> Decision:
-    return Decision(Ownership(), (), "the recorded owner is alive and keeps its context")
+    return Decision(Ownership(), (), "the recorded owner is alive and keeps the context")
 
 
 def _ask_later(state: Ownership, event: WorkFailed) -> Decision:
     return Decision(
-        state, (Wait(BACK_OFF),), f"the recorded owner is not known ({event.why}): ask again later"
+        state, (Wait(BACK_OFF),), f"could not check the recorded owner ({event.why}); retrying later"
     )
 
 
 def _ask_again(state: Ownership, event: Event) -> Decision:
-    return Decision(state, (AskIncumbent(),), "ask again who is the recorded owner, and whether it is alive")
+    return Decision(state, (AskIncumbent(),), "checking again whether the recorded owner is alive")
 
 
 def _won(state: Ownership, event: Event) -> Decision:
     granting = Ownership(Phase.GRANTING, adopt=state.adopt)
-    return Decision(granting, (Grant(),), "elected: ask SQL for the next epoch")
+    return Decision(granting, (Grant(),), "won the election; requesting the next epoch from the database")
 
 
 def _lost(state: Ownership, event: Event) -> Decision:
-    return Decision(Ownership(tired=state.tired), (), "not elected: leave it to the other")
+    return Decision(Ownership(tired=state.tired), (), "lost the election to another server")
 
 
 def _no_election(state: Ownership, event: CoordinationSilent | WorkFailed) -> Decision:
     if state.handed:
-        return Decision(Ownership(), (), f"no election ({event.why}): the owner keeps the context")
+        return Decision(
+            Ownership(), (), f"the election failed ({event.why}); the current owner keeps the context"
+        )
     waiting = replace(state, phase=Phase.WAITING)
-    return Decision(waiting, (Wait(BACK_OFF),), f"no election ({event.why}): try again in {BACK_OFF:g} s")
+    return Decision(
+        waiting, (Wait(BACK_OFF),), f"the election failed ({event.why}); retrying in {BACK_OFF:g} s"
+    )
 
 
 def _granted(state: Ownership, event: Granted) -> Decision:
@@ -163,20 +171,28 @@ def _granted(state: Ownership, event: Granted) -> Decision:
     owned = replace(state, epoch=event.epoch)
     if event.driver and state.adopt and state.adopt_tries < ADOPT_TRIES:
         adopting = replace(owned, phase=Phase.ADOPTING, adopt_tries=state.adopt_tries + 1)
-        return Decision(adopting, (Adopt(),), f"epoch {event.epoch} is ours: try the driver on record")
+        return Decision(
+            adopting, (Adopt(),), f"acquired epoch {event.epoch}; trying to adopt the recorded driver"
+        )
     basing = replace(owned, phase=Phase.BASING)
-    return Decision(basing, (MakeBase(),), f"epoch {event.epoch} is ours, no driver to adopt: make the base")
+    return Decision(
+        basing,
+        (MakeBase(),),
+        f"acquired epoch {event.epoch} with no driver to adopt; preparing the checkpoint",
+    )
 
 
 def _refused(state: Ownership, event: Event) -> Decision:
     return Decision(
-        Ownership(), (StepDown(), Release()), "another server raised the fence: give the node back"
+        Ownership(),
+        (StepDown(), Release()),
+        "another server acquired a newer epoch; releasing the owner node",
     )
 
 
 def _adopted(state: Ownership, event: Event) -> Decision:
     return Decision(
-        replace(state, phase=Phase.PLANNING), (PlanJobs(),), "the driver took our epoch: plan its jobs"
+        replace(state, phase=Phase.PLANNING), (PlanJobs(),), "adopted the driver; recovering its jobs"
     )
 
 
@@ -184,23 +200,25 @@ def _not_adopted(state: Ownership, event: AdoptFailed) -> Decision:
     if event.spent:
         granting = replace(state, phase=Phase.GRANTING)
         return Decision(
-            granting, (Grant(),), f"adopt was sent and not confirmed ({event.why}): the epoch is spent"
+            granting,
+            (Grant(),),
+            f"the driver did not confirm the adoption ({event.why}); requesting a new epoch",
         )
     basing = replace(state, phase=Phase.BASING, adopt=False)
-    return Decision(basing, (MakeBase(),), f"no driver to adopt ({event.why}): make the base")
+    return Decision(basing, (MakeBase(),), f"no driver to adopt ({event.why}); preparing the checkpoint")
 
 
 def _based(state: Ownership, event: BaseReady) -> Decision:
     if event.asleep:
         return sleeping.start_asleep(state, event)
     return Decision(
-        replace(state, phase=Phase.STARTING), (StartDriver(),), "the base is pinned: activate a driver"
+        replace(state, phase=Phase.STARTING), (StartDriver(),), "the checkpoint is ready; activating a driver"
     )
 
 
 def _ready(state: Ownership, event: Event) -> Decision:
     return Decision(
-        replace(state, phase=Phase.PLANNING), (PlanJobs(),), "the driver confirmed our epoch: plan the jobs"
+        replace(state, phase=Phase.PLANNING), (PlanJobs(),), "the driver confirmed the epoch; recovering jobs"
     )
 
 
@@ -208,21 +226,27 @@ def _not_started(state: Ownership, event: StartFailed) -> Decision:
     tries = state.start_tries + 1
     if event.hopeless:
         return Decision(
-            Ownership(), (EndContext(event.why), StepDown(), Release()), f"no driver can start: {event.why}"
+            Ownership(), (EndContext(event.why), StepDown(), Release()), f"cannot start a driver: {event.why}"
         )
     if tries >= START_TRIES:
         return _give_back(state, f"{tries} drivers failed to start ({event.why})")
     again = replace(state, start_tries=tries, adopt=False)
     if event.spent:
-        return Decision(replace(again, phase=Phase.GRANTING), (Grant(),), f"the epoch is spent ({event.why})")
+        return Decision(
+            replace(again, phase=Phase.GRANTING),
+            (Grant(),),
+            f"driver activation failed ({event.why}); requesting a new epoch",
+        )
     return Decision(
-        replace(again, phase=Phase.STARTING), (StartDriver(),), f"try another driver ({event.why})"
+        replace(again, phase=Phase.STARTING),
+        (StartDriver(),),
+        f"driver activation failed ({event.why}); trying another driver",
     )
 
 
 def _give_back(state: Ownership, why: str) -> Decision:
     waiting = Ownership(Phase.WAITING, tired=True)
-    return Decision(waiting, (StepDown(), Release(), Wait(BACK_OFF)), f"{why}: give the context back")
+    return Decision(waiting, (StepDown(), Release(), Wait(BACK_OFF)), f"{why}; releasing the context")
 
 
 def _failed(state: Ownership, event: WorkFailed) -> Decision:
@@ -231,51 +255,59 @@ def _failed(state: Ownership, event: WorkFailed) -> Decision:
 
 def _planned(state: Ownership, event: Event) -> Decision:
     return Decision(
-        Ownership(Phase.OWNING, state.epoch), (OpenGate(),), "every job has its decision: open the gate"
+        Ownership(Phase.OWNING, state.epoch), (OpenGate(),), "job recovery is complete; jobs can start"
     )
 
 
 def _driver_lost(state: Ownership, event: DriverLost) -> Decision:
     granting = Ownership(Phase.GRANTING, state.epoch, adopt=False, start_tries=state.start_tries)
     return Decision(
-        granting, (CloseGate(), Grant()), f"the driver is lost ({event.why}): next epoch, next driver"
+        granting,
+        (CloseGate(), Grant()),
+        f"lost the driver ({event.why}); requesting a new epoch for a new driver",
     )
 
 
 def _driver_lost_in_plan(state: Ownership, event: DriverLost) -> Decision:
     if state.start_tries + 1 >= START_TRIES:
-        return _give_back(state, f"drivers die before the gate opens ({event.why})")
+        return _give_back(state, f"drivers keep failing during job recovery ({event.why})")
     return _driver_lost(replace(state, start_tries=state.start_tries + 1), event)
 
 
 def _superseded(state: Ownership, event: Superseded) -> Decision:
-    return Decision(Ownership(), (StepDown(), Release()), f"superseded ({event.why}): step down")
+    return Decision(Ownership(), (StepDown(), Release()), f"superseded ({event.why}); stepping down")
 
 
 def _displaced(state: Ownership, event: OwnerSeen) -> Decision:
-    return Decision(Ownership(), (StepDown(),), f"{event.server} holds the owner node: step down")
+    return Decision(Ownership(), (StepDown(),), f"{event.server} holds the owner node; stepping down")
 
 
 def _asked_to_take_over(state: Ownership, event: TakeOverAsked) -> Decision:
     electing = Ownership(Phase.ELECTING, adopt=event.adopt, dead=event.node, handed=True)
-    how = "as it is" if event.adopt else "from its checkpoint"
-    return Decision(electing, (Elect(event.node),), f"{event.node.server} hands the context over, {how}")
+    how = "without restoring it" if event.adopt else "to be restored from its checkpoint"
+    return Decision(electing, (Elect(event.node),), f"{event.node.server} is handing over the context {how}")
 
 
 def _move(state: Ownership, event: MoveAsked) -> Decision:
     if state.asleep:
         handing = replace(state, phase=Phase.HANDING, adopt=True)
-        why = f"asked to move to {event.to}, where it {'sleeps on' if event.keep_driver else 'wakes'}"
+        why = (
+            f"switchover to {event.to} requested; the context will "
+            f"{'stay asleep' if event.keep_driver else 'wake up'} there"
+        )
         return Decision(handing, (HandOver(event.to, adopt=event.keep_driver),), why)
     if event.keep_driver:
         handing = replace(state, phase=Phase.HANDING, adopt=True)
         return Decision(
             handing,
             (HandOver(event.to, adopt=True),),
-            f"asked to move to {event.to}, which adopts the driver",
+            f"switchover to {event.to} requested; that server will adopt the driver",
         )
     quiescing = replace(state, phase=Phase.QUIESCING, adopt=False)
-    why = f"asked to move to {event.to}: let jobs end for {event.grace:g} s, then seal"
+    why = (
+        f"switchover to {event.to} requested; waiting up to {event.grace:g} "
+        "s for running jobs, then writing a checkpoint"
+    )
     return Decision(quiescing, (Quiesce(event.to, event.grace),), why)
 
 
@@ -284,17 +316,19 @@ def _quiet(state: Ownership, event: Quiet) -> Decision:
     return Decision(
         handing,
         (HandOver(event.to, adopt=False),),
-        f"nothing runs and all is sealed: hand over to {event.to}",
+        f"no jobs are running and the checkpoint is complete; handing over to {event.to}",
     )
 
 
 def _not_moved(state: Ownership, event: MoveFailed | WorkFailed) -> Decision:
-    return Decision(state.settled, (Resume(),), f"the context is not moved ({event.why}): go on here")
+    return Decision(
+        state.settled, (Resume(),), f"the switchover failed ({event.why}); resuming on this server"
+    )
 
 
 def _handed_over(state: Ownership, event: OwnerSeen) -> Decision:
     actions: tuple[Action, ...] = (StepDown(),) if state.adopt else (EndDriver(), StepDown())
-    return Decision(Ownership(), actions, f"{event.server} has taken the context over: step down")
+    return Decision(Ownership(), actions, f"{event.server} has taken over the context; stepping down")
 
 
 def _move_interrupted(state: Ownership, event: Event) -> Decision:
@@ -302,31 +336,37 @@ def _move_interrupted(state: Ownership, event: Event) -> Decision:
     return Decision(
         reclaiming,
         (Resume(), Elect(None)),
-        "our owner node is gone in the middle of a move: make it again, stay",
+        "the owner node was lost during a switchover; canceling the switchover and recreating the node",
     )
 
 
 def _reclaim(state: Ownership, event: Event) -> Decision:
     reclaiming = replace(state, phase=Phase.RECLAIMING)
     return Decision(
-        reclaiming, (Elect(None),), "our owner node is gone with its session: make it again, keep the epoch"
+        reclaiming,
+        (Elect(None),),
+        "the owner node was lost with the ZooKeeper session; recreating it with the same epoch",
     )
 
 
 def _reclaimed(state: Ownership, event: Event) -> Decision:
-    return Decision(state.settled, (), "our owner node stands again; nothing else changed")
+    return Decision(state.settled, (), "recreated the owner node; ownership is unchanged")
 
 
 def _reclaim_later(state: Ownership, event: CoordinationSilent | WorkFailed) -> Decision:
-    return Decision(state, (Wait(BACK_OFF),), f"no election ({event.why}): go on serving, try again")
+    return Decision(
+        state,
+        (Wait(BACK_OFF),),
+        f"could not recreate the owner node ({event.why}); continuing to serve and retrying later",
+    )
 
 
 def _reclaim_again(state: Ownership, event: Event) -> Decision:
-    return Decision(state, (Elect(None),), "try again to make our owner node")
+    return Decision(state, (Elect(None),), "trying again to recreate the owner node")
 
 
 def _reclaim_lost(state: Ownership, event: Event) -> Decision:
-    return Decision(Ownership(), (StepDown(),), "another server was elected meanwhile: step down")
+    return Decision(Ownership(), (StepDown(),), "another server was elected in the meantime; stepping down")
 
 
 def _ended(state: Ownership, event: Event) -> Decision:

@@ -131,8 +131,8 @@ class PeerLinks(PeerWatch):
         if info.incarnation not in self._strangers:
             self._strangers.add(info.incarnation)
             log.error(
-                "server %s at %s has another secret than this one, so neither hears the other: give all servers the same"
-                " cluster.secret or cluster.secret_file and start them again",
+                "server %s at %s uses a different cluster secret, so the two servers cannot communicate; set the "
+                "same cluster.secret or cluster.secret_file on all servers and restart them",
                 info.id,
                 info.url,
             )

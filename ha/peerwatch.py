@@ -180,11 +180,11 @@ def _nobody_listens(_server: ServerInfo, _context_id: str | None = None) -> None
 
 _SENTENCES: Mapping[type, str] = {
     Connected: "the link is up",
-    Ended: "the link ended by EOF or reset",
-    TakenDown: "the link was taken down",
-    Refused: "a new connection is refused",
-    OtherLife: "a new connection meets another incarnation",
-    Unclear: "a new connection gets no clear answer, which proves nothing",
+    Ended: "the link was closed by EOF or reset",
+    TakenDown: "the link was shut down",
+    Refused: "reconnection was refused",
+    OtherLife: "reconnection reached a different server process",
+    Unclear: "reconnection was inconclusive",
     OthersSaid: "no other server has a link to it",
-    DriverSaid: "a driver has lost it",
+    DriverSaid: "a driver lost its connection to it",
 }

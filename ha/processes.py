@@ -12,7 +12,7 @@ def own_start_ticks() -> int:
     """The start time of this process, in kernel ticks since boot."""
     ticks = start_ticks(os.getpid())
     if ticks is None:
-        raise RuntimeError("this process is not in /proc")
+        raise RuntimeError("cannot find this process in /proc")
     return ticks
 
 

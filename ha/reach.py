@@ -17,15 +17,15 @@ def sentence(by: str, what: Unreachable) -> str:
     where = f"at {what.address}: {what.why}"
     if what.kind == "driver":
         return (
-            f"server {by} cannot reach the driver of context {what.name} {where}; so it could not take it over with its "
-            "running jobs: check driver.host, and open driver.ports between all servers"
+            f"server {by} cannot reach the driver of context {what.name} {where}; running jobs would be interrupted "
+            "by a failover to this server. Check driver.host, and open driver.ports between all servers"
         )
     if what.name == by:
-        return f"server {by} cannot reach itself {where}; check its server.advertise"
+        return f"server {by} cannot reach itself {where}; check its server.advertise setting"
     then = (
-        f"it asks through server {what.via}"
+        f"requests are routed through server {what.via}"
         if what.via
-        else "jobs get there through the database, more slowly"
+        else "jobs are passed through the database instead, which is slower"
     )
     return f"server {by} cannot reach server {what.name} {where}; {then}"
 

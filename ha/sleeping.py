@@ -16,35 +16,41 @@ from ha.phases import Decision, Ownership, Phase
 
 def doze(state: Ownership, event: Idle) -> Decision:
     """From here on there is no way back to the driver: a job that comes now gets the next one."""
-    why = f"nothing was asked for {event.seconds:g} s and all is sealed: take the driver off the record"
+    why = f"idle for {event.seconds:g} s and the checkpoint is complete; unregistering the driver"
     return Decision(Ownership(Phase.DOZING, state.epoch), (CloseGate(), FallAsleep()), why)
 
 
 def start_asleep(state: Ownership, event: Event) -> Decision:
     """A new context whose settings ask for it."""
-    why = "the base is pinned, and the context is to start asleep"
+    why = "the checkpoint is ready; the context is configured to start asleep"
     return Decision(Ownership(Phase.DOZING, state.epoch), (FallAsleep(),), why)
 
 
 def fell_asleep(state: Ownership, event: FellAsleep) -> Decision:
     """No later owner can find the driver any more."""
     if event.jobs:
-        return Decision(_waking(state), (EndDriver(), Grant()), "a job came while it fell asleep: wake it")
+        return Decision(
+            _waking(state),
+            (EndDriver(), Grant()),
+            "a job arrived while the context was going to sleep; waking it",
+        )
     return Decision(
-        _sleeping(state.epoch), (EndDriver(), Sleep()), "no driver is on record: the context sleeps"
+        _sleeping(state.epoch), (EndDriver(), Sleep()), "no driver is registered; the context is asleep"
     )
 
 
 def sleep_on(state: Ownership, event: Granted) -> Decision:
     """The takeover of a context that sleeps ends with its grant."""
-    return Decision(_sleeping(event.epoch), (Sleep(),), f"epoch {event.epoch} is ours: the context sleeps on")
+    return Decision(
+        _sleeping(event.epoch), (Sleep(),), f"acquired epoch {event.epoch}; the context stays asleep"
+    )
 
 
 def wake(state: Ownership, event: Needed) -> Decision:
     """As after the loss of a driver, ZooKeeper is not needed."""
     if not state.asleep:
-        return Decision(state, (), "the context is awake")
-    return Decision(_waking(state), (Grant(),), f"{event.why}: wake it under the next epoch")
+        return Decision(state, (), "the context is already awake")
+    return Decision(_waking(state), (Grant(),), f"{event.why}; waking the context with a new epoch")
 
 
 def _sleeping(epoch: int) -> Ownership:

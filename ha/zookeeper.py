@@ -127,7 +127,7 @@ class ZooKeeperCoordination:
         if not await asyncio.to_thread(connected.wait, max(self._call_timeout, self._session_timeout)):
             await self.stop()
             why = f": {self._sockets.trouble}" if self._sockets.trouble else ""
-            raise CoordinationLost(f"no ZooKeeper answered at {self._client.hosts}{why}")
+            raise CoordinationLost(f"cannot connect to ZooKeeper at {self._client.hosts}{why}")
         await self._check_timeout()
         self._seen.link = Link.CONNECTED
         try:
@@ -152,7 +152,9 @@ class ZooKeeperCoordination:
         try:
             count = replace.election if replace else await self._election_count(parent)
         except NoNodeError:
-            return NotElected(None, "ZooKeeper was wiped, and the folders are not made again yet")
+            return NotElected(
+                None, "ZooKeeper lost its data and the parent nodes have not been recreated yet"
+            )
         node = OwnerNode(context_id, me.id, me.incarnation, count + 1)
         transaction = self._client.transaction()
         transaction.check(f"{self._root}/servers/{me.id}", -1)
@@ -214,7 +216,7 @@ class ZooKeeperCoordination:
             await self._call(self._client.set_async(f"{self._root}/servers/{me.id}", server_data(me)))
         except NoNodeError as error:
             # a new session has begun, and this server has not announced itself in it yet
-            raise CoordinationLost("this server is not announced at this moment") from error
+            raise CoordinationLost("this server is not currently registered in ZooKeeper") from error
 
     # paths and calls
 
@@ -226,7 +228,7 @@ class ZooKeeperCoordination:
 
     def _announced(self) -> ServerInfo:
         if self._me is None:
-            raise RuntimeError("start() comes first")
+            raise RuntimeError("start() must be called first")
         return self._me
 
     async def _call(self, result: Any) -> Any:
@@ -241,12 +243,14 @@ class ZooKeeperCoordination:
         try:
             return await asyncio.wait_for(future, self._call_timeout)
         except TimeoutError as error:
-            raise CoordinationLost(f"ZooKeeper gave no answer within {self._call_timeout:g} s") from error
+            raise CoordinationLost(
+                f"the ZooKeeper request timed out after {self._call_timeout:g} s"
+            ) from error
         except _NO_ANSWER as error:
-            raise CoordinationLost(f"the connection to ZooKeeper broke: {type(error).__name__}") from error
+            raise CoordinationLost(f"the connection to ZooKeeper was lost: {type(error).__name__}") from error
         except NoAuthError as error:
             raise AccessRefused(
-                f"ZooKeeper does not let this server use {self._root}: give all servers the same zookeeper.password_file"
+                f"ZooKeeper denied access to {self._root}; set the same zookeeper.password_file on all servers"
             ) from error
 
     async def _ignoring(self, expected: type[KazooException], result: Any) -> None:
@@ -268,7 +272,7 @@ class ZooKeeperCoordination:
         return (
             Elected(node)
             if current == node
-            else NotElected(current, "the reply was lost and the node is not ours")
+            else NotElected(current, "the response was lost and this server does not hold the owner node")
         )
 
     # session
@@ -303,8 +307,9 @@ class ZooKeeperCoordination:
         if abs(granted - self._session_timeout) > 0.01:
             await self.stop()
             raise SessionTimeoutRefused(
-                f"zookeeper.session_timeout is {self._session_timeout:g} s, but ZooKeeper grants {granted:g} s: "
-                "it allows 2 to 20 times its tickTime. Change one of them, so that failover times are what you set"
+                f"zookeeper.session_timeout is {self._session_timeout:g} s, but ZooKeeper granted "
+                f"{granted:g} s because it allows only 2 to 20 times its tickTime. Change "
+                "zookeeper.session_timeout or tickTime so that failover times match the configuration"
             )
 
     def _on_state(self, state: str) -> None:
@@ -351,7 +356,7 @@ class ZooKeeperCoordination:
                 await self._watch()
                 return
             except (CoordinationLost, KazooException) as error:
-                log.warning("announcing this server again failed: %s; trying again", error)
+                log.warning("could not re-register this server in ZooKeeper: %s; retrying", error)
                 await asyncio.sleep(RECONNECT_DELAY)
 
     async def _register(self) -> None:

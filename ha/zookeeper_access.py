@@ -53,7 +53,7 @@ class Sockets(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no
         try:
             return self._tls.wrap_socket(plain, server_hostname=hostname)
         except OSError as error:
-            self.trouble = f"TLS with {hostname} failed: {error}"
+            self.trouble = f"TLS handshake with {hostname} failed: {error}"
             raise
 
     def select(self, readers: list[Any], *others: Any) -> Any:

@@ -31,7 +31,7 @@ class HdfsAccess:
         """Reads JSON's types, as `plain` makes them. Raises ValueError."""
         values = dict(plain)
         if values.get("auth", "simple") not in get_args(Auth):
-            raise ValueError(f"auth {values['auth']!r} is none of {', '.join(get_args(Auth))}")
+            raise ValueError(f"unknown auth {values['auth']!r}; expected one of {', '.join(get_args(Auth))}")
         token = values.get("token_file")
         return cls(
             **{

@@ -74,12 +74,14 @@ class HdfsFiles:
             # nothing.
             if not self._hdfs.remove(unfinished):
                 raise StoreUnavailable(
-                    f"{path}: its unfinished file is gone; the outcome is unknown"
+                    f"{path}: the temporary file no longer exists, so the outcome of the write is unknown"
                 ) from taken
-            raise AlreadyExists(f"{path} exists") from taken
+            raise AlreadyExists(f"{path} already exists") from taken
         except Missing as error:
             # an earlier try of the same rename got through, or the folder was cleared: the caller reads back
-            raise StoreUnavailable(f"{path}: its unfinished file is gone; the outcome is unknown") from error
+            raise StoreUnavailable(
+                f"{path}: the temporary file no longer exists, so the outcome of the write is unknown"
+            ) from error
 
     def names(self, folder: str) -> list[str]:
         """See FileStore."""
@@ -107,7 +109,7 @@ class HdfsFiles:
         """See FileStore."""
         entry = self._hdfs.entry(self._at(path))
         if entry.is_folder:
-            raise Missing(f"{path} is a folder")
+            raise Missing(f"{path} is a directory")
         return entry.size
 
     def remove(self, path: str) -> None:

@@ -165,7 +165,7 @@ class LocalFiles:
     def _check_root(self) -> None:
         """Raises StoreUnavailable if the root is absent: then the store is away (not mounted), not empty."""
         if not self._root.is_dir():
-            raise StoreUnavailable(f"the checkpoint root {self._root} is not there", Trouble.AWAY)
+            raise StoreUnavailable(f"the checkpoint root directory {self._root} does not exist", Trouble.AWAY)
 
     @contextmanager
     def _missing(self, path: str) -> Iterator[None]:
@@ -219,7 +219,7 @@ def _trouble(path: str) -> Iterator[None]:
     try:
         yield
     except FileExistsError as error:
-        raise AlreadyExists(f"{path} exists") from error
+        raise AlreadyExists(f"{path} already exists") from error
     except OSError as error:
         name = errno.errorcode.get(error.errno or 0, "unknown error")
         trouble = _TROUBLE.get(name, Trouble.OTHER)

@@ -23,7 +23,9 @@ def access_of(root: str) -> HdfsAccess:
     """The access for a root without other settings: the NameNode in it, at its usual port. Raises UnknownStore."""
     host = urlsplit(root).hostname
     if not host:
-        raise UnknownStore(f"{root!r} names no NameNode: give hdfs://host:port/path, or webhdfs.namenodes")
+        raise UnknownStore(
+            f"{root!r} does not specify a NameNode; use hdfs://host:port/path or set webhdfs.namenodes"
+        )
     return HdfsAccess((f"http://{host}:{WEB_PORT}",))
 
 
@@ -35,5 +37,7 @@ def open_store(root: str, cluster: str, access: HdfsAccess | None = None) -> Fil
         return HdfsFiles(f"{root.rstrip('/')}/{cluster}", access or access_of(root))
     parts = urlsplit(root)
     if parts.scheme not in ("", "file"):
-        raise UnknownStore(f"{root!r} is no place for checkpoints: give a directory or hdfs://host:port/path")
+        raise UnknownStore(
+            f"unsupported checkpoint location {root!r}; use a directory or hdfs://host:port/path"
+        )
     return LocalFiles(Path(unquote(parts.path)) / cluster)

@@ -107,7 +107,7 @@ class WebHdfs:
         if "octet-stream" not in answer.headers.get("content-type", ""):
             # a proxy's error page must not pass for the file, which would then look damaged
             raise StoreUnavailable(
-                f"{path}: a web page came in place of the file, so it was not HDFS that answered"
+                f"{path}: received a web page instead of the file; the response did not come from HDFS"
             )
         return answer
 
@@ -122,7 +122,7 @@ class WebHdfs:
         try:
             self._call(path, lambda: self._put(place, body))
         except Missing as error:
-            raise StoreUnavailable(f"{path} was removed while it was written") from error
+            raise StoreUnavailable(f"{path} was deleted while it was being written") from error
 
     def _place(self, path: str) -> str:
         """The address to which the NameNode wants the bytes of a new file sent.
@@ -175,7 +175,7 @@ class WebHdfs:
     def make_folder(self, path: str) -> None:
         """Makes a folder and its parents; no error when it is there."""
         if not self._told(path, lambda: self._client._mkdirs(path)):
-            raise StoreUnavailable(f"{path}: HDFS did not make this folder, and does not say why")
+            raise StoreUnavailable(f"{path}: HDFS failed to create the directory and reported no reason")
 
     def owner(self, path: str) -> str:
         """The user to whom it belongs. Raises Missing."""
@@ -214,7 +214,7 @@ class WebHdfs:
         for block in blocks["BlockLocation"]:
             if block["corrupt"] and len(block["names"]) >= replicas:
                 raise Corrupt(
-                    f"{path}: HDFS says that the block at {block['offset']} is corrupt in all {replicas} replicas"
+                    f"{path}: HDFS reports that the block at offset {block['offset']} is corrupt in all {replicas} replicas"
                 )
 
     def _told(self, path: str, call: Callable[[], Any]) -> bool:
@@ -232,9 +232,9 @@ class WebHdfs:
             raise _in_our_words(path, error) from error
         except (ValueError, KeyError, TypeError) as error:
             # not WebHDFS answered, or a proxy in front of it is in trouble
-            raise StoreUnavailable(f"{path}: the answer is not one of WebHDFS ({error!r})") from error
+            raise StoreUnavailable(f"{path}: invalid WebHDFS response ({error!r})") from error
         except requests.RequestException as error:
-            text = f"{path}: no answer from HDFS ({_short(str(error))})"
+            text = f"{path}: no response from HDFS ({_short(str(error))})"
             raise StoreUnavailable(text, Trouble.AWAY) from error
 
 
@@ -271,8 +271,9 @@ def _no_namenode(path: str, answer: requests.Response) -> StoreUnavailable:
     """The error when an HttpFS server answers. Through it a second writer could pass for the first, so nothing is written."""
     asked = urlsplit(answer.url)
     return StoreUnavailable(
-        f"{path}: {asked.hostname}:{asked.port} is no NameNode but an HttpFS server, or the like, which cannot refuse a name "
-        f"that is taken. Name the NameNodes themselves in webhdfs.namenodes, such as http://namenode:{WEB_PORT}"
+        f"{path}: {asked.hostname}:{asked.port} is not a NameNode. It appears to be an HttpFS server or "
+        "a similar gateway, which cannot prevent a file from being overwritten. Set webhdfs.namenodes "
+        f"to the NameNode addresses, such as http://namenode:{WEB_PORT}"
     )
 
 
@@ -283,17 +284,17 @@ def _in_our_words(path: str, error: HdfsError) -> CheckpointError:
     if kind == "FileAlreadyExistsException":
         return AlreadyExists(f"{path}: {text}")
     if text.startswith(_NO_DATANODE):
-        return StoreUnavailable(f"{path}: HDFS has no living DataNode: {text}", Trouble.AWAY, kind)
+        return StoreUnavailable(f"{path}: HDFS has no live DataNode: {text}", Trouble.AWAY, kind)
     trouble = _TROUBLE.get(kind, Trouble.OTHER)
     return StoreUnavailable(f"{path}: {_MEANING[trouble]}: {text}", trouble, kind)
 
 
 _MEANING = {
     Trouble.AWAY: "no NameNode is active",
-    Trouble.FULL: "HDFS has no room left",
-    Trouble.SAFE_MODE: "HDFS is in safe mode and takes no writes",
-    Trouble.REFUSED: "HDFS refuses this user",
-    Trouble.OTHER: "HDFS is in trouble",
+    Trouble.FULL: "HDFS is out of space or over quota",
+    Trouble.SAFE_MODE: "HDFS is in safe mode and rejects writes",
+    Trouble.REFUSED: "HDFS denied access",
+    Trouble.OTHER: "HDFS returned an error",
 }
 
 
@@ -314,9 +315,7 @@ def _simple(access: HdfsAccess) -> Any:
 
 def _token(access: HdfsAccess) -> Any:
     if access.token_file is None:
-        raise StoreUnavailable(
-            "webhdfs.auth is 'token': webhdfs.token_file must name its file", Trouble.REFUSED
-        )
+        raise StoreUnavailable("webhdfs.token_file must be set when webhdfs.auth is 'token'", Trouble.REFUSED)
     proof = _TokenOf(access.token_file)
     proof.read()
     session = requests.Session()
@@ -349,9 +348,7 @@ def _kerberos(access: HdfsAccess) -> Any:
     try:
         from hdfs.ext.kerberos import KerberosClient
     except ImportError as error:
-        text = (
-            "webhdfs.auth is 'kerberos', and its package is not installed. Run: pip install 'hdfs[kerberos]'"
-        )
+        text = "webhdfs.auth is 'kerberos', but Kerberos support is not installed. Run: pip install 'hdfs[kerberos]'"
         raise StoreUnavailable(text, Trouble.REFUSED) from error
     session = requests.Session()
     KerberosClient(_urls(access), session=session)  # gives the session its proof

@@ -44,20 +44,22 @@ def fault_of(data: Content, most_bytes: int = MAX_UNPACKED, most_files: int = MA
     ):
         return None
     if len(entries) > MAX_ENTRIES:
-        return f"The archive has {len(entries)} entries; at most {MAX_ENTRIES} are taken"
+        return f"The archive has {len(entries)} entries; at most {MAX_ENTRIES} are allowed"
     files = sum(not entry.is_dir() for entry in entries)
     if files > most_files:
-        return f"The archive has {files} files; Python can import from one with at most {most_files}"
+        return (
+            f"The archive has {files} files; Python cannot import from an archive with more than {most_files}"
+        )
     unpacked = sum(entry.file_size for entry in entries)
     if unpacked > most_bytes:
-        return f"The archive unpacks to {unpacked} bytes; at most {most_bytes} are taken"
+        return f"The archive unpacks to {unpacked} bytes; at most {most_bytes} are allowed"
     return next((found for entry in entries if (found := _fault_of_entry(entry)) is not None), None)
 
 
 def _fault_of_entry(entry: zipfile.ZipInfo) -> str | None:
     name = entry.orig_filename
     if leaves(name):
-        return f"The archive has an entry that leaves it: {name[:200]!r}"
+        return f"The archive has an entry whose path points outside the archive: {name[:200]!r}"
     if stat.S_ISLNK(entry.external_attr >> 16):
         return f"The archive has a symbolic link: {name[:200]!r}"
     if entry.flag_bits & 1:

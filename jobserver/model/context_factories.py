@@ -69,8 +69,8 @@ def check_factory(settings: Mapping[str, str]) -> None:
     name = settings.get(FACTORY)
     if name is not None and name not in FACTORIES:
         raise ContextInitFailed(
-            f"there is no context factory {name[:200]!r}; known are {', '.join(FACTORIES)}. Without {FACTORY} each job gets a "
-            f"session of its own"
+            f"unknown context factory {name[:200]!r}; expected one of {', '.join(FACTORIES)}. "
+            f"If {FACTORY} is omitted, each job gets its own Spark session"
         )
     for key in (HIVE, STOPS_ON_ERROR):
         checked_switch(settings, key)

@@ -101,8 +101,8 @@ def version_problem(name: str, entry: Entry, java: int, scala: str) -> str | Non
     """Why the class does not fit a driver with this Java and Scala, and what to do; None if it fits."""
     if entry.java > java:
         return (
-            f"{name} was compiled for Java {entry.java}, but the context runs Java {java}. Compile it with "
-            f"--release {java} (scalac: -release {java}), or set driver.java of the servers to a newer Java"
+            f"{name} was compiled for Java {entry.java}, but the context runs Java {java}. Compile it with --release "
+            f"{java} (scalac: -release {java}), or set driver.java on the servers to a newer Java"
         )
     if entry.scala not in (None, scala):
         return (
@@ -123,7 +123,7 @@ def missing_class(jars: Sequence[Path], names: Sequence[str], name: str) -> str:
     simple = name.rpartition(".")[2].lower()
     similar = [one for one in classes if one.rpartition(".")[2].lower() == simple]
     similar = similar[:3] or difflib.get_close_matches(name[:200], classes[:2000])
-    found = f"there is no class {name} among the {len(classes)} classes of {', '.join(names)}"
+    found = f"class {name} was not found among the {len(classes)} classes of {', '.join(names)}"
     if unreadable:
         return f"{found}, because {unreadable} of the uploads is not a valid jar. Upload it with curl --data-binary"
     if similar:

@@ -82,7 +82,7 @@ class IllegalMove(ValueError):
 def job_end_sources(to: JobState, among: Collection[JobState]) -> frozenset[JobState]:
     """The states among `among` from which a job may end in `to`. Raises IllegalMove if there is none, or if `to` is not final."""
     if not to.final:
-        raise IllegalMove(f"a job does not end in {to}")
+        raise IllegalMove(f"{to} is not a final job state")
     return _sources(JOB_MOVES, "job", to, among)
 
 
@@ -96,6 +96,6 @@ def _sources(
 ) -> frozenset[_State]:
     sources = frozenset(state for state in among if to in moves[state])
     if not sources:
-        named = " or ".join(sorted(among)) or "no state at all"
+        named = " or ".join(sorted(among)) or "an empty set of states"
         raise IllegalMove(f"a {what} cannot move from {named} to {to}")
     return sources

@@ -45,9 +45,7 @@ def place_of(cursor: str) -> Place:
         micros, _, job_id = text.partition(".")
         if micros.isdigit() and job_id and int(micros) < _LATEST:
             return Place(_EPOCH + int(micros) * _MICROSECOND, job_id)
-    raise BadRequest(
-        "cursor is not one of this server: take it from the Link header of a page, or leave it out"
-    )
+    raise BadRequest("invalid cursor; use the value from the Link header of the previous page, or omit it")
 
 
 @dataclass(frozen=True, slots=True)

@@ -169,7 +169,7 @@ def frame(message: Message) -> bytes:
     """The bytes of one message, with their length first. Only ASCII, so that even half a surrogate pair in a result survives."""
     body = _encode(message).encode()
     if len(body) > MAX_FRAME:
-        raise ProtocolError(f"a message of {len(body)} bytes is over the limit of {MAX_FRAME}")
+        raise ProtocolError(f"a message of {len(body)} bytes exceeds the limit of {MAX_FRAME}")
     return _LENGTH.pack(len(body)) + body
 
 
@@ -178,9 +178,9 @@ def decode(body: bytes | bytearray) -> Message:
     try:
         message = json.loads(body.decode())
     except ValueError as error:
-        raise ProtocolError(f"a frame holds no JSON: {error}") from error
+        raise ProtocolError(f"a frame is not valid JSON: {error}") from error
     if not isinstance(message, dict) or not isinstance(message.get("t"), str):
-        raise ProtocolError("a frame holds no object with a type 't'")
+        raise ProtocolError("a frame is not a JSON object with a type field 't'")
     return message
 
 
@@ -188,7 +188,7 @@ def body_length(header: bytes | bytearray) -> int:
     """The length that the header of a frame names. Raises ProtocolError if it is above MAX_FRAME."""
     (length,) = _LENGTH.unpack(header)
     if length > MAX_FRAME:
-        raise ProtocolError(f"a frame of {length} bytes is announced; the limit is {MAX_FRAME}")
+        raise ProtocolError(f"a frame of {length} bytes exceeds the limit of {MAX_FRAME}")
     return int(length)
 
 
@@ -228,7 +228,7 @@ def recv_frame(connection: Receiving, limit: int = MAX_FRAME) -> Message:
     """The next message from a blocking socket, of at most `limit` bytes. Raises ProtocolError, and EOFError at the end."""
     length = body_length(_recv_exactly(connection, _LENGTH.size))
     if length > limit:
-        raise ProtocolError(f"a frame of {length} bytes is announced; the limit is {limit}")
+        raise ProtocolError(f"a frame of {length} bytes exceeds the limit of {limit}")
     return decode(_recv_exactly(connection, length))
 
 
@@ -282,4 +282,4 @@ def outcome_of(message: Message) -> AttemptOutcome:
             warnings=tuple(message.get("warnings", ())),
         )
     except (KeyError, TypeError, ValueError) as broken:
-        raise ProtocolError(f"an outcome lacks or misnames a field: {broken}") from broken
+        raise ProtocolError(f"a job outcome has a missing or invalid field: {broken}") from broken

@@ -29,18 +29,18 @@ class ProxyUsers(StrEnum):
 def proxy_user(rule: ProxyUsers, caller: Caller, asked: str | None) -> str | None:
     """The user for whom the Spark of a new context works; None: the service's own. Raises BadRequest."""
     if rule is ProxyUsers.CALLER:
-        return check_user_name("your user name, under which Spark would work,", caller.name)
+        return check_user_name("your user name, which Spark would impersonate,", caller.name)
     if asked is None:
         return None
     if rule is ProxyUsers.NONE:
         raise BadRequest(
-            f"{PROXY_USER} is not allowed: access.proxy_users of the settings is 'none', so Spark always works as the user "
-            f"of the service"
+            f"{PROXY_USER} is not allowed: access.proxy_users is 'none', so Spark always runs as the service user"
         )
     check_user_name(PROXY_USER, asked)
     if asked != caller.name and not caller.unrestricted:
         raise BadRequest(
-            f"{PROXY_USER} is {asked!r}, but you are {caller.name!r}: only users with the permission * may name others"
+            f"{PROXY_USER} is {asked!r}, but you are {caller.name!r}; only users "
+            "with the permission * may impersonate other users"
         )
     return asked
 

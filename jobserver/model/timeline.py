@@ -27,8 +27,8 @@ class Kind(StrEnum):
 
 
 OF_SERVERS = (Kind.JOINED, Kind.STOPPED, Kind.LOST)
-_DIED = "the process of its owner has ended"
-_VANISHED = "its owner stopped, gave it up, or lost its session with ZooKeeper"
+_DIED = "the owner's process exited"
+_VANISHED = "the owner stopped, released the context, or lost its ZooKeeper session"
 
 
 def cause_after(cause: str | None, event: Event) -> str | None:
@@ -37,11 +37,11 @@ def cause_after(cause: str | None, event: Event) -> str | None:
         case OwnerDead():
             return _DIED
         case TakeOverAsked(node=node):
-            return f"{node.server} handed it over"
+            return f"{node.server} handed over the context"
         case OwnerVanished():
             return _DIED if cause == _DIED else _VANISHED
         case DriverLost(why=why):
-            return f"its driver was lost: {why}"
+            return f"the driver was lost: {why}"
         case OwnerSeen():
             return None
     return cause
@@ -53,7 +53,7 @@ def of_context(name: str, failover: Failover, source: str | None, cause: str | N
     detail = {
         "from": source,
         "how": failover.kind,
-        "why": cause or "it had no owner",
+        "why": cause or "the context had no owner",
         "seconds": failover.seconds,
         "steps": dict(failover.steps),
         "damage": list(failover.damage),

@@ -102,9 +102,11 @@ class _Following(ssl.SSLContext):
                 self._seen = marks
                 try:
                     self._context = self._usable()
-                    log.info("the certificates in %s were read again", self._names)
+                    log.info("reloaded the certificates from %s", self._names)
                 except BadCertificates as error:
-                    log.error("changed certificates cannot be used, so the older ones stay: %s", error)
+                    log.error(
+                        "cannot load the changed certificates; continuing with the previous ones: %s", error
+                    )
             return self._context
 
     def _usable(self) -> ssl.SSLContext:
@@ -112,8 +114,8 @@ class _Following(ssl.SSLContext):
             return self._read()
         except (OSError, ValueError) as error:
             raise BadCertificates(
-                f"{error}; {self._names} must be readable and in PEM format, and a key must belong to its certificate"
-                " and have no password"
+                f"{error}; {self._names} must be readable and in PEM format, and the private "
+                "key must match its certificate and have no passphrase"
             ) from error
 
 

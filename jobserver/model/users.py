@@ -62,16 +62,16 @@ class PasswordHash:
         """The hash in a text. Raises ValueError."""
         parts = text.split(":") if isinstance(text, str) else []
         if len(parts) != 6 or parts[0] != "scrypt":
-            raise ValueError(f"is not of the form {_FORM}")
+            raise ValueError(f"does not have the format {_FORM}")
         try:
             cost, block, lanes = (int(part) for part in parts[1:4])
             salt, digest = (base64.b64decode(part, validate=True) for part in parts[4:])
         except (ValueError, binascii.Error):
-            raise ValueError(f"is not of the form {_FORM}") from None
+            raise ValueError(f"does not have the format {_FORM}") from None
         if not (2 <= cost <= 2**20 and cost & (cost - 1) == 0 and 1 <= block <= 32 and 1 <= lanes <= 16):
-            raise ValueError("has a cost that no server accepts")
+            raise ValueError("has unsupported scrypt cost parameters")
         if len(salt) < 8 or not 16 <= len(digest) <= 64:
-            raise ValueError("has a salt that is too short, or a hash of a wrong length")
+            raise ValueError("has a salt that is too short or a hash of the wrong length")
         return cls(cost, block, lanes, salt, digest)
 
     def __str__(self) -> str:
@@ -137,7 +137,7 @@ def users_of(document: Any) -> dict[str, User]:
     if plain and all(isinstance(entry, dict) and "password" in entry for entry in plain.values()):
         plain = {"users": plain}
     faults += [
-        f"{key} is no section of a users file: these are roles and users."
+        f"unknown section {key} in the users file; expected roles or users."
         for key in plain
         if key not in ("roles", "users")
     ]
@@ -150,7 +150,7 @@ def users_of(document: Any) -> dict[str, User]:
         for name, entry in _mapping(plain.get("users") or {}, "users", faults).items()
     }
     if not users and not faults:
-        faults.append("the users file has no users: nobody could do anything.")
+        faults.append("the users file defines no users; add at least one.")
     if faults:
         raise SettingsRefused("\n".join(faults))
     return {name: user for name, user in users.items() if user is not None}
@@ -161,21 +161,23 @@ def _user(
 ) -> User | None:
     where = f"users.{name}"
     if not name or ":" in name or not name.isprintable() or len(name) > _LONGEST:
-        faults.append(f"{where}: a name is printable text without a colon, of at most {_LONGEST} characters.")
+        faults.append(f"{where}: a user name must have 1 to {_LONGEST} printable characters and no colon.")
     faults += [
-        f"{where}.{key} is no key of a user: these are password, roles and permissions."
+        f"{where}.{key} is an unknown key; expected password, roles or permissions."
         for key in entry
         if key not in ("password", "roles", "permissions")
     ]
     granted = _words(f"{where}.permissions", entry.get("permissions") or [], faults)
     for role in _texts(f"{where}.roles", entry.get("roles") or [], faults):
         if role not in roles:
-            faults.append(f"{where}.roles: there is no role {role!r}.")
+            faults.append(f"{where}.roles: unknown role {role!r}.")
         granted |= roles.get(role, frozenset())
     try:
         return User(name, PasswordHash.parse(entry.get("password")), granted)
     except ValueError as error:
-        faults.append(f"{where}.password {error}: `jobserver config user {name}` makes one.")
+        faults.append(
+            f"{where}.password {error}; generate a password hash with `jobserver config user {name}`."
+        )
         return None
 
 
@@ -189,14 +191,14 @@ def _mapping(value: Any, where: str, faults: list[str]) -> Mapping[Any, Any]:
 def _texts(where: str, value: Any, faults: list[str]) -> list[str]:
     if isinstance(value, list) and all(isinstance(each, str) for each in value):
         return value
-    faults.append(f"{where} must be a list of texts.")
+    faults.append(f"{where} must be a list of strings.")
     return []
 
 
 def _words(where: str, value: Any, faults: list[str]) -> frozenset[str]:
     words = _texts(where, value, faults)
     faults += [
-        f"{where}: {word!r} is no permission; these are {', '.join(sorted(WORDS))}."
+        f"{where}: unknown permission {word!r}; expected one of {', '.join(sorted(WORDS))}."
         for word in words
         if word not in WORDS
     ]

@@ -27,7 +27,7 @@ class Acquisition:
     async def driver(self) -> StartedDriver:
         """Hands the driver out. Raises ContextInitFailed; then `begin` may be called again."""
         if self._acquiring is None:
-            raise RuntimeError("begin() comes first")
+            raise RuntimeError("begin() must be called first")
         await asyncio.wait([self._acquiring])  # if the caller is cancelled here, `drop` kills the driver
         acquired, self._acquiring = self._acquiring, None
         return acquired.result()
@@ -53,12 +53,12 @@ class Acquisition:
         if kept is None and mode == "cold":
             return await self._parts.pool.start_new(spec)
         if kept is None and mode == "hot" and not context.asleep:
-            log.warning("context %s: no server has a hot standby of it", context.name)
+            log.warning("context %s: no hot standby is available on any server", context.name)
         if kept is None and self._parts.pool.lacks(spec):
             kept = await self._parts.given.warm(spec)
             if kept is None:
                 log.warning(
-                    "context %s: no server has a warm driver for it: it waits until one has started",
+                    "context %s: no warm driver is available on any server; waiting for a driver to start",
                     context.name,
                 )
         return kept or await self._parts.pool.take(spec)

@@ -29,7 +29,7 @@ async def activate(
     Once the driver may have heard of the epoch, a failure spends it.
     """
     if started.how != "cold" and not await _answers(started, parts):
-        return StartFailed(spent=False, hopeless=False, why=f"the {started.how} driver does not answer")
+        return StartFailed(spent=False, hopeless=False, why=f"the {started.how} driver is not responding")
     try:
         reply = await started.link.request(
             Request.ACTIVATE,
@@ -53,7 +53,9 @@ async def activate(
         raise
     if started.link.closed:
         parts.pool.discard(started)
-        return StartFailed(spent=True, hopeless=False, why="the driver went right after it had confirmed")
+        return StartFailed(
+            spent=True, hopeless=False, why="the driver disconnected immediately after confirming the epoch"
+        )
     parts.reached(Point.ACTIVATED, context.id)
     return replace(
         started.record,

@@ -38,7 +38,9 @@ async def adopt(driver: DriverRecord, fence: Fence, parts: TakeoverParts) -> Ado
     except (LinkBroken, RefusedByDriver, TimeoutError) as error:
         return await _failed(link, spent=False, why=str(error))
     if hello.get("context_id") != fence.context_id:
-        return await _failed(link, spent=False, why="the process there serves another context")
+        return await _failed(
+            link, spent=False, why="the driver at the recorded address belongs to another context"
+        )
     try:
         reply = await link.request(
             Request.ADOPT,
@@ -53,7 +55,9 @@ async def adopt(driver: DriverRecord, fence: Fence, parts: TakeoverParts) -> Ado
     except LinkBroken as error:
         return await _failed(link, spent=True, why=error.message)
     if link.closed:
-        return await _failed(link, spent=True, why="the driver went right after it had confirmed")
+        return await _failed(
+            link, spent=True, why="the driver disconnected immediately after confirming the epoch"
+        )
     parts.reached(Point.ADOPTED, fence.context_id)
     held = {
         AttemptRef(job["job_id"], job["attempt"]): outcome_of(job["outcome"]) if job["outcome"] else None

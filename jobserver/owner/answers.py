@@ -47,7 +47,7 @@ from jobserver.standby.link import RefusedByDriver
 from jobserver.standby.pool import DriverPool
 from jobserver.store.metadata import Metadata
 
-_A_JOB = "a job has come"
+_A_JOB = "a job was submitted"
 
 
 class Drains(Protocol):
@@ -121,7 +121,7 @@ class Answers:
                 return await self.drains.begin(grace=grace, keep_drivers=keep_drivers)
             case Undrain():
                 return await self.drains.end()
-        raise TypeError(f"nobody answers {question}")
+        raise TypeError(f"no handler for request {question}")
 
     # Jobs
 
@@ -194,7 +194,7 @@ class Answers:
     async def _awake(self, context_id: str, seconds: float) -> ContextKeeper:
         """Waits for the driver here: after an error, who asks could not know that nothing was done."""
         keeper = self._registry.owned_keeper(context_id)
-        await keeper.wake("its named data is asked for", seconds)
+        await keeper.wake("named objects were requested", seconds)
         return keeper
 
     async def _handle_object(self, asked: HandleObject) -> NamedObject | None:
@@ -222,13 +222,15 @@ class Answers:
         try:
             await asyncio.wait_for(ready, asked.seconds)
         except TimeoutError as error:
-            text = f"the context was not ready within {asked.seconds:g} s; it may still come up"
+            text = f"the context was not ready within {asked.seconds:g} s; it may still be starting"
             raise TimedOut(text) from error
 
     async def _stop(self, asked: Stop) -> bool:
         """The context goes on stopping when the time is over."""
         keeper = self._registry.owned_keeper(asked.context_id)
-        keeper.need("it is to be stopped")  # one that sleeps ends in its next epoch, before a driver is taken
+        keeper.need(
+            "a stop was requested"
+        )  # one that sleeps ends in its next epoch, before a driver is taken
         stopping = asyncio.ensure_future(keeper.ending.stop(ContextState.FINISHED, force=asked.force))
         done, _ = await asyncio.wait([stopping], timeout=asked.seconds)
         if not done:
@@ -239,7 +241,9 @@ class Answers:
 
     async def _take_over(self, asked: TakeOver) -> None:
         if not self._registry.takes_contexts:
-            raise MoveRefused(f"server {self._me.id} takes no contexts: it drains or leaves")
+            raise MoveRefused(
+                f"server {self._me.id} does not accept contexts because it is draining or shutting down"
+            )
         keeper = self._registry.keeper(asked.context_id)
         await keeper.take_over(asked.replaced, adopt=asked.adopt, seconds=ELECTION_TIMEOUT)
 

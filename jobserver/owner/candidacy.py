@@ -102,7 +102,7 @@ class Candidacy:
             self._parts.takeover.reached(Point.ELECTED, self._context_id)
             return ElectionWon()
         if result.owner is None:
-            return CoordinationSilent(f"not elected, and nobody else is: {result.reason}")
+            return CoordinationSilent(f"no server was elected: {result.reason}")
         mine = result.owner.incarnation == self._parts.me.incarnation
         return ElectionWon() if mine else ElectionLost()
 
@@ -116,4 +116,4 @@ class Candidacy:
             return None
         if context is None or context.state.final:
             return ContextEnded()
-        return Superseded("SQL has a higher epoch") if superseded else None
+        return Superseded("the database has a newer epoch") if superseded else None

@@ -42,5 +42,5 @@ async def make_base(context: ContextRecord, fence: Fence, parts: TakeoverParts) 
                 lambda step: parts.reached(_POINTS[step], context.id),
             )
         except StoreUnavailable as error:
-            log.warning("context %s: the checkpoint store does not answer: %s", context.name, error)
+            log.warning("context %s: the checkpoint store is unavailable: %s", context.name, error)
             await asyncio.sleep(STORE_RETRY)

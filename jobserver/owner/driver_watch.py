@@ -40,10 +40,10 @@ class DriverWatch:
         while not takeover.link.closed:
             silence, stuck = await self._ping(takeover, limit)
             if silence >= limit and not takeover.link.closed:
-                self._give_up(takeover, f"the driver or its JVM was silent for {silence:.1f} s")
+                self._give_up(takeover, f"the driver or its JVM did not respond for {silence:.1f} s")
                 return
             if self._is_stuck(stuck) and not takeover.link.closed:
-                self._give_up(takeover, f"{stuck} killed jobs could not be ended")
+                self._give_up(takeover, f"{stuck} killed jobs could not be stopped")
                 return
             await asyncio.sleep(PING_INTERVAL)
 
@@ -64,6 +64,6 @@ class DriverWatch:
     def _is_stuck(self, stuck: int) -> bool:
         """Whether the driver is to be replaced for its killed jobs that go on: the settings decide (`replace_when_stuck`)."""
         if stuck > self.stuck_jobs:
-            log.warning("context %s: %d killed jobs could not be ended", self._context_id, stuck)
+            log.warning("context %s: %d killed jobs could not be stopped", self._context_id, stuck)
         self.stuck_jobs = stuck
         return stuck > 0 and self._times.replace_when_stuck

@@ -58,18 +58,18 @@ def from_environment(environment: Mapping[str, str]) -> Reach:
         return nowhere
     if environment.get(SWITCH) != ALLOWED:
         raise SettingsRefused(
-            f"{AT} is set to {name!r}: this server would end itself there. Unset it; a test that wants it sets "
-            f"{SWITCH} to {ALLOWED!r}, too."
+            f"{AT} is set to {name!r}, which makes this server exit at that fail point. "
+            f"Unset it, or, in a test, also set {SWITCH} to {ALLOWED!r}."
         )
     if name not in list(Point):
-        raise SettingsRefused(f"{AT} is {name!r}, and the points are: {', '.join(Point)}.")
+        raise SettingsRefused(f"{AT} is {name!r}; expected one of {', '.join(Point)}.")
     return _end_at(Point(name))
 
 
 def _end_at(chosen: Point) -> Reach:
     def reached(point: Point, context_id: str) -> None:
         if point is chosen:
-            sys.stderr.write(f"context {context_id}: {point}: this server ends here, as it was told to\n")
+            sys.stderr.write(f"context {context_id}: {point}: exiting at the configured fail point\n")
             sys.stderr.flush()
             os._exit(EXIT_CODE)
 

@@ -74,11 +74,14 @@ class Idleness:
         if not reasons:
             if unsaved:
                 log.warning(
-                    "context %s has %s, and loses by its sleep: %s", name, SLEEP_ANYWAY, "; ".join(unsaved)
+                    "context %s is going to sleep because %s is set; the following state will be lost: %s",
+                    name,
+                    SLEEP_ANYWAY,
+                    "; ".join(unsaved),
                 )
             self._post(Idle(timeout))
         elif reasons != self.kept_awake_by:
-            log.info("context %s is idle, and kept awake by: %s", name, "; ".join(reasons))
+            log.info("context %s is idle but is kept awake by: %s", name, "; ".join(reasons))
         self.kept_awake_by = reasons
 
 
@@ -89,7 +92,7 @@ async def _ask(link: DriverLink) -> tuple[tuple[str, ...], tuple[str, ...]]:
     except DriverFailed as error:
         if isinstance(error, RefusedByDriver) and error.code == Refused.UNKNOWN:
             return (
-                "a driver of an earlier release, which cannot tell what it holds: a switchover replaces it",
+                "a driver from an earlier release, which cannot report its state (run a switchover to replace it)",
             ), ()
-        return (f"a driver that does not tell what it holds: {error.message}",), ()
+        return (f"a driver that did not report its state: {error.message}",), ()
     return tuple(told["busy"]), tuple(told["unsaved"])

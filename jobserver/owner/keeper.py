@@ -175,9 +175,9 @@ class ContextKeeper:
             or takeover is None
             or self.ending.under_way
         ):
-            raise MoveRefused(f"the context is {self._state.phase} at this moment: repeat in a while")
+            raise MoveRefused(f"the context is in phase {self._state.phase}; retry later")
         if node is None or node.incarnation != self._parts.me.incarnation:
-            raise MoveRefused("the context changes its owner at this moment: repeat in a while")
+            raise MoveRefused("the context is changing owners; retry later")
         mover = Mover(order, node, takeover, self._parts.peers, self._parts.url_of)
         moved = self._moves.begin(mover)
         self.post(MoveAsked(mover.to, order.grace, order.keep_driver))
@@ -186,13 +186,13 @@ class ContextKeeper:
     async def take_over(self, node: OwnerNode, *, adopt: bool, seconds: float) -> None:
         """The owner hands the context over to this server; returns when it was elected. Raises MoveRefused."""
         if self.holding:
-            raise MoveRefused("this server has the context already")
+            raise MoveRefused("this server already owns the context")
         elected = self._moves.expect()
         self.post(TakeOverAsked(node, adopt))
         try:
             await asyncio.wait_for(asyncio.shield(elected), seconds)
         except TimeoutError as error:
-            raise MoveRefused(f"the election was not decided within {seconds:g} s") from error
+            raise MoveRefused(f"the election did not finish within {seconds:g} s") from error
 
     async def ask_driver(self, kind: Request, timeout: float, **fields: Any) -> Message:
         """What the driver answers. Raises RefusedByDriver, and OwnerUnavailable: then it may have done what was asked."""
@@ -201,7 +201,7 @@ class ContextKeeper:
         try:
             return await self._takeover.link.request(kind, timeout=timeout, **fields)
         except LinkBroken as broken:
-            raise OwnerUnavailable(f"the context's driver is away: {broken.message}") from broken
+            raise OwnerUnavailable(f"the context's driver is unavailable: {broken.message}") from broken
 
     async def sweep(self) -> None:
         """Looks for what no event told: a higher epoch, jobs, a request to stop, an ad-hoc context without a job."""
@@ -209,7 +209,7 @@ class ContextKeeper:
         if jobs is None or takeover is None:
             return
         if await takeover.is_superseded():
-            self._hear(takeover, Superseded("SQL has a higher epoch"))
+            self._hear(takeover, Superseded("the database has a newer epoch"))
             return
         unfinished = await jobs.sweep()
         context = await self._parts.takeover.store.context(self.context_id)
@@ -236,7 +236,7 @@ class ContextKeeper:
                     self.post(WorkFailed(repr(error)))
         finally:
             self._step.cancel()
-            self._moves.follow(Phase.ENDED, "this server leaves")
+            self._moves.follow(Phase.ENDED, "this server is shutting down")
             self._background.cancel()
             await self._step_down()
 
@@ -264,7 +264,7 @@ class ContextKeeper:
         for action in decision.actions:
             await self._carry_out(action)
         if self._state.phase is Phase.WATCHING:
-            self._gate.tell_closed(OwnerUnavailable("another server has the context"))
+            self._gate.tell_closed(OwnerUnavailable("another server owns the context"))
         self._moves.follow(self._state.phase, decision.because)
         if self.asleep and self._needed is not None:  # it came in a phase in which the context could not wake
             self.post(self._needed)
@@ -304,7 +304,7 @@ class ContextKeeper:
                 return self._moves.work_of(action)
             case _:
                 if self._takeover is None:
-                    raise RuntimeError("a takeover begins with a grant")
+                    raise RuntimeError("a takeover step ran before an epoch was granted")
                 return self._takeover.work_of(action)
 
     # Work
@@ -344,7 +344,7 @@ class ContextKeeper:
     def _begin_takeover(self) -> None:
         seconds = self._parts.times.takeover_timeout
         self._deadline = asyncio.get_running_loop().call_later(
-            seconds, lambda: self.post(WorkFailed(f"the takeover took longer than {seconds:g} s"))
+            seconds, lambda: self.post(WorkFailed(f"the takeover timed out after {seconds:g} s"))
         )
 
     # Actions that are quick
@@ -352,7 +352,7 @@ class ContextKeeper:
     def _open_gate(self) -> None:
         takeover = self._takeover
         if takeover is None or takeover.jobs is None:
-            raise RuntimeError("the gate opens after the jobs were planned")
+            raise RuntimeError("cannot open the gate before job recovery is complete")
         self._end_deadline()
         self._jobs = takeover.jobs
         self._jobs.open_gate()
@@ -398,7 +398,7 @@ class ContextKeeper:
             await takeover.drop()
         self._needed = None
         self.waiters.fail_all("the context has moved to another server")
-        self._gate.tell_closed(OwnerUnavailable("this server gave the context back"))
+        self._gate.tell_closed(OwnerUnavailable("this server has released the context"))
 
     def _resume(self) -> None:
         if self._jobs is not None:

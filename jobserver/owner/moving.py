@@ -72,7 +72,7 @@ class Mover:
         """
         jobs = self.takeover.jobs
         if jobs is None:
-            raise RuntimeError("only a context that is awake has jobs to end")
+            raise RuntimeError("cannot wait for the jobs of a context that is asleep")
         old = jobs.running
         await jobs.table.ended(old, grace)
         jobs.pause()
@@ -80,8 +80,8 @@ class Mover:
         stuck = jobs.table.not_again()
         if stuck:
             raise MoveRefused(
-                f"job {stuck[0].id} may not run a second time (onFailover: fail, or its last attempt) and did not end within "
-                f"{grace:g} s: repeat with a longer grace, or with the driver kept"
+                f"job {stuck[0].id} cannot be retried (onFailover is fail, or this is its last attempt) and did not "
+                f"finish within {grace:g} s; retry with a longer grace period, or keep the driver"
             )
         await jobs.put_back(f"The context moved to server {self.to}")
 
@@ -91,8 +91,8 @@ class Mover:
         )
         if not reply["sealed"]:
             raise MoveRefused(
-                f"updates of named objects could not be sealed within {FLUSH_TIMEOUT:g} s: "
-                "look at the checkpoint store, then repeat"
+                "updates of named objects could not be checkpointed within "
+                f"{FLUSH_TIMEOUT:g} s; check the checkpoint store, then retry"
             )
 
     async def _hand_over(self, *, adopt: bool) -> Event:
@@ -104,12 +104,12 @@ class Mover:
     async def _end_driver(self) -> Event:
         """Ends the old driver of an owner that stays: nothing runs in it, all data is sealed, and the next driver is ready."""
         await self.takeover.link.request(Request.SHUTDOWN, timeout=END_TIMEOUT, reason=MOVED)
-        return DriverLost("it was asked to end, as its machine is being emptied")
+        return DriverLost("it was shut down because its host is being drained")
 
     def _url(self) -> str:
         url = self.url_of(self.to)
         if url is None:
-            raise MoveRefused(f"server {self.to} is not known: GET /cluster lists the servers")
+            raise MoveRefused(f"unknown server {self.to}; GET /cluster lists the servers")
         return url
 
 
@@ -126,7 +126,7 @@ class Moves:
     def begin(self, mover: Mover) -> asyncio.Future[None]:
         """As the old owner: the future is done when the next owner is elected. Raises MoveRefused."""
         if self._moved is not None:
-            raise MoveRefused("the context is being moved already: GET /cluster shows where it is")
+            raise MoveRefused("the context is already being moved; GET /cluster shows its current owner")
         self._mover = mover
         self._moved = asyncio.get_running_loop().create_future()
         return self._moved
@@ -141,7 +141,7 @@ class Moves:
     def work_of(self, action: Quiesce | HandOver) -> Awaitable[Event]:
         """The step of the move under way."""
         if self._mover is None:
-            raise RuntimeError("a move begins with an order")
+            raise RuntimeError("a switchover step ran without a switchover request")
         self._replacing = isinstance(action, HandOver) and self._mover.order.to is None
         return self._mover.work_of(action)
 
@@ -153,9 +153,9 @@ class Moves:
     def came_too_late(self, event: Event, phase: Phase) -> None:
         """Refuses a move whose event the machine ignored: the context had changed its phase before."""
         if isinstance(event, MoveAsked):
-            self._end_move(f"the context was {phase}: repeat in a while")
+            self._end_move(f"the context was in phase {phase}; retry later")
         elif isinstance(event, TakeOverAsked):
-            self._end_election(f"this server was {phase} about the context: repeat in a while")
+            self._end_election(f"the context was in phase {phase} on this server; retry later")
 
     def follow(self, phase: Phase, because: str) -> None:
         """Answers the callers who wait, if the new phase decides their move."""

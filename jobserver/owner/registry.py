@@ -130,7 +130,7 @@ class ContextRegistry:
             if caller is not None and caller.cancelling():
                 raise
             # `_tell_changed` cancelled the call, not the caller, who must not end as if cancelled
-            raise OwnerMoved("the context has lost the owner that was asked") from None
+            raise OwnerMoved("the context lost its owner during the request") from None
         finally:
             del self._asked[asked]
             asked.cancel()
@@ -166,7 +166,7 @@ class ContextRegistry:
     def _server_died(self, info: ServerInfo, context_id: str | None = None) -> None:
         """The death is proven for all contexts of the server, or for one of them."""
         log.info(
-            "server %s (pid %d) is proven dead%s",
+            "server %s (pid %d) is confirmed dead%s",
             info.id,
             info.pid,
             f" for context {context_id}" if context_id else "",
@@ -203,11 +203,11 @@ class ContextRegistry:
     def keeper(self, context_id: str) -> ContextKeeper:
         """The keeper of a context, made at the first call. Raises OwnerUnavailable once this server leaves."""
         if self._leaving:
-            raise OwnerUnavailable("this server is leaving the cluster and takes no context any more")
+            raise OwnerUnavailable("this server is leaving the cluster and no longer accepts contexts")
         keeper = self._keepers.get(context_id)
         if keeper is None:
             if self._parts is None:
-                raise RuntimeError("use() comes first")
+                raise RuntimeError("use() must be called first")
             keeper = self._keepers[context_id] = ContextKeeper(context_id, self._parts)
             self._lives[context_id] = asyncio.create_task(keeper.run(), name=f"keeper-{context_id}")
         return keeper
@@ -248,7 +248,7 @@ class ContextRegistry:
         node = self.owner(context_id)
         url = self.url_of(node.server) if node else None
         if url is None or (node and node.incarnation == self._me.incarnation):
-            raise NobodyAsked("the context has no owner at this moment")
+            raise NobodyAsked("the context currently has no owner")
         return url
 
     @property
@@ -292,7 +292,7 @@ class ContextRegistry:
             if not keeper.asleep or keeper.epoch != epoch:
                 continue  # it has woken meanwhile
             if keeper.context_id not in undisturbed:
-                keeper.need("SQL has news of it")
+                keeper.need("the database shows a queued job or a state change")
             elif self.owner(keeper.context_id) is None:
                 keeper.post(OwnerVanished(witnessed=True, delay=0.0))
 

@@ -162,7 +162,7 @@ class Takeover:
                 return self._plan_jobs()
             case FallAsleep():
                 return self._fall_asleep()
-        raise RuntimeError(f"{action} is no step of a takeover")
+        raise RuntimeError(f"{action} is not a takeover step")
 
     async def grant(self) -> Event:
         """The first step, which the machine asks for by `Grant`."""
@@ -213,9 +213,9 @@ class Takeover:
         try:
             base = await make_base(self.context, self.fence, self._parts)
         except checkpoint_errors.Superseded as error:
-            return Superseded(f"the checkpoint has a higher marker: {error}")
+            return Superseded(f"the checkpoint has the marker of a newer epoch: {error}")
         except checkpoint_errors.CheckpointError as error:
-            return WorkFailed(f"no base could be made: {error}")
+            return WorkFailed(f"could not prepare the checkpoint: {error}")
         for report in base.damaged:
             log.error("context %s: damaged checkpoint: %s", self.context.name, report)
         self.damage = tuple(str(report) for report in base.damaged)
@@ -285,7 +285,7 @@ class Takeover:
             await self.link.request(Request.SHUTDOWN, timeout=timeout, reason=reason)
             await self.link.until_closed(timeout)
         except (JobServerError, TimeoutError) as error:
-            log.info("context %s: the driver did not end by itself: %s", self.context.name, error)
+            log.info("context %s: the driver did not shut down gracefully: %s", self.context.name, error)
         self.kill_driver()
         await self.link.close()
 
@@ -300,5 +300,5 @@ class Takeover:
 
 def _known(value: T | None) -> T:
     if value is None:
-        raise RuntimeError("a step of the takeover came before the step that it needs")
+        raise RuntimeError("a takeover step ran before a step that it depends on")
     return value

@@ -149,7 +149,10 @@ class FencedWrites:
         """Raises Superseded unless the fence is still ours."""
         row = await self.answered(lambda: self._store.fence(self._fence.context_id))
         if row is None or row.token != self._fence.token:
-            why = f"epoch {row.epoch if row else '?'} of {row.owner if row else '?'} is above ours, {self._fence.epoch}"
+            why = (
+                f"epoch {row.epoch if row else '?'} of {row.owner if row else '?'} "
+                f"supersedes this server's epoch {self._fence.epoch}"
+            )
             self._superseded(why)
             raise Superseded(why)
 
@@ -193,5 +196,5 @@ async def answered(
         except trouble as error:
             if str(error) != told:
                 told = str(error)
-                log.warning("context %s: the store does not answer (%s): trying again", context_id, error)
+                log.warning("context %s: the database is unavailable (%s); retrying", context_id, error)
             await asyncio.sleep(STORE_RETRY)

@@ -48,7 +48,7 @@ class HttpPeers:
         try:
             return answer_of(type(question), json.loads(reply))
         except (ValueError, KeyError) as error:
-            raise OwnerUnavailable(f"{where} answers something else than what was asked for") from error
+            raise OwnerUnavailable(f"{where} returned an unexpected response") from error
 
     def _connection(self, url: str) -> KeptConnection:
         connection = self._kept.get(url)
@@ -61,9 +61,9 @@ class HttpPeers:
         try:
             async with self._session.request(method, url, params=parameters, timeout=limit) as response:
                 if response.status == 400:
-                    raise NotUnderstood(f"{url} does not understand the question")
+                    raise NotUnderstood(f"{url} does not support this request")
                 if response.status != 200:
-                    raise OwnerUnavailable(f"{url} answers {response.status}")
+                    raise OwnerUnavailable(f"{url} returned HTTP {response.status}")
                 return await response.read()
         except (TimeoutError, aiohttp.ClientError, ValueError, OSError) as error:
-            raise OwnerUnavailable(f"{url} does not answer: {type(error).__name__}") from error
+            raise OwnerUnavailable(f"no response from {url}: {type(error).__name__}") from error

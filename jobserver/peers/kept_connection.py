@@ -70,7 +70,7 @@ class KeptConnection:
         try:
             return await within(answer, question.seconds + GRACE)
         except TimeoutError as error:
-            raise OwnerUnavailable(f"{self._url} does not answer: TimeoutError") from error
+            raise OwnerUnavailable(f"no response from {self._url}: TimeoutError") from error
         finally:
             del self._answers[number]
 
@@ -92,7 +92,9 @@ class KeptConnection:
                 self._socket = None
             raise
         if self._socket is not connecting:
-            raise OwnerUnavailable(f"the connection to {self._url} ended as soon as it was made")
+            raise OwnerUnavailable(
+                f"the connection to {self._url} was closed immediately after it was opened"
+            )
 
     async def _connect(self) -> aiohttp.ClientWebSocketResponse:
         try:
@@ -101,9 +103,9 @@ class KeptConnection:
                     f"{self._url}/internal/offers", heartbeat=HEARTBEAT, max_msg_size=0, timeout=_CLOSING
                 )
         except aiohttp.WSServerHandshakeError as error:
-            raise OwnerUnavailable(f"{self._url} answers {error.status}") from error
+            raise OwnerUnavailable(f"{self._url} returned HTTP {error.status}") from error
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise OwnerUnavailable(f"{self._url} does not answer: {type(error).__name__}") from error
+            raise OwnerUnavailable(f"no response from {self._url}: {type(error).__name__}") from error
         self._reading = asyncio.create_task(self._read(socket), name=f"kept-connection-{self._url}")
         return socket
 
@@ -119,7 +121,7 @@ class KeptConnection:
             writing.cancel()
             for answer in self._answers.values():
                 if not answer.done():
-                    answer.set_exception(OwnerUnavailable(f"the connection to {self._url} ended"))
+                    answer.set_exception(OwnerUnavailable(f"the connection to {self._url} was closed"))
             await socket.close()
 
     async def _write(self, socket: aiohttp.ClientWebSocketResponse) -> None:
@@ -150,7 +152,7 @@ class KeptConnection:
         try:
             answer.set_result(_ANSWER_FORM.validate_json(data[_ANSWER.size :]))
         except ValueError:
-            text = f"{self._url} answers something else than an accepted job"
+            text = f"{self._url} returned an unexpected response to a job submission"
             answer.set_exception(OwnerUnavailable(text))
 
 
@@ -199,11 +201,11 @@ class KeptConnections:
         except JobServerError as error:
             return refused_bytes(number, error.message)
         except ValueError as error:
-            return refused_bytes(number, f"the job cannot be read: {error!r}")
+            return refused_bytes(number, f"cannot parse the forwarded job: {error!r}")
         except Exception:
             # without an answer, the other server would wait for its whole time
-            log.exception("accepting a job of another server failed")
-            return refused_bytes(number, "the owner failed; its log has the details")
+            log.exception("failed to accept a job forwarded by another server")
+            return refused_bytes(number, "internal error on the owner; see its log for details")
 
     async def _say_goodbye(self, _app: web.Application) -> None:
         """This server leaves: others ask the next owner for what they wait for here. One that reads nothing is not waited for."""

@@ -37,7 +37,7 @@ PATIENCE = 2.0
 """Seconds after which the question has failed."""
 LASTING = 3.0
 """Seconds for which questions must fail, two at least, before that is told: a server that restarts is no news."""
-SILENT = "no answer in time"
+SILENT = "the request timed out"
 
 _REPEATABLE = (Submit, Follow, LookAt)
 """Questions whose callers read SQL and ask again, so that nothing is lost by giving them up early."""
@@ -111,7 +111,7 @@ class Ways:
                 way.waiting[limit] = question
                 return await self._direct.ask(_url_for(question, way), question)
         except TimeoutError as error:
-            raise OwnerUnavailable(f"server {way.to.id} cannot be reached at {url} any more") from error
+            raise OwnerUnavailable(f"server {way.to.id} is no longer reachable at {url}") from error
         finally:
             del way.waiting[limit]
 
@@ -120,7 +120,7 @@ class Ways:
         for way in self._ways.values():
             if way.to.id == server:
                 return await self._direct.ask(way.to.url, question)
-        raise OwnerUnavailable(f"server {server} is not known here")
+        raise OwnerUnavailable(f"server {server} is unknown to this server")
 
     # Finding the way
 
@@ -186,14 +186,20 @@ class Ways:
         if life == expected.incarnation:
             return None
         other = self._ways.get(life)
-        return f"server {other.to.id} answers there" if other else "another server answers there"
+        return (
+            f"the address belongs to server {other.to.id}"
+            if other
+            else "the address belongs to another server"
+        )
 
 
 def _url_for(question: Question[Any], way: _Way) -> str:
     """Where the question is sent. Raises NoWay and OwnerUnavailable for those that had better not be sent."""
     if way.via is not None and isinstance(question, Submit):
         # the caller accepts the job itself, and its `Follow` tells the owner
-        raise OwnerUnavailable(f"new jobs take no detour to server {way.to.id}")
+        raise OwnerUnavailable(
+            f"server {way.to.id} is not directly reachable, and new jobs are not routed through other servers"
+        )
     if way.via is not None and not isinstance(question, _FOR_DRIVERS):
         return _detour(way.via, way.to)
     if way.lasting and (way.via is not None or isinstance(question, _REPEATABLE)):
@@ -214,9 +220,9 @@ def reason_of(error: BaseException) -> str:
             case TimeoutError():
                 return SILENT
             case socket.gaierror():
-                return "the name is not known"
+                return "the host name cannot be resolved"
             case ssl.SSLError():
-                return f"TLS fails ({cause})"
+                return f"TLS error ({cause})"
             case OSError(errno=int(number)) if number > 0:
                 return os.strerror(number).lower()
         cause = cause.__cause__

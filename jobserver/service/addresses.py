@@ -39,7 +39,7 @@ def kind_of(address: str) -> BinaryType:
         if kind.extension == ending:
             return kind
     known = ", ".join(kind.extension for kind in BinaryType)
-    raise _failed(address, f"its path ends in none of {known}")
+    raise _failed(address, f"the path must end in one of {known}")
 
 
 def fetcher(*, most: int, seconds: float, check: Check, folder: Path | None = None) -> Fetch:
@@ -59,7 +59,8 @@ def fetcher(*, most: int, seconds: float, check: Check, folder: Path | None = No
 async def refuse(address: str) -> tuple[BinaryType, Content]:
     """The `Fetch` of servers that may read no addresses. Raises JobLoadingFailed."""
     raise _failed(
-        address, "this server reads no addresses (binaries.addresses): upload the file to /binaries instead"
+        address,
+        "loading code from URLs is disabled (binaries.addresses); upload the file to /binaries instead",
     )
 
 
@@ -79,9 +80,9 @@ def _read(address: str, most: int, seconds: float, folder: Path | None) -> IO[by
             while piece := source.read1(PIECE):
                 copy.write(piece)
                 if copy.tell() > most:
-                    raise _failed(address, f"it has more than {most} bytes (api.max_body in the settings)")
+                    raise _failed(address, f"the file is larger than {most} bytes (api.max_body)")
                 if time.monotonic() - began > seconds * (1 + copy.tell() // MEBIBYTE):
-                    raise _failed(address, "it did not arrive in time")
+                    raise _failed(address, "the download timed out")
             failed.pop_all()
             return copy
     except (OSError, HTTPException, ValueError) as error:
@@ -95,9 +96,11 @@ def _opened(address: str, seconds: float) -> HTTPResponse | BufferedReader:
     parts = urlsplit(address)
     path = Path(unquote(parts.path))
     if parts.netloc not in ("", "localhost") or not path.is_absolute():
-        raise _failed(address, "it is not the address of a file of this server, like file:///opt/jobs/x.jar")
+        raise _failed(
+            address, "a file URL must be an absolute path on this server, such as file:///opt/jobs/x.jar"
+        )
     if not path.is_file():  # a folder, or a pipe, which could block for ever
-        raise _failed(address, "there is no such file on this server")
+        raise _failed(address, "the file does not exist on this server")
     return path.open("rb")
 
 

@@ -22,19 +22,23 @@ MAX_URL = 2_000
 def check_url(url: str, *, private: bool) -> str:
     """The address, if its text is one that may be called. Raises BadRequest. Names of hosts are resolved later."""
     if len(url) > MAX_URL or not url.isprintable() or " " in url:
-        raise BadRequest(f"callbackUrl must be an address of at most {MAX_URL} printable characters")
+        raise BadRequest(
+            f"callbackUrl must be a URL of at most {MAX_URL} printable characters, without spaces"
+        )
     try:
         parts = URL(url)  # as the HTTP client reads it: this is the host that will be called
         host, port = parts.host, parts.port
         written = urlsplit(url).hostname
     except ValueError as error:
-        raise BadRequest(f"callbackUrl cannot be read: {error}") from error
+        raise BadRequest(f"callbackUrl is not a valid URL: {error}") from error
     if parts.scheme.lower() not in ("http", "https"):
         raise BadRequest("Callback Url has to be 'http'/'https'")
     if not host or port == 0:
-        raise BadRequest("callbackUrl names no host, or port 0")
+        raise BadRequest("callbackUrl must have a host, and its port must not be 0")
     if not all(unicodedata.is_normalized("NFKC", each) for each in (host, written or "")):
-        raise BadRequest("callbackUrl names its host with characters that stand for others: write those")
+        raise BadRequest(
+            "the host of callbackUrl contains Unicode characters that are not normalized; use their NFKC form"
+        )
     if is_address(host) and not may_connect(host, private=private):
         raise BadRequest(refusal(host, private=private))
     return url
@@ -65,8 +69,8 @@ def may_connect(address: str, *, private: bool) -> bool:
 
 def refusal(host: str, *, private: bool) -> str:
     """Why an address is not called."""
-    rule = "" if private else "; private ones only with callbacks.private_addresses"
-    return f"callbacks do not go to {host}: it is not an address that may be called{rule}"
+    rule = "" if private else "; private addresses require callbacks.private_addresses"
+    return f"callbacks to {host} are not allowed{rule}"
 
 
 def delay_after(tries: int) -> float:

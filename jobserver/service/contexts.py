@@ -147,7 +147,8 @@ class Contexts:
         context = self._record(name, settings, adhoc=adhoc)
         if restore_source(context.settings):
             raise BadRequest(
-                "a session's own context cannot start from a checkpoint: create the context first, and join it"
+                "a context created for a session cannot be restored from a checkpoint; "
+                "create the context first, then open the session in it"
             )
         await self._check_code(context.settings)
         return context
@@ -178,7 +179,7 @@ class Contexts:
         for context in await self._store.active_contexts():
             age = (self._store.now() - context.started_at).total_seconds()
             if age >= older_than and self._registry.owner(context.id) is None:
-                log.warning("context %s (%s) has no owner: looking for one", context.name, context.id)
+                log.warning("context %s (%s) has no owner; assigning one", context.name, context.id)
                 self._begin(self._give_away(context))
 
     async def _give_away(self, context: ContextRecord) -> None:
@@ -203,7 +204,7 @@ class Contexts:
         try:
             await self._start(context, now() + self._creation_timeout)
         except JobServerError as error:
-            log.error("context %s was not started: %s", context.name, error.message)
+            log.error("context %s failed to start: %s", context.name, error.message)
 
     async def _start(self, context: ContextRecord, deadline: float) -> None:
         """Asks one server after the other to own the context, until it runs."""
@@ -219,7 +220,7 @@ class Contexts:
             if await self._runs(context.id):
                 return
         raise TimedOut(
-            f"context {context.name} did not come up within {self._creation_timeout:g} s; it may still"
+            f"context {context.name} did not start within {self._creation_timeout:g} s; it may still be starting"
         )
 
     async def _runs(self, context_id: str) -> bool:
@@ -227,7 +228,9 @@ class Contexts:
         context = await self._store.context(context_id)
         if context is None or context.state.final:
             reason = (
-                context.error.message if context and context.error else "it was stopped before it was ready"
+                context.error.message
+                if context and context.error
+                else "the context was stopped before it was ready"
             )
             raise ContextInitFailed(reason)
         return context.state is ContextState.RUNNING

@@ -75,7 +75,9 @@ class DataFiles:
                 return self._shown(name)
             except checkpoint_errors.AlreadyExists:
                 moment += _MILLISECOND
-        raise StoreUnavailable(f"{TRIES} data files '{prefix}' were uploaded in one second; try again later")
+        raise StoreUnavailable(
+            f"{TRIES} data files with the prefix '{prefix}' were uploaded within one second; retry later"
+        )
 
     def _shown(self, name: str) -> str:
         """The path of the file, or its URL where the store is no directory. Spark reads both."""
@@ -85,7 +87,7 @@ class DataFiles:
         try:
             return await asyncio.to_thread(work)
         except checkpoint_errors.StoreUnavailable as error:
-            raise StoreUnavailable(f"the store of data files does not answer: {error}") from error
+            raise StoreUnavailable(f"the storage for data files is unavailable: {error}") from error
 
 
 def file_name(prefix: str, moment: datetime, zone: tzinfo | None = None) -> str:
@@ -101,6 +103,6 @@ def check_prefix(prefix: str) -> str:
         raise BadRequest(f"the prefix of a data file must not be longer than {MAX_PREFIX} characters")
     if not _PREFIX.fullmatch(prefix):
         raise BadRequest(
-            "the prefix of a data file must start with a letter or digit and hold only letters, digits and ._-+=@"
+            "the prefix of a data file must start with a letter or digit and contain only letters, digits and ._-+=@"
         )
     return prefix

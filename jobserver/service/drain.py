@@ -65,7 +65,7 @@ class Drainer:
         await self._stop()
         self._empty.clear()
         self._registry.draining = self._pool.draining = True
-        log.info("this server drains: it owns %d contexts", len(self._registry.held()))
+        log.info("draining this server, which owns %d contexts", len(self._registry.held()))
         self._work = asyncio.create_task(self._drain(grace, keep_drivers), name="drain")
 
     async def empty(self, *, within: float, longest_grace: float) -> None:
@@ -81,7 +81,10 @@ class Drainer:
                 await self.begin(grace=grace, keep_drivers=False)
                 await self._empty.wait()
         except TimeoutError:
-            log.warning("not all could be moved within %g s: other servers take over what is left", within)
+            log.warning(
+                "the drain did not finish within %g s; other servers will take over the remaining contexts",
+                within,
+            )
         finally:
             await self._stop()
 
@@ -111,7 +114,7 @@ class Drainer:
         try:
             contexts = await self._store.active_contexts()
         except JobServerError as error:
-            log.warning("what has to leave this server is not known: %s", error.message)
+            log.warning("cannot list the contexts to drain: %s", error.message)
             return ()
         contexts.sort(key=lambda context: context.asleep)  # these lose nothing if the time runs out
         duties = {context.id: self._duty(context, keep_drivers) for context in contexts}
@@ -151,7 +154,7 @@ class Drainer:
                     return
             log.info("context %s drained to %s in %.1f s", moved.context, moved.target, moved.seconds)
         except JobServerError as error:
-            log.warning("context %s was not drained: %s", context_id, error.message)
+            log.warning("could not drain context %s: %s", context_id, error.message)
             await asyncio.sleep(AGAIN)
 
     async def _replaced(self, context: ContextRecord, grace: float) -> Moved:
@@ -192,5 +195,5 @@ class Rebalancer:
             moved = await self._switchover.run(context, wanted[1], self._grace, keep_driver=asleep)
         except JobServerError:
             return False
-        log.info("rebalanced: context %s went from %s to %s", context.name, moved.source, moved.target)
+        log.info("rebalancing moved context %s from %s to %s", context.name, moved.source, moved.target)
         return True

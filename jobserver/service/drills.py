@@ -58,13 +58,13 @@ class Scorecards:
         except ValidationError as error:
             first = error.errors()[0]
             place = ".".join(map(str, first["loc"])) or "the body"
-            raise BadRequest(f"this is no scorecard: {place}: {first['msg']}") from error
+            raise BadRequest(f"invalid scorecard: {place}: {first['msg']}") from error
         if not _ID.fullmatch(card.id):
-            raise BadRequest("the id of a scorecard must be like 20260131T120000Z-1a2b")
+            raise BadRequest("invalid scorecard ID; expected a format like 20260131T120000Z-1a2b")
         try:
             await _asked(seal, self._files, _path(card.id), form.dump_json(card))
         except AlreadyExists:
-            raise BadRequest(f"another scorecard has the id {card.id}, and none is ever replaced") from None
+            raise BadRequest(f"scorecard {card.id} already exists and cannot be replaced") from None
 
 
 def _path(card_id: str) -> str:
@@ -77,4 +77,4 @@ async def _asked(call: Callable[..., T], *arguments: Any) -> T:
     except (Missing, AlreadyExists):
         raise
     except CheckpointError as error:
-        raise StoreUnavailable(f"the store of scorecards does not answer: {error}") from error
+        raise StoreUnavailable(f"the storage for scorecards is unavailable: {error}") from error

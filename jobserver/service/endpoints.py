@@ -69,7 +69,7 @@ class Way:
         self._tunnels = [writer, *(one for one in self._tunnels if not one.is_closing())]
         if self.gone.is_set():
             self.end()
-            raise LinkBroken("the context has another driver")
+            raise LinkBroken("the context's driver was replaced")
         return reader, writer
 
     async def request(self, kind: Request, **fields: Any) -> Message:
@@ -88,7 +88,10 @@ class Way:
             self._tunnels.pop().transport.abort()
 
 
-OLD_DRIVER = "The context's driver is of an earlier release, which does not serve this client: a switchover replaces it"
+OLD_DRIVER = (
+    "The context's driver is from an earlier release and does not "
+    "support this client; run a switchover to replace it"
+)
 
 
 class Endpoints:
@@ -117,7 +120,7 @@ class Endpoints:
                 await self._open(await self._living(context_id), endpoint)
             except (LinkBroken, OwnerUnavailable, StoreUnavailable, Superseded) as error:
                 if seconds_left(deadline) <= 0:
-                    text = f"The context had no driver within {self._patience:g} s: {error.message}"
+                    text = f"No driver became available for the context within {self._patience:g} s: {error.message}"
                     raise OwnerUnavailable(text) from error
                 await self._owners.change(LOOK_AGAIN)
         return way
@@ -163,7 +166,7 @@ class Endpoints:
                     way = await self.reach(context.id, JDBC)
                     await way.ask(do="close", session=session.id)
         except TimeoutError as error:
-            raise TimedOut(f"the driver of context {context.name} does not answer") from error
+            raise TimedOut(f"the driver of context {context.name} is not responding") from error
 
     async def close(self) -> None:
         """Ends all ways."""

@@ -1,7 +1,7 @@
-"""The health of a server, and numbers of what it does: for `/healthz`, `/metricz` and `/metrics`.
+"""Health checks and metrics of a server, for `/healthz`, `/metricz` and `/metrics`.
 
-A store that hangs must not be asked again with every request. So one task at a time asks the checkpoint store whether it can
-be read; and `WriteWatch` writes a small file there now and then, as a store that is full or read-only can still be read.
+Only one read check of the checkpoint store runs at a time, so that requests do not pile up on a store that hangs. A full or
+read-only store still passes that check, so `WriteWatch` also writes a small test file periodically.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ AGAIN = 10.0
 WRITE_PATIENCE = 15.0
 """Seconds that such a file may take; longer is trouble."""
 CONTENT = b"written to see whether the store takes data\n"
-_SO = "updates of named data, large results and uploads fail"
+_SO = "updates of named objects, large results and uploads fail"
 _CAUSES = {
     Trouble.AWAY: "store unavailable",
     Trouble.FULL: "disk full or quota exceeded",
@@ -101,12 +101,13 @@ class Vitals:
         unwritten = None if down is not None else await self._store.write_trouble()
         if unwritten is not None:
             unwritten = (
-                f"SQL can be read and not written: jobs are refused, outcomes wait in drivers ({unwritten})"
+                "the database is readable but not writable; new jobs are rejected and "
+                f"drivers hold job results until it recovers ({unwritten})"
             )
         files = files or self._writes.trouble()
         zookeeper = None
         if self._coordination.link is not Link.CONNECTED:
-            zookeeper = "ZooKeeper does not answer: running contexts go on, but none can change its owner"
+            zookeeper = "ZooKeeper is unavailable; running contexts continue, but failover to another server is not possible"
         parts = [reason for reason in (zookeeper, unwritten, files) if reason is not None] + self._warnings()
         return Health(down, (*parts, *concerning(self._me, self._coordination.servers), *self._starved()))
 
@@ -248,13 +249,13 @@ class Vitals:
             return await asyncio.wait_for(asyncio.shield(self._asking), PATIENCE)
         except TimeoutError:
             waited = time.monotonic() - self._asked_at
-            return f"the checkpoint store has not answered for {waited:.0f} s: updates of named data wait or fail"
+            return f"the checkpoint store has not responded for {waited:.0f} s; updates of named objects are delayed or fail"
 
     async def _ask_files(self) -> str | None:
         try:
             await asyncio.to_thread(self._files.names, layout.DATA)
         except CheckpointError as error:
-            return f"the checkpoint store does not answer: updates of named data fail ({error})"
+            return f"the checkpoint store is unavailable; updates of named objects fail ({error})"
         return None
 
 
@@ -273,7 +274,10 @@ class WriteWatch:
         begun = self._begun
         waited = 0.0 if begun is None else self._clock() - begun
         if waited > WRITE_PATIENCE:
-            return f"the checkpoint store has not taken a small file for {waited:.0f} s: updates of named data wait or fail"
+            return (
+                f"a test write to the checkpoint store has been pending for {waited:.0f} "
+                "s; updates of named objects are delayed or fail"
+            )
         return self._found
 
     async def run(self) -> None:
@@ -283,7 +287,7 @@ class WriteWatch:
                 await self.look()
             except Exception:
                 # if this task ended, the store would be called healthy for ever
-                log.exception("whether the checkpoint store takes data could not be looked at")
+                log.exception("could not check whether the checkpoint store is writable")
             await asyncio.sleep(EVERY if self._found is None else AGAIN)
 
     async def look(self) -> None:
@@ -296,7 +300,7 @@ class WriteWatch:
         if self._found is not None and before is None:
             log.warning("%s", self._found)
         elif self._found is None and before is not None:
-            log.info("the checkpoint store takes data again")
+            log.info("the checkpoint store is writable again")
 
     def _try(self) -> str | None:
         path = f"{self._folder}/{uuid.uuid4().hex}"
@@ -307,7 +311,7 @@ class WriteWatch:
         except CheckpointError as error:
             with contextlib.suppress(CheckpointError):  # the next look removes the folder
                 self._files.remove(self._folder)
-            return f"the checkpoint store takes no data: {_SO} ({error})"
+            return f"the checkpoint store is not writable; {_SO} ({error})"
         if read != CONTENT:
-            return f"the checkpoint store gives back other bytes than were written: {_SO}, or are damaged"
+            return f"the checkpoint store returned different data than was written; {_SO} or are corrupted"
         return None

@@ -161,7 +161,8 @@ class Jobs:
         news = accepted.job if accepted.done else await self.follow(accepted.job, until, deadline)
         if submission.sync and not news.state.final:
             raise TimedOut(
-                f"Job {news.id} did not end within {submission.wait_seconds:g} s; it goes on: GET /jobs/{news.id}",
+                f"Job {news.id} did not finish within {submission.wait_seconds:g} s. "
+                f"It keeps running; poll GET /jobs/{news.id}",
                 news.id,
             )
         return Submitted(news, news.outcome)
@@ -351,7 +352,7 @@ class Jobs:
                 return _killed_or_refused(job, first)
             if seconds_left(deadline) <= 0:
                 raise OwnerUnavailable(
-                    f"No owner of context {job.context_name} answered within {KILL_WAIT:g} s"
+                    f"The owner of context {job.context_name} did not respond within {KILL_WAIT:g} s"
                 )
             try:
                 await self._owners.ask(Kill(job.context_id, job_id))

@@ -61,7 +61,7 @@ class KeptCheckpoints:
             await self._run(removal.keep, self._files, context_id)
         except CheckpointError as error:
             raise StoreUnavailable(
-                f"the checkpoint could not be marked as kept, so the context runs on: {error}"
+                f"the context was not stopped because its checkpoint could not be marked as kept: {error}"
             ) from error
 
     async def check_source(self, settings: Mapping[str, Any]) -> None:
@@ -72,8 +72,8 @@ class KeptCheckpoints:
         record = await self._store.context(source.context_id)
         if record is not None and not record.state.final:
             raise BadRequest(
-                f"context {source.context_id} ({record.name}) still runs: its checkpoint is its own; delete it with "
-                f"keep-checkpoint=true first"
+                f"context {source.context_id} ({record.name}) is still running and using its "
+                "checkpoint; delete it with keep-checkpoint=true first"
             )
         try:
             stays = record is None or not may_go(record)
@@ -93,9 +93,9 @@ class KeptCheckpoints:
                 record = await self._store.context(context_id)
                 if record is not None and may_go(record) and await self._run(self._remove, context_id):
                     removed.append(context_id)
-                    log.info("the checkpoint of context %s (%s) is removed", record.name, context_id)
+                    log.info("removed the checkpoint of context %s (%s)", record.name, context_id)
         except CheckpointError as error:
-            log.warning("checkpoints of ended contexts were not all removed: %s", error)
+            log.warning("could not remove all checkpoints of ended contexts: %s", error)
         return removed
 
     def _remove(self, context_id: str) -> bool:

@@ -71,7 +71,7 @@ class Switchover:
             try:
                 return await self._move(context, node, target, grace, keep_driver, began)
             except MoveRefused as refused:
-                log.warning("context %s was not moved to %s: %s", context.name, target, refused.message)
+                log.warning("could not move context %s to %s: %s", context.name, target, refused.message)
         return await self._move(context, node, targets[-1], grace, keep_driver, began)
 
     async def drain(self, server: str, grace: float, *, keep_drivers: bool) -> None:
@@ -91,7 +91,7 @@ class Switchover:
         node = self._registry.owner(context.id)
         if node is None or context.state is not ContextState.RUNNING:
             raise MoveRefused(
-                f"context {context.name} has no owner or is {context.state.value} at this moment: repeat in a while"
+                f"context {context.name} has no owner or is not running (state {context.state.value}); retry later"
             )
         return node
 
@@ -99,15 +99,15 @@ class Switchover:
         info = self._coordination.servers.get(name)
         if info is None:
             known = ", ".join(sorted(self._coordination.servers))
-            raise NotFound(f"there is no server {name}; the servers are {known}")
+            raise NotFound(f"unknown server {name}; the servers are {known}")
         return info
 
     def _chosen(self, to: str, node: OwnerNode) -> str:
         info = self._server(to)
         if to == node.server:
-            raise MoveRefused(f"server {to} owns the context already")
+            raise MoveRefused(f"server {to} already owns the context")
         if info.draining:
-            raise MoveRefused(f"server {to} is draining: choose another, or undrain it")
+            raise MoveRefused(f"server {to} is draining; choose another server or undrain it")
         return to
 
     async def _check_way(self, owner: str, to: str) -> None:
@@ -121,7 +121,7 @@ class Switchover:
         owners = self._coordination.owners.values()
         targets = move_targets(context_id, self._coordination.servers, owners, node.server)
         if not targets:
-            raise MoveRefused("there is no other server that takes contexts: start one, or undrain one")
+            raise MoveRefused("no other server accepts contexts; start or undrain a server")
         return targets
 
     async def _move(
@@ -140,5 +140,7 @@ class Switchover:
         fence = await self._store.fence(context.id)
         epoch, owner = (fence.epoch, fence.owner) if fence else (0, None)
         if owner != target:
-            raise MoveRefused(f"context {context.name} left {node.server}, but {owner} has it, not {target}")
+            raise MoveRefused(
+                f"context {context.name} left {node.server}, but its new owner is {owner} instead of {target}"
+            )
         return Moved(context.name, node.server, target, epoch, round(now() - began, 3))

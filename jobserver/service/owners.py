@@ -36,7 +36,7 @@ class Owners:
             return await self._answer(question)
         url = self._registry.url_of(server)
         if url is None:
-            raise OwnerUnavailable(f"server {server} is not known: GET /cluster lists the servers")
+            raise OwnerUnavailable(f"unknown server {server}; GET /cluster lists the servers")
         return await self._peers.ask(url, question)
 
     def is_here(self, context_id: str) -> bool:

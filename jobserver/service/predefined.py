@@ -58,7 +58,7 @@ class PredefinedContexts:
         if self._told.get(name) != reason:
             self._told[name] = reason
             log.error(
-                "context %s of the settings was not started, and is tried again every %g s: %s",
+                "predefined context %s failed to start; retrying every %g s: %s",
                 name,
                 PAUSE,
                 why,

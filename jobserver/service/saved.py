@@ -65,7 +65,12 @@ async def note(store: Metadata, principal: str, action: str, target: str, detail
         await store.audit.add(operation)
     except JobServerError as error:
         log.error(
-            "not in the audit: %s did %s on %s (%s): %s", principal, action, target, detail, error.message
+            "could not write to the audit log (user %s, action %s, target %s, details %s): %s",
+            principal,
+            action,
+            target,
+            detail,
+            error.message,
         )
 
 

@@ -129,7 +129,7 @@ class Sessions:
         _, living = await self._store.sessions.listed(None, user, None, 0, 0)
         if living >= self._most:
             raise TooManySessions(
-                f"{user} has {living} sessions, and api.max_sessions allows {self._most}: end some first"
+                f"{user} has {living} sessions, and api.max_sessions allows {self._most}; close a session first"
             )
 
     async def _context_for(self, opening: Opening, session_id: str) -> ContextRecord:
@@ -197,7 +197,7 @@ class Sessions:
     async def _again(self, session: Session) -> Session:
         found = await self._store.sessions.by_id(session.id)
         if found is None:
-            raise NotFound(f"session {session.label} is no longer on record")
+            raise NotFound(f"session {session.label} no longer exists")
         return found
 
     # Entries
@@ -243,7 +243,7 @@ class Sessions:
                 return changed
             found = await self._store.sessions.entries.find(entry.session_id, entry.number)
             if found is None:
-                raise NotFound(f"entry {entry.number} of the session is no longer on record")
+                raise NotFound(f"entry {entry.number} of the session no longer exists")
             entry = found
 
     async def forget(self, entry: Entry) -> None:
@@ -310,7 +310,7 @@ class Sessions:
             await _in_store(lambda: self._files.remove(layout.session_folder(session.id)))
             await self._store.sessions.cleaned(session.id)
         except JobServerError as error:
-            log.warning("session %s is not cleaned up yet: %s", session.label, error.message)
+            log.warning("could not clean up session %s yet: %s", session.label, error.message)
 
     async def _stop_work(self, session: Session) -> None:
         # the last first: else each killed job would let the next one start
@@ -318,7 +318,7 @@ class Sessions:
             with contextlib.suppress(NotFound):  # it has ended meanwhile
                 await self._jobs.kill(entry.job_id or "")
         if session.owns_context and not await self._contexts.stop(session.context_id):
-            raise TimedOut(f"its context {session.context_name} is still stopping")
+            raise TimedOut(f"the session's context {session.context_name} is still stopping")
 
 
 def _path(session: Session, name: str) -> str:
@@ -329,6 +329,6 @@ async def _in_store(work: Callable[[], T]) -> T:
     try:
         return await asyncio.to_thread(persist, work)
     except Missing as error:
-        raise NotFound(f"a file of the session is not in the checkpoint store: {error}") from error
+        raise NotFound(f"a session file is missing from the checkpoint store: {error}") from error
     except CheckpointError as error:
-        raise StoreUnavailable(f"the files of the session cannot be used now: {error}") from error
+        raise StoreUnavailable(f"the session's files are currently unavailable: {error}") from error

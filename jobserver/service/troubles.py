@@ -69,7 +69,7 @@ class Troubles:
         for begun in sorted(found.keys() - self._logged):
             log.warning("%s", found[begun])
         for ended in sorted(self._logged - found.keys()):
-            log.info("this trouble is over: %s", ended)
+            log.info("problem resolved: %s", ended)
         self._logged = set(found)
 
     async def _fetch_jobs(self) -> None:

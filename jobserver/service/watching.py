@@ -117,7 +117,7 @@ class JobWatch:
                 raise NotFound(f"the result of job {job.id} was removed")
             return Output(stored.size, lambda start, end: self._checked(folder, known, stored, start, end))
         if job.result is None:
-            raise NotFound(f"job {job.id} has no result: it is {job.state.value}")
+            raise NotFound(f"job {job.id} has no result; its status is {job.state.value}")
         whole = job.result.encode("utf-8", "replace")
 
         async def read(start: int, end: int) -> AsyncGenerator[bytes, None]:
@@ -135,7 +135,7 @@ class JobWatch:
             digest.update(data)
             held = data
         if (start, end) == (0, stored.size) and digest.hexdigest() != stored.digest:
-            raise StoreUnavailable("the stored result is damaged: its bytes have changed")
+            raise StoreUnavailable("the stored result is damaged: checksum mismatch")
         yield held
 
     async def _part(
@@ -172,9 +172,9 @@ class JobWatch:
         try:
             return await asyncio.to_thread(work)
         except checkpoint_errors.Missing as error:
-            raise NotFound(f"it was removed: {error}") from error
+            raise NotFound(f"the job's output was removed: {error}") from error
         except checkpoint_errors.StoreUnavailable as error:
-            raise StoreUnavailable(f"the checkpoint store does not answer: {error}") from error
+            raise StoreUnavailable(f"the checkpoint store is unavailable: {error}") from error
 
 
 @dataclass(frozen=True, slots=True)

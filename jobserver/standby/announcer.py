@@ -79,6 +79,6 @@ class Announcer:
             try:
                 await self._coordination.announce(picture)
             except HaError as error:
-                log.warning("what this server has ready was not announced: %s", error)
+                log.warning("could not publish this server's standby drivers to ZooKeeper: %s", error)
                 await asyncio.sleep(ANNOUNCE_RETRY)
                 self._changed.set()

@@ -75,7 +75,7 @@ def _last_change(folder: Path) -> float | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
-        log.warning("the folder %s cannot be read and is not removed: %s", folder, error)
+        log.warning("skipping cleanup of directory %s because it cannot be read: %s", folder, error)
         return None
 
 

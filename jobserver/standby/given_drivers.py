@@ -63,9 +63,9 @@ class GivenDrivers:
         try:
             record = await self._peers.ask(url, question)
             if record is None:
-                log.warning("%s had a %s driver and has none any more", url, how)
+                log.warning("%s no longer has a %s driver", url, how)
                 return None
             return StartedDriver(record, await self._connect(record, timeout=CONNECT_TIMEOUT), how)
         except (OwnerUnavailable, LinkBroken, TimeoutError) as error:
-            log.warning("no %s driver could be had from %s: %s", how, url, error)
+            log.warning("could not get a %s driver from %s: %s", how, url, error)
             return None

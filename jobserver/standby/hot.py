@@ -97,7 +97,8 @@ class HotStandbys:
             mine, kept = self._chosen(living)
             for context_id in [bound for bound in self._bound if bound not in kept]:
                 log.info(
-                    "the hot standby of context %s is let go: it is kept elsewhere, or not wanted", context_id
+                    "releasing the hot standby of context %s: it is assigned to another server or no longer needed",
+                    context_id,
                 )
                 self._drop(self._bound.pop(context_id))
                 self.on_change()
@@ -121,7 +122,7 @@ class HotStandbys:
     async def make_ready(self, context_id: str, seconds: float) -> None:
         """Binds a driver to a context that is about to be moved here, and keeps it for PROMISE seconds. Raises MoveRefused."""
         if self._pool.draining:
-            raise MoveRefused(f"server {self._me} is draining and starts no drivers for others")
+            raise MoveRefused(f"server {self._me} is draining and does not start standby drivers")
         context = await self._store.context(context_id)
         if context is None or context.state.final:
             raise MoveRefused("the context has ended")
@@ -133,8 +134,8 @@ class HotStandbys:
         done, _ = await asyncio.wait([readying], timeout=seconds)
         if context_id not in self._bound:
             self._promised.pop(context_id, None)
-            when = "; its log says why" if done else f" within {seconds:g} s"
-            raise MoveRefused(f"no driver was made ready on server {self._me}{when}")
+            when = "; see its log for the cause" if done else f" within {seconds:g} s"
+            raise MoveRefused(f"could not prepare a driver on server {self._me}{when}")
 
     async def _ready(self, context: ContextRecord, seconds: float) -> None:
         async with self._tending:
@@ -168,7 +169,7 @@ class HotStandbys:
             await driver.link.request(Request.FILL, timeout=FILLING)
         except JobServerError as error:
             # it takes longer, or does not know the request: the move goes on
-            log.info("context %s is moved before its caches are full: %s", context.name, error.message)
+            log.info("moving context %s before its caches are fully loaded: %s", context.name, error.message)
 
     async def _look(self) -> None:
         """Kills the bound drivers that do not answer; they are replaced like lost ones."""
@@ -176,7 +177,7 @@ class HotStandbys:
         answers = await asyncio.gather(*(answers_within(driver, LOOK_TIMEOUT) for _, driver in bound))
         for (context_id, driver), answered in zip(bound, answers, strict=True):
             if not answered and self._bound.get(context_id) is driver:
-                log.warning("the hot standby of context %s does not answer and is killed", context_id)
+                log.warning("the hot standby of context %s is not responding; killing it", context_id)
                 self._drop(self._bound.pop(context_id))
                 self.on_change()
 
@@ -244,7 +245,7 @@ class HotStandbys:
         try:
             spec = self._spec_of(context)
         except JobServerError as error:
-            log.error("context %s can have no hot standby: %s", context.name, error.message)
+            log.error("cannot create a hot standby for context %s: %s", context.name, error.message)
             return None
         return HotWish(context.id, owner.server, heap_bytes(spec.driver_memory))
 
@@ -270,7 +271,7 @@ class HotStandbys:
         try:
             driver = replace(await starting, how="hot")
         except JobServerError as error:
-            log.error("no hot standby of context %s could be started: %s", context.name, error.message)
+            log.error("could not start a hot standby for context %s: %s", context.name, error.message)
             return
         try:
             bound = await driver.link.request(
@@ -281,23 +282,23 @@ class HotStandbys:
                 checkpoint_root=self._settings.checkpoint_root,
             )
         except JobServerError as error:
-            log.error("the hot standby of context %s was not bound: %s", context.name, error.message)
+            log.error("could not assign a hot standby to context %s: %s", context.name, error.message)
             self._drop(driver)
             return
         if driver.link.closed:
-            log.error("the hot standby of context %s ended right after it was bound", context.name)
+            log.error("the hot standby of context %s exited immediately after it was assigned", context.name)
             self._drop(driver)
             return
         self._bound[context.id] = driver
         rehearses = bool(bound.get("rehearsing"))
         (self._rehearsing.add if rehearses else self._rehearsing.discard)(context.id)
         driver.link.on_closed = lambda why: self._lost(context, driver, why)
-        log.info("context %s: a hot standby is ready here", context.name)
+        log.info("context %s: a hot standby is ready on this server", context.name)
         self.on_change()
 
     def _lost(self, context: ContextRecord, driver: StartedDriver, why: str) -> None:
         if self._bound.get(context.id) is driver:
-            log.warning("the hot standby of context %s ended: %s", context.name, why)
+            log.warning("lost the hot standby of context %s: %s", context.name, why)
             del self._bound[context.id]
             self.on_change()
 

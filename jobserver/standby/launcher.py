@@ -109,7 +109,7 @@ class ProcessLauncher:
                 return await self._start(spec, warm_up)
             except _EndedSilently as error:
                 why = error.message
-                log.warning("start %d of at most %d failed: %s", number, STARTS, why)
+                log.warning("driver start attempt %d of %d failed: %s", number, STARTS, why)
         raise ContextInitFailed(why)
 
     async def _start(self, spec: LaunchSpec, warm_up: bool) -> DriverRecord:
@@ -124,7 +124,7 @@ class ProcessLauncher:
         except OSError as error:
             os.close(ready_in)
             raise ContextInitFailed(
-                f"the driver's Python {spec.python} cannot be started: {error}"
+                f"the driver's Python interpreter {spec.python} cannot be started: {error}"
             ) from error
         finally:
             os.close(ready_out)
@@ -230,14 +230,14 @@ class ProcessLauncher:
         except TimeoutError as error:
             said = await asyncio.to_thread(_last_line, folder / "jvm.log")
             raise ContextInitFailed(
-                f"the driver was not ready within {self._settings.start_timeout:g} s; its output is in {folder}, "
-                f"where jvm.log ends with: {said}"
+                f"the driver was not ready within {self._settings.start_timeout:g} s; its "
+                f"logs are in {folder}, and jvm.log ends with: {said}"
             ) from error
         finally:
             transport.close()
         if not line:
             tail = await asyncio.to_thread(_tail, folder / "stderr")
-            raise _EndedSilently(f"the driver ended before it was ready; its last output: {tail}")
+            raise _EndedSilently(f"the driver exited before it was ready; its last output was: {tail}")
         ready: dict[str, Any] = json.loads(line)
         if "error" in ready:
             why = str(ready["error"]).partition("\n\nJVM stacktrace:")[

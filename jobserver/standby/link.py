@@ -46,7 +46,7 @@ class RefusedByDriver(DriverFailed):
     """The driver answered and said no; `code` is one of protocol.Refused."""
 
     def __init__(self, code: str, message: str) -> None:
-        super().__init__(f"the driver refused ({code}): {message}")
+        super().__init__(f"the driver rejected the request ({code}): {message}")
         self.code = code
         self.sentence = message
 
@@ -99,7 +99,7 @@ class DriverLink:
                 challenge = await read_frame(reader)
                 if challenge.get("version") != VERSION:
                     raise LinkBroken(
-                        f"the driver speaks protocol {challenge.get('version')}, this server {VERSION}"
+                        f"the driver uses protocol version {challenge.get('version')}, but this server uses version {VERSION}"
                     )
                 if tls is not None and challenge.get("tls"):
                     writer.write(frame({"t": "tls"}))
@@ -107,7 +107,7 @@ class DriverLink:
                     await writer.start_tls(tls, server_hostname=driver.host)
                 elif tls_required:
                     raise LinkBroken(
-                        f"the driver at {driver.host}:{driver.port} was started without TLS, and server.tls_required is true"
+                        f"the driver at {driver.host}:{driver.port} was started without TLS, but server.tls_required is true"
                     )
                 nonce = str(challenge.get("nonce"))
                 proof = {"t": "proof", "version": VERSION, "proof": proof_of(driver.secret, nonce)}
@@ -115,11 +115,11 @@ class DriverLink:
                 await writer.drain()
         except (OSError, RuntimeError, asyncio.IncompleteReadError, ProtocolError) as error:  # see _send
             why = (
-                f"no answer within {timeout:g} s"
+                f"timed out after {timeout:g} s"
                 if isinstance(error, TimeoutError)
                 else str(error) or repr(error)
             )
-            raise LinkBroken(f"no connection to the driver at {driver.host}:{driver.port}: {why}") from error
+            raise LinkBroken(f"cannot connect to the driver at {driver.host}:{driver.port}: {why}") from error
         else:
             proven, writer = writer, None
             return cls.over(reader, proven, driver.driver_id)
@@ -168,7 +168,9 @@ class DriverLink:
                 sent()
             reply = await within(answer, timeout)
         except TimeoutError as error:
-            raise LinkBroken(f"the driver gave no answer to {kind} within {timeout:g} s") from error
+            raise LinkBroken(
+                f"the driver did not respond to the {kind} request within {timeout:g} s"
+            ) from error
         finally:
             self._pending.pop(number, None)
         if not reply.get("ok"):
@@ -202,7 +204,7 @@ class DriverLink:
             self._writer.write(data)
         except (OSError, RuntimeError) as error:
             # uvloop raises RuntimeError for a connection that was reset and whose end was not read yet
-            self._end(f"the connection to the driver broke: {error}")
+            self._end(f"the connection to the driver was lost: {error}")
 
     async def _leave(self) -> None:
         """Returns when the kernel has what was sent, unless the driver reads nothing. uvloop writes at the end of a round."""
@@ -226,7 +228,7 @@ class DriverLink:
         """Gives the connection to the caller, after the driver has answered `tunnel`. Raises LinkBroken."""
         if self._closed is not None or self._task is None:
             raise LinkBroken(self._closed or "not connected")
-        self._closed = "it has become a tunnel"  # so the end of the reading task leaves the connection open
+        self._closed = "the connection was converted to a tunnel"  # so the end of the reading task leaves the connection open
         self._task.cancel()
         self._writer.write(b"\0")
         try:
@@ -248,16 +250,16 @@ class DriverLink:
         except (OSError, asyncio.IncompleteReadError) as error:
             why = f"EOF from the driver ({type(error).__name__})"
         except ProtocolError as error:
-            why = f"the driver broke the protocol: {error}"
+            why = f"protocol error from the driver: {error}"
         finally:
-            self._end(why if self.last_word is None else f"the driver ended: {self.last_word.why}")
+            self._end(why if self.last_word is None else f"the driver exited: {self.last_word.why}")
 
     def _dispatch(self, message: Message) -> None:
         if message["t"] == "event":
             try:
                 event = Event(str(message.get("e")))
             except ValueError as error:
-                raise ProtocolError(f"an event named {message.get('e')!r}") from error
+                raise ProtocolError(f"unknown event {message.get('e')!r}") from error
             if event is Event.ENDING:
                 self.last_word = LastWord(str(message["why"]), bool(message["fill_caches"]))
             elif self._on_event is None:

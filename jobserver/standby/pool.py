@@ -150,7 +150,7 @@ class DriverPool:
         """Kills a driver that was taken and is not needed. One on another machine is asked to end."""
         driver.link.on_closed = _nothing
         if not self._launcher.kill(driver.record):
-            driver.link.tell(Request.SHUTDOWN, reason="the takeover it was taken for has ended")
+            driver.link.tell(Request.SHUTDOWN, reason="the takeover that requested this driver has ended")
         self._let_go(driver)
 
     def _let_go(self, driver: StartedDriver) -> None:
@@ -178,7 +178,7 @@ class DriverPool:
         answers = await asyncio.gather(*(answers_within(driver, timeout) for driver in waiting))
         for driver, answered in zip(waiting, answers, strict=True):
             if not answered and driver in self._warm:
-                log.warning("the warm driver %s does not answer and is killed", driver.record.driver_id)
+                log.warning("the warm driver %s is not responding; killing it", driver.record.driver_id)
                 self._warm.remove(driver)
                 self.discard(driver)
                 self.on_change()
@@ -206,9 +206,7 @@ class DriverPool:
         try:
             await self._fill_now()
         except ContextInitFailed as error:
-            log.error(
-                "no warm driver could be started, and none is tried for %g s: %s", self._pause, error.message
-            )
+            log.error("could not start a warm driver; retrying in %g s: %s", self._pause, error.message)
             self._paused_until = now() + self._pause
             self._pause = min(2 * self._pause, LONGEST_PAUSE)
 
@@ -260,10 +258,10 @@ class DriverPool:
             # a driver of an older release does not know the request, and is warm as soon as it runs
             if refused.code == Refused.UNKNOWN:
                 return None
-            return ContextInitFailed(f"the driver cannot be warmed up: {refused.sentence}")
+            return ContextInitFailed(f"the driver's warm-up failed: {refused.sentence}")
         except DriverFailed as error:
-            return ContextInitFailed(f"the driver cannot be warmed up: {error.message}")
-        return None if told.get("warm") else ContextInitFailed("the driver's warm-up was ended")
+            return ContextInitFailed(f"the driver's warm-up failed: {error.message}")
+        return None if told.get("warm") else ContextInitFailed("the driver's warm-up was interrupted")
 
     async def _start(self, spec: LaunchSpec, *, warm_up: bool, how: str) -> StartedDriver:
         record = await self._launcher.start(spec, warm_up=warm_up)
@@ -271,7 +269,7 @@ class DriverPool:
             link = await self._connect(record, timeout=CONNECT_TIMEOUT)
         except LinkBroken as error:
             self._launcher.kill(record)
-            raise ContextInitFailed(f"the driver is ready and does not answer: {error.message}") from error
+            raise ContextInitFailed(f"the driver started but is not responding: {error.message}") from error
         except asyncio.CancelledError:
             self._launcher.kill(record)
             raise
@@ -280,7 +278,7 @@ class DriverPool:
     def _leaver(self, driver: StartedDriver) -> Callable[[str], None]:
         def left(why: str) -> None:
             if driver in self._warm:
-                log.warning("the warm driver %s ended: %s", driver.record.driver_id, why)
+                log.warning("lost the warm driver %s: %s", driver.record.driver_id, why)
                 self._warm.remove(driver)
                 self.on_change()
 

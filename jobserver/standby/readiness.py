@@ -58,7 +58,7 @@ class Readiness:
             return await self._peers.ask(info.url, HotProgress())
         except OwnerUnavailable as error:
             log.warning(
-                "server %s does not tell how far its hot drivers have read: %s", info.id, error.message
+                "server %s did not report the progress of its hot standbys: %s", info.id, error.message
             )
             return {}
 

@@ -162,9 +162,9 @@ class FileStorePromises:
 
     def test_no_path_leads_out_of_the_root(self, files: FileStore) -> None:
         for path in ("../x", "a/../../x", "/etc/passwd", "", "a\0b"):
-            with pytest.raises(ValueError, match="no path below"):
+            with pytest.raises(ValueError, match="is not inside the root"):
                 files.read(path)
-            with pytest.raises(ValueError, match="no path below"):
+            with pytest.raises(ValueError, match="is not inside the root"):
                 files.write_new(path, b"")
 
     def test_discarding_what_is_unfinished_disturbs_no_write_of_the_same_client(

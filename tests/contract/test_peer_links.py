@@ -269,7 +269,7 @@ async def test_without_the_clusters_secret_there_is_no_link_and_the_operator_is_
     assert stranger.sees(one) is LinkPhase.CONNECTING
     (told,) = [record.getMessage() for record in caplog.records if "secret" in record.getMessage()]
     assert told.startswith("server s1 at http://127.0.0.1:")
-    assert "give all servers the same cluster.secret or cluster.secret_file" in told
+    assert "set the same cluster.secret or cluster.secret_file on all servers" in told
 
 
 async def test_who_is_announced_no_more_is_forgotten(group):

@@ -185,7 +185,7 @@ async def test_an_owner_elected_while_the_context_is_forgotten_keeps_its_node(zo
 
 async def test_a_session_timeout_that_zookeeper_does_not_grant_is_refused_with_a_sentence(zookeeper):
     refused = ZooKeeperCoordination(zookeeper.address, session_timeout=60)
-    with pytest.raises(SessionTimeoutRefused, match=r"session_timeout is 60 s, but ZooKeeper grants 10 s"):
+    with pytest.raises(SessionTimeoutRefused, match=r"session_timeout is 60 s, but ZooKeeper granted 10 s"):
         await refused.start(info("greedy"), lambda event: None)
 
 
@@ -292,7 +292,7 @@ async def test_a_connection_that_breaks_while_the_new_leader_is_read_leaves_nobo
 
 async def test_no_zookeeper_is_an_error_within_the_limit():
     nobody = ZooKeeperCoordination("127.0.0.1:1", session_timeout=1, call_timeout=0.5)
-    with pytest.raises(CoordinationLost, match="no ZooKeeper answered"):
+    with pytest.raises(CoordinationLost, match="cannot connect to ZooKeeper"):
         await nobody.start(info("alone"), lambda event: None)
 
 

@@ -245,7 +245,7 @@ class TestTroubleOfHdfs:
         jar, java = hdfs_jar_of(live)
         assert hdfs.namenode is not None
         assert not end_all([hdfs.namenode.id], grace=0)
-        borne(live, jobs, context, "no answer from HDFS", "away")
+        borne(live, jobs, context, "no response from HDFS", "away")
         hdfs.start_namenode(java, jar)
         hdfs.wait_serving()
         healed(live, jobs, context)
@@ -264,7 +264,7 @@ class TestTroubleOfHdfs:
     def test_safe_mode(self, live: Live, hdfs: LocalHdfs, jobs: str, context: str) -> None:
         dfsadmin(live, hdfs, "-safemode", "enter")
         try:
-            borne(live, jobs, context, "HDFS is in safe mode and takes no writes", "safe_mode")
+            borne(live, jobs, context, "HDFS is in safe mode and rejects writes", "safe_mode")
         finally:
             dfsadmin(live, hdfs, "-safemode", "leave")
         healed(live, jobs, context)
@@ -272,7 +272,7 @@ class TestTroubleOfHdfs:
     def test_a_full_quota(self, live: Live, hdfs: LocalHdfs, jobs: str, context: str) -> None:
         dfsadmin(live, hdfs, "-setQuota", "1", root_of(live))
         try:
-            borne(live, jobs, context, "HDFS has no room left", "full")
+            borne(live, jobs, context, "HDFS is out of space or over quota", "full")
         finally:
             dfsadmin(live, hdfs, "-clrQuota", root_of(live))
         healed(live, jobs, context)
@@ -281,7 +281,7 @@ class TestTroubleOfHdfs:
         rows = {"name": "rows", "n": 10}
         assert live.value(jobs, "job:frame", context, rows) == 10
         folder = f"{root_of(live)}/{live.seen(context)['id']}"
-        denied = f'HDFS refuses this user: Permission denied: user={USER}, access=WRITE, inode="{folder}'
+        denied = f'HDFS denied access: Permission denied: user={USER}, access=WRITE, inode="{folder}'
         with unwritable(live, folder):
             borne(live, jobs, context, denied, "refused")
             failed = live.ended(live.start(jobs, "job:frame", context, rows | {"n": 20}))

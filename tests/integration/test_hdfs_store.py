@@ -114,7 +114,7 @@ class TestAFolderSharedWithAnotherUser:
             lambda: joes.write_new("c/marker/2", b""),
             lambda: joes.remove("c/marker/1"),
         ):
-            with pytest.raises(StoreUnavailable, match="HDFS refuses this user") as refused:
+            with pytest.raises(StoreUnavailable, match="HDFS denied access") as refused:
                 ask()
             assert refused.value.trouble is Trouble.REFUSED
 
@@ -189,7 +189,7 @@ def test_a_user_without_the_right_is_refused_with_a_sentence_and_counted(hdfs: L
     count = TroubleCount()
     files = WatchedFiles(store_in(hdfs, user="stranger"), count)
     with pytest.raises(
-        StoreUnavailable, match="HDFS refuses this user: Permission denied: user=stranger"
+        StoreUnavailable, match="HDFS denied access: Permission denied: user=stranger"
     ) as caught:
         files.write_new("a/b", b"x")
     assert caught.value.trouble is Trouble.REFUSED

@@ -21,7 +21,7 @@ def test_a_server_says_by_itself_that_its_checkpoint_store_takes_no_data_and_ser
         url = servers.urls["s1"]
         health = until(lambda: (ask(url, "GET", "/healthz") or (0, {}))[1].get("degraded"), "it says so")
         (why,) = health
-        assert "takes no data" in why
+        assert "checkpoint store is not writable" in why
         assert ask(url, "GET", "/jobs") == (200, [])
     finally:
         servers.close()

@@ -26,9 +26,9 @@ async def test_a_context_that_no_driver_can_be_started_for_is_tried_at_a_pace(cl
     cluster.launcher.broken = "no memory"
     caplog.set_level(logging.INFO, logger="jobserver.owner.keeper")
     cluster.driver().kill()
-    await until(lambda: "give the context back" in caplog.text, "the first takeover has failed")
+    await until(lambda: "releasing the context" in caplog.text, "the first takeover has failed")
     await asyncio.sleep(BACK_OFF / 2)  # nothing may happen meanwhile: that is what is tested
-    assert caplog.text.count("give the context back") == 1
+    assert caplog.text.count("releasing the context") == 1
     cluster.launcher.broken = None
     await until(lambda: server.registry.owned(), "it is tried again", BACK_OFF + 5)
 

@@ -78,12 +78,12 @@ def test_two_servers_cut_off_from_each_other_say_so_and_answer_through_the_third
     """Their nodes of ZooKeeper stay in touch: what an ensemble does without one of its links is not ours to show."""
     before, logged = cluster.context("shop"), len(cluster.hosts.log("h2", "server"))
     ours = "tcp sport != { 2181, 2888, 3888 } tcp dport != { 2181, 2888, 3888 }"
-    told = "server h2 cannot reach server h1 at http://10.0.0.1:8090: no answer in time"
+    told = "server h2 cannot reach server h1 at http://10.0.0.1:8090: the request timed out"
     with Clients(cluster, QUICK, 1) as clients:
         clients.go_on()
         with cluster.hosts.dropping(h1=f"ip saddr h2 {ours}", h2=f"ip saddr h1 {ours}"):
             clients.go_on(MANY)
-            cluster.wait_until_told(f"{told}; it asks through server h3", "h1", "h2")
+            cluster.wait_until_told(f"{told}; requests are routed through server h3", "h1", "h2")
             cluster.wait_until_told("server h1 cannot reach server h2 at http://10.0.0.2:8090", "h1", "h2")
             assert told in cluster.command("h3", "status")
             assert_first_attempt_runs(cluster, cluster.post("h2", ENDLESS)["jobId"])
@@ -103,7 +103,7 @@ def test_an_owner_that_no_server_reaches_gets_its_jobs_through_the_database_and_
             Clients(cluster, QUICK, 1) as clients,
         ):
             clients.go_on(MANY)
-            cluster.wait_until_told("jobs get there through the database", *SERVERS)
+            cluster.wait_until_told("jobs are passed through the database", *SERVERS)
             cluster.wait_until_told("cannot reach the driver of context shop at 10.0.0.1:200", "h2", "h3")
             job = cluster.post("h2", ENDLESS)["jobId"]
     cluster.wait_until_well()
@@ -125,8 +125,8 @@ def test_with_only_the_documented_ports_open_a_killed_server_costs_no_attempt(cl
 @pytest.mark.parametrize(
     ("address", "why"),
     [
-        ("http://nowhere.invalid:8090", "the name is not known"),
-        ("http://10.0.0.1:8090", "server h1 answers there"),
+        ("http://nowhere.invalid:8090", "the host name cannot be resolved"),
+        ("http://10.0.0.1:8090", "the address belongs to server h1"),
     ],
 )
 def test_a_wrong_advertised_address_is_found_when_the_server_starts(cluster, address, why):
@@ -135,7 +135,7 @@ def test_a_wrong_advertised_address_is_found_when_the_server_starts(cluster, add
         cluster.wait_until_told(f"server h3 cannot reach itself at {address}: {why}", "h3")
         told = f"server h1 cannot reach server h3 at {address}: {why}"
         cluster.wait_until_told(told, "h1", "h3")
-        if "answers there" in why:  # h1 would be asked to take over from itself
+        if "the address belongs to" in why:  # h1 would be asked to take over from itself
             status, answer = cluster.ask("h1", "POST", "/contexts/shop/switchover?to=h3")
             assert (status, answer["result"]) == (409, told)
     finally:
@@ -163,4 +163,4 @@ def test_a_rolling_restart_loses_no_driver_not_even_one_that_has_outlived_its_se
             reboot(cluster, host)
             clients.go_on()
             assert not cluster.context("shop")["last_failover"]["kind"].startswith("restored")
-            assert "/claim does not answer" not in cluster.hosts.log(host, "server")
+            assert not re.search(r"no response from \S+/claim", cluster.hosts.log(host, "server"))

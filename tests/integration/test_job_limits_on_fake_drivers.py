@@ -28,7 +28,7 @@ async def test_a_job_is_killed_when_its_time_is_over_and_who_waits_is_told_why(c
     await server.contexts.create("ctx", {})
     answer = await server.jobs.submit(submission("hold", time_limit=0.1))
     assert answer.job.state is JobState.KILLED
-    assert "ran longer than its time limit of 0.1 s" in answer.job.error.message
+    assert "exceeded its time limit of 0.1 s" in answer.job.error.message
     await until(lambda: not server.registry.owned()[0].jobs.running, "its slot is free")
     quick = await server.jobs.submit(submission("answer:1", time_limit=60.0))
     assert quick.job.state is JobState.FINISHED

@@ -98,11 +98,11 @@ async def test_a_failover_of_such_a_context_takes_its_own_data_and_not_the_old_o
 @pytest.mark.parametrize(
     ("source", "words"),
     [
-        ("nobody", "no checkpoint of context nobody"),
-        ("a/b/c", "neither a context's id nor"),
-        ("{living}", "still runs"),
+        ("nobody", "no checkpoint found for context nobody"),
+        ("a/b/c", "expected <context-id> or"),
+        ("{living}", "is still running"),
         ("{deleted}", "deleted without keep-checkpoint=true"),
-        ("{kept}/000000000009-000000000009", "absent"),
+        ("{kept}/000000000009-000000000009", "is missing"),
     ],
 )
 async def test_what_cannot_be_begun_from_is_refused_before_anything_is_made(two, cluster, source, words):
@@ -122,6 +122,6 @@ async def test_a_context_that_cannot_be_marked_as_kept_is_not_stopped(two, monke
         raise FilesUnavailable("no room left")
 
     monkeypatch.setattr(two[0].files, "write_new", full)
-    with pytest.raises(StoreUnavailable, match="so the context runs on: no room left"):
+    with pytest.raises(StoreUnavailable, match=r"was not stopped because .* kept: no room left"):
         await two[0].contexts.delete("ctx", force=False, keep=True)
     assert (await two[0].contexts.view("ctx")).record.state is ContextState.RUNNING

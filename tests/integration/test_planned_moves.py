@@ -65,7 +65,7 @@ async def test_a_driver_that_is_ready_too_late_for_a_move_is_kept_a_while_for_th
     context, _, other = moved
     await other.pool.close()
     cluster.launcher.warm_slowly = True
-    with pytest.raises(MoveRefused, match="no driver was made ready"):
+    with pytest.raises(MoveRefused, match="could not prepare a driver"):
         await other.standbys.make_ready(context.id, 0.01)
     monkeypatch.setattr(hot, "now", lambda: now() + 10 * hot.PROMISE)
 
@@ -195,7 +195,7 @@ async def test_a_job_that_may_not_run_twice_refuses_the_move_and_runs_on(cluster
     context, owner, other = moved
     waiting = asyncio.create_task(other.jobs.submit(submission("hold", **once)))
     await until(lambda: cluster.driver().started, "the job runs")
-    with pytest.raises(MoveRefused, match="may not run a second time"):
+    with pytest.raises(MoveRefused, match="cannot be retried"):
         await other.switchover.by_name("ctx", other.me.id, 0.05, keep_driver=False)
     assert cluster.owner(context.id) is owner
     assert (await other.jobs.submit(submission("answer:3"))).job.result == "3"
@@ -208,7 +208,7 @@ async def test_a_job_that_may_not_run_twice_refuses_the_move_and_runs_on(cluster
 async def test_updates_that_cannot_be_sealed_refuse_the_move_and_nothing_changes(cluster, moved):
     context, owner, other = moved
     cluster.driver().seals = False
-    with pytest.raises(MoveRefused, match="could not be sealed"):
+    with pytest.raises(MoveRefused, match="could not be checkpointed"):
         await owner.switchover.by_name("ctx", other.me.id, 1.0, keep_driver=False)
     assert cluster.owner(context.id) is owner
     assert (await other.jobs.submit(submission("answer:4"))).job.result == "4"
@@ -220,7 +220,7 @@ async def test_a_put_back_job_goes_on_here_when_the_next_owner_dies_before_it_is
     waiting = asyncio.create_task(owner.jobs.submit(submission("hold")))
     await until(lambda: old.started, "the job runs")
     await other.registry.leave()  # it answers, and takes nothing any more
-    with pytest.raises(MoveRefused, match="drains or leaves"):
+    with pytest.raises(MoveRefused, match="draining or shutting down"):
         await owner.switchover.by_name("ctx", other.me.id, 0.05, keep_driver=False)
     assert cluster.owner(context.id) is owner
     await until(lambda: len(old.started) == 2, "it runs again here")
@@ -238,7 +238,7 @@ async def test_a_driver_that_dies_in_the_middle_of_a_move_is_replaced_here_and_t
     moving = asyncio.create_task(other.switchover.by_name("ctx", other.me.id, 5.0, keep_driver=False))
     await until(lambda: owner.registry.keeper(context.id).phase == "quiescing", "the move has begun")
     old.kill()
-    with pytest.raises(MoveRefused, match="driver is lost"):
+    with pytest.raises(MoveRefused, match="lost the driver"):
         await moving
     assert cluster.owner(context.id) is owner
     await until(lambda: any(driver.started for driver in cluster.launcher.living()), "it runs again")
@@ -277,7 +277,7 @@ async def test_the_targets_that_cannot_be_are_refused_with_a_reason(three, moved
     switchover = other.switchover
     with pytest.raises(NotFound, match="servers are s1, s2, s3"):
         await switchover.by_name("ctx", "s9", 0.0, keep_driver=False)
-    with pytest.raises(MoveRefused, match="owns the context already"):
+    with pytest.raises(MoveRefused, match="already owns the context"):
         await switchover.by_name("ctx", owner.me.id, 0.0, keep_driver=False)
     with pytest.raises(NotFound, match="context nix not found"):
         await switchover.by_name("nix", None, 0.0, keep_driver=False)
@@ -332,7 +332,7 @@ async def test_a_server_that_ends_keeps_for_the_time_that_it_has_what_nobody_els
     began = now()
     await alone.drainer.empty(within=0.2, longest_grace=0.0)
     assert now() - began >= 0.2
-    assert "not all could be moved within 0.2 s" in caplog.text
+    assert "the drain did not finish within 0.2 s" in caplog.text
     assert alone.registry.held() == [context.id]
     assert (await alone.jobs.submit(submission("answer:1"))).job.result == "1"
 

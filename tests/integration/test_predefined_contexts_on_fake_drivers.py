@@ -63,7 +63,7 @@ async def test_what_keeps_one_from_starting_is_told_once_and_keeps_nothing_else_
     await server.contexts.insert("lost", {}, adhoc=False)
     await until(lambda: running(cluster, "lost"), "one that nobody owned is found")
     await until(lambda: server.store.looks["bad"] > 3, "the bad one is tried again")
-    assert caplog.text.count("context bad of the settings was not started") == 1
+    assert caplog.text.count("predefined context bad failed to start") == 1
     assert "appName absent not found" in caplog.text
     await Binaries(server.store, server.files).upload("absent", BinaryType.PYTHON, b"code")
     await until(lambda: running(cluster, "bad"), "it starts when nothing is wrong any more")

@@ -84,7 +84,7 @@ def task(servers: ForkedServers, tmp_path: Path) -> Iterator[ScheduledTask]:
         for path in ("/contexts/tasked", f"/contexts/tasked/switchover?to={started.server}"):
             answer = ask(servers.urls["s1"], "POST", path)
             assert answer is not None
-            assert answer[0] == 200 or "owns the context already" in str(answer), answer
+            assert answer[0] == 200 or "already owns the context" in str(answer), answer
         yield started
     finally:
         ask(servers.urls["s1"], "DELETE", "/contexts/tasked")

@@ -72,7 +72,10 @@ async def test_with_sleep_anyway_the_log_tells_what_was_lost(cluster, server, tr
     traits["unsaved"] = ["tables: default.t"]
     await server.contexts.create("ctx", {"sleep-anyway": "true"})
     await falls_asleep(cluster, server)
-    assert "context ctx has sleep-anyway, and loses by its sleep: tables: default.t" in caplog.messages
+    assert (
+        "context ctx is going to sleep because sleep-anyway is set; "
+        "the following state will be lost: tables: default.t" in caplog.messages
+    )
 
 
 async def test_a_driver_of_an_earlier_release_is_never_ended_for_a_sleep(server, traits):
@@ -80,7 +83,7 @@ async def test_a_driver_of_an_earlier_release_is_never_ended_for_a_sleep(server,
     await server.contexts.create("ctx", {"sleep-anyway": "true"})
     await until(lambda: gauge(server, "contexts_kept_awake"), "kept awake", 30.0)
     *_, (reason,) = await told(server)
-    assert reason.startswith("a driver of an earlier release")
+    assert reason.startswith("a driver from an earlier release")
 
 
 async def test_damage_that_a_waking_finds_is_on_record(cluster, server):

@@ -228,7 +228,7 @@ class SimCoordination:
         await asyncio.sleep(self._ensemble.network.latency())
         if self._ensemble.network.blocked(self.process.place, PLACE):
             await asyncio.sleep(CALL_TIMEOUT)
-            raise CoordinationLost(f"ZooKeeper gave no answer within {CALL_TIMEOUT:g} s")
+            raise CoordinationLost(f"the ZooKeeper request timed out after {CALL_TIMEOUT:g} s")
         if self._session is None and self._link is not Link.CONNECTED:
             return Session(self)  # start() opens it
         if self._session not in self._ensemble.sessions:

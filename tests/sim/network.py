@@ -232,9 +232,9 @@ async def connect(
     await asyncio.sleep(network.latency())
     if network.blocked(server.place, driver.process.place):
         await asyncio.sleep(timeout)
-        raise LinkBroken(f"no connection to the driver at {where} within {timeout:g} s")
+        raise LinkBroken(f"cannot connect to the driver at {where} within {timeout:g} s")
     if not driver.process.alive or network.rejected(server.place, driver.process.place):
-        raise LinkBroken(f"no connection to the driver at {where}: refused")
+        raise LinkBroken(f"cannot connect to the driver at {where}: refused")
     reader = Reader(network.loop)
     network.loop.call_soon(_accept, network, server, driver, reader, accepted, context=driver.process.context)
     try:

@@ -67,5 +67,5 @@ def test_drains_replace_the_drivers_that_moves_left_behind_and_no_request_fails(
         assert not report.broken, report.text
         assert report.failed_requests == ()
         assert {(job.state, job.attempt) for job in report.jobs} == {(JobState.FINISHED, 1)}
-        replaced += any("its machine is being emptied" in line for line in report.story)
+        replaced += any("its host is being drained" in line for line in report.story)
     assert replaced >= SEEDS // 2, "hardly any driver was replaced"

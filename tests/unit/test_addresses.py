@@ -93,14 +93,14 @@ async def test_code_is_read_from_the_web_and_from_files_of_the_server(site, tmp_
     ("address", "why"),
     [
         ("{site}/absent.py", "404"),
-        ("{site}/long.py", "more than 1000 bytes"),
+        ("{site}/long.py", "larger than 1000 bytes"),
         ("{site}/moved.py", "not allowed"),
         ("http://127.0.0.1:1/x.py", "refused"),
-        ("file:///nothing/here.py", "no such file"),
-        ("file:///tmp/..", "ends in none of"),
-        ("file://elsewhere/x.py", "not the address of a file of this server"),
-        ("file:x.py", "not the address of a file of this server"),
-        ("local:{folder}", "no such file"),
+        ("file:///nothing/here.py", "does not exist on this server"),
+        ("file:///tmp/..", "must end in one of"),
+        ("file://elsewhere/x.py", "must be an absolute path on this server"),
+        ("file:x.py", "must be an absolute path on this server"),
+        ("local:{folder}", "does not exist on this server"),
     ],
 )
 async def test_what_cannot_be_read_is_refused_with_the_reason(site, tmp_path, address, why):
@@ -112,7 +112,7 @@ async def test_what_cannot_be_read_is_refused_with_the_reason(site, tmp_path, ad
 
 
 async def test_an_address_that_never_ends_is_given_up(site):
-    with pytest.raises(JobLoadingFailed, match=r"timed out|in time"):
+    with pytest.raises(JobLoadingFailed, match="timed out"):
         await fetcher(most=1000, seconds=0.3, check=anything)(f"{site}/slow.py")
 
 

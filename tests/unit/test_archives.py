@@ -46,7 +46,7 @@ def test_a_bomb_is_known_by_the_sizes_it_declares() -> None:
     assert len(bomb) < 50_000
     assert (
         fault_of(bomb, most_bytes=2**24)
-        == f"The archive unpacks to {20 * 2**20} bytes; at most {2**24} are taken"
+        == f"The archive unpacks to {20 * 2**20} bytes; at most {2**24} are allowed"
     )
 
 
@@ -64,7 +64,7 @@ def test_a_bomb_that_lies_about_its_size_gives_its_reader_no_more_than_it_says()
 def test_too_many_entries_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archives, "MAX_ENTRIES", 3)
     assert fault_of(packed({str(number): b"" for number in range(4)})) == (
-        "The archive has 4 entries; at most 3 are taken"
+        "The archive has 4 entries; at most 3 are allowed"
     )
 
 
@@ -72,7 +72,9 @@ def test_too_many_entries_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     "name", ["../x", "a/../../x", "/etc/passwd", "..", "a\\..\\x", "\\\\host\\x", "C:/x", "c:x", "a/.."]
 )
 def test_a_path_that_leaves_the_archive_is_refused(name: str) -> None:
-    assert (fault_of(packed({name: b"x"})) or "").startswith("The archive has an entry that leaves it")
+    assert (fault_of(packed({name: b"x"})) or "").startswith(
+        "The archive has an entry whose path points outside the archive"
+    )
 
 
 def test_links_and_encrypted_entries_are_refused() -> None:

@@ -66,7 +66,7 @@ def test_half_a_renewal_changes_nothing_and_is_logged_once(ours, others, caplog)
     others.cert.replace(ours.cert)
     for _ in range(2):
         assert refusal(server, connecting(ours.ca), "localhost") is None
-    assert caplog.text.count("the older ones stay") == 1
+    assert caplog.text.count("continuing with the previous ones") == 1
     others.key.replace(ours.key)
     assert refusal(server, connecting(others.ca), "localhost") is None
 
@@ -93,7 +93,7 @@ def test_a_server_does_not_start_with_a_certificate_that_the_others_would_refuse
         ),
         ({}, {"host": "10.0.0.7"}, "at 10.0.0.7, where servers reach its drivers.*mismatch"),
         ({"tls_ca": str(others.ca)}, {}, "unable to get local issuer"),
-        ({"tls_key": str(others.key)}, {}, "must belong to its certificate"),
+        ({"tls_key": str(others.key)}, {}, "must match its certificate"),
         ({"tls_ca": str(tmp_path / "absent")}, {}, "absent must be readable"),
         (make(tmp_path / "old", ["a1.example"], days=-0.5).settings, {}, "has expired"),
     ]:

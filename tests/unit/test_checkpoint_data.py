@@ -50,7 +50,7 @@ def test_data_that_was_never_written_cannot_be_sealed(files: FaultyFiles) -> Non
 
 @pytest.mark.parametrize(
     ("content", "why"),
-    [(None, "absent"), (b"1234", "4 bytes instead of 5"), (b"12346", "not those that were sealed")],
+    [(None, "missing"), (b"1234", "4 bytes instead of 5"), (b"12346", "checksum mismatch")],
 )
 def test_damaged_data_is_reported_with_object_version_and_file(
     files: FaultyFiles, item: NamedObject, content: bytes | None, why: str
@@ -148,7 +148,7 @@ class TestFollowing:
         first.commit(put("a"))
         known = follow(files, CONTEXT, Base(None), SECRET)
         second = begin(files, 2)
-        with pytest.raises(Exception, match="has begun"):
+        with pytest.raises(Exception, match="has started"):
             first.commit(put("late"))
         second.commit(put("b"))
         assert sorted(follow(files, CONTEXT, known, SECRET).objects) == ["a", "b"]

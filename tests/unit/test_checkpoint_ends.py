@@ -79,11 +79,11 @@ class TestCatalog:
         files.damage(layout.manifest_path("old", first), b"torn")
         sentences = "\n".join(catalog.verify(files, "old", SECRET))
         assert f"manifest is damaged (manifest {first})" in sentences
-        assert "not those that were sealed" in sentences
+        assert "checksum mismatch" in sentences
 
     def test_another_clusters_checkpoint_is_told_as_such(self, files: FaultyFiles) -> None:
         lived(files)
-        assert "not sealed with this cluster's secret" in catalog.find(files, "old", b"other").faults[0]
+        assert "does not match this cluster's secret" in catalog.find(files, "old", b"other").faults[0]
 
     def test_a_store_in_trouble_is_no_damage(self, files: FaultyFiles) -> None:
         lived(files)
@@ -191,17 +191,17 @@ class TestTransplant:
         lived(files)
         newest = list_manifests(files, "old")[-1]
         files.damage(layout.manifest_path("old", newest), b"torn")
-        with pytest.raises(Damaged, match="name an older manifest, such as old/"):
+        with pytest.raises(Damaged, match="specify an older manifest, such as old/"):
             load_source(files, Source("old"), SECRET)
         item = load_source(files, Source("old", list_manifests(files, "old")[-2]), SECRET).objects["b"]
         files.damage(layout.in_context("old", f"{item.path}/part-0"), None)
         with pytest.raises(Damaged, match="old/objects/b"):
             transplant(files, Source("old", list_manifests(files, "old")[-2]), "new", SECRET)
         assert list_manifests(files, "new") == ()
-        with pytest.raises(Missing, match="no checkpoint of context nobody"):
+        with pytest.raises(Missing, match="no checkpoint found for context nobody"):
             load_source(files, Source("nobody"), SECRET)
 
     @pytest.mark.parametrize("text", ["", "/", "old/", "old/1-2", "/000000000001-000000000001"])
     def test_a_source_that_is_none_is_refused(self, text: str) -> None:
-        with pytest.raises(ValueError, match="neither a context's id nor"):
+        with pytest.raises(ValueError, match="expected <context-id> or"):
             source_of(text)

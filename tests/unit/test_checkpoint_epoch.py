@@ -233,7 +233,7 @@ def test_an_absent_delta_in_the_middle_is_damage_too() -> None:
     files.damage(path(1, 2), None)
     base = begin_epoch(files, CONTEXT, 2, "t", SECRET)
     assert sorted(base.objects) == ["o1"]
-    assert "absent" in base.damaged[0].why
+    assert "missing" in base.damaged[0].why
 
 
 def test_a_genuine_manifest_in_another_ones_place_is_not_taken_for_the_predecessor() -> None:

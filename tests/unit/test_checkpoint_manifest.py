@@ -178,7 +178,7 @@ def test_lines_that_do_not_fit_their_names_are_damage(find: bytes, put: bytes) -
     held = {name: replace(sample().objects["käse/.."], name=name) for name in ("a", "b")}
     body = body_of(encode(full_manifest("c", 1, 1, None, Contents(held)), SECRET))
     assert find in body
-    with pytest.raises(Damaged, match="not as its format has it"):
+    with pytest.raises(Damaged, match="its content is malformed"):
         len(decode(genuine(body.replace(find, put)), SECRET, layout.manifest_name(1, 1)).objects)
 
 
@@ -247,14 +247,14 @@ def test_a_line_under_anothers_name_is_damage() -> None:
     read = decode(
         genuine(body.replace(b'"names":["a","b"]', b'"names":["b","a"]')), SECRET, layout.manifest_name(1, 1)
     )
-    with pytest.raises(Damaged, match="it says that it is 'b'"):
+    with pytest.raises(Damaged, match="the entry belongs to 'b'"):
         read.objects["a"]
 
 
 def test_the_digest_inside_names_the_content() -> None:
     data = encode(sample(), SECRET)
     assert digest_of(data) == json.loads(data)["sha256"]
-    with pytest.raises(ValueError, match="no manifest"):
+    with pytest.raises(ValueError, match="not a manifest"):
         digest_of(data[:-1])
 
 
@@ -300,12 +300,14 @@ def test_a_manifest_of_another_secret_is_foreign() -> None:
 
 def test_a_manifest_under_another_name_is_damage() -> None:
     data = encode(sample(), SECRET)
-    with pytest.raises(Damaged, match="it says that it is"):
+    with pytest.raises(Damaged, match="belongs to"):
         decode(data, SECRET, replace(sample(), seq=8).name)
 
 
 def test_a_genuine_manifest_of_another_format_is_refused_and_not_called_damaged() -> None:
-    with pytest.raises(UnknownFormat, match="manifest n has format 4; this release reads 3"):
+    with pytest.raises(
+        UnknownFormat, match="manifest n has format 4, but this version supports only format 3"
+    ):
         decode(genuine(b'{"anything":"new"}', 4), SECRET, "n")
 
 
@@ -327,7 +329,7 @@ def test_a_value_too_big_for_the_manifest_is_refused() -> None:
 
 
 def test_a_name_that_json_would_change_is_refused() -> None:
-    with pytest.raises(ValueError, match="no valid Unicode"):
+    with pytest.raises(ValueError, match="not valid Unicode"):
         NamedObject("\ud83d\ude00", Kind.VALUE, "v", "materialize", "sync")
 
 

@@ -262,7 +262,7 @@ class TestUnknownOutcomes:
         writer = begin(files)
         writer.commit(put("a"))
         files.inject(Fault.TORN)
-        with pytest.raises(StoreUnavailable, match="torn"):
+        with pytest.raises(StoreUnavailable, match="partially written"):
             writer.commit(put("torn"))
         base = begin_epoch(files, CONTEXT, 2, "t", SECRET)
         assert list(base.objects) == ["a"]

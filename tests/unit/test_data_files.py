@@ -92,7 +92,7 @@ async def test_a_reset_deletes_every_data_file_and_nothing_else(root: Path) -> N
 async def test_a_store_that_is_away_is_said_to_be_away(root: Path) -> None:
     files = desk(root)
     shutil.rmtree(root)
-    with pytest.raises(StoreUnavailable, match="does not answer"):
+    with pytest.raises(StoreUnavailable, match="is unavailable"):
         await files.upload("in", b"x")
 
 

@@ -16,12 +16,12 @@ def test_without_the_variable_nothing_happens_anywhere():
 
 @pytest.mark.parametrize("switch", [{}, {SWITCH: ""}, {SWITCH: "1"}])
 def test_a_fail_point_without_the_clear_switch_is_refused(switch):
-    with pytest.raises(SettingsRefused, match=r"would end itself there\. Unset it"):
+    with pytest.raises(SettingsRefused, match=r"exit at that fail point\. Unset it"):
         from_environment({AT: Point.GRANTED, **switch})
 
 
 def test_an_unknown_point_is_refused_with_the_known_ones():
-    with pytest.raises(SettingsRefused, match=r"'after lunch', and the points are: after elect, after grant"):
+    with pytest.raises(SettingsRefused, match=r"'after lunch'; expected one of after elect, after grant"):
         from_environment({AT: "after lunch", SWITCH: ALLOWED})
 
 
@@ -39,4 +39,4 @@ def test_the_process_ends_at_its_point_and_at_no_other():
         check=False,
     )
     assert (done.returncode, done.stdout) == (EXIT_CODE, "passed\n")
-    assert "context c: after grant: this server ends here" in done.stderr
+    assert "context c: after grant: exiting at the configured fail point" in done.stderr

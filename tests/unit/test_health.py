@@ -57,7 +57,7 @@ async def test_whatever_goes_wrong_in_a_look_is_told_with_its_reason_until_the_n
     await watch.look()
     told = watch.trouble()
     assert told is not None
-    assert told.startswith("the checkpoint store takes no data")
+    assert told.startswith("the checkpoint store is not writable")
     assert fault.name in told
     faulty.land()
     await watch.look()
@@ -74,7 +74,7 @@ async def test_a_store_that_gives_back_other_bytes_is_no_good_one(faulty: Faulty
     faulty.damage(path, b"something else")
     held.release()
     await look
-    assert "other bytes" in str(watch.trouble())
+    assert "different data" in str(watch.trouble())
 
 
 async def test_a_local_store_in_which_nothing_can_be_made_says_so_although_it_lists(tmp_path: Path) -> None:
@@ -84,7 +84,7 @@ async def test_a_local_store_in_which_nothing_can_be_made_says_so_although_it_li
     watch = WriteWatch(files, "s1")
     await watch.look()
     assert files.names(layout.DATA) == ["a"]
-    assert str(watch.trouble()).startswith("the checkpoint store takes no data")
+    assert str(watch.trouble()).startswith("the checkpoint store is not writable")
     (tmp_path / "store" / layout.PROBES).unlink()
     await watch.look()
     assert watch.trouble() is None
@@ -136,7 +136,7 @@ async def test_a_watch_looks_at_once_and_again_whatever_it_meets(
         monkeypatch.setattr(watch, "_try", plain)
         go_on.release()
         assert await paused.get() == health_module.EVERY
-    assert "could not be looked at" in caplog.text
+    assert "could not check whether" in caplog.text
     running.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await running
@@ -159,7 +159,7 @@ async def test_a_server_whose_checkpoint_store_takes_no_data_says_that_it_is_deg
     health = await server.health()
     assert health.down is None
     (why,) = health.degraded
-    assert "takes no data" in why
+    assert "checkpoint store is not writable" in why
     assert "FULL" in why
 
 
@@ -173,5 +173,5 @@ async def test_who_asks_for_a_servers_health_causes_no_write_and_is_told_one_rea
     del faulty.calls[:]
     faulty.inject(Fault.DOWN, "names")
     (why,) = (await server.health()).degraded
-    assert "does not answer" in why
+    assert "checkpoint store is unavailable" in why
     assert [operation for operation, _ in faulty.calls] == ["names"]

@@ -87,7 +87,7 @@ async def test_answers_come_in_the_order_of_the_jobs_ends():
 
 @pytest.mark.parametrize(
     ("error", "told"),
-    [(QueueFull("it is full"), "it is full"), (ZeroDivisionError("secret"), "the owner failed")],
+    [(QueueFull("it is full"), "it is full"), (ZeroDivisionError("secret"), "internal error on the owner")],
 )
 async def test_a_job_that_is_not_accepted_is_answered_with_the_reason(error, told):
     owner = Owner()
@@ -122,7 +122,7 @@ async def test_a_server_that_leaves_ends_what_waits_for_it_at_once():
             await server.close()
             with pytest.raises(OwnerUnavailable):
                 await waiting
-            with pytest.raises(OwnerUnavailable, match="does not answer"):
+            with pytest.raises(OwnerUnavailable, match="no response from"):
                 await link.submit(new("b"))
 
 

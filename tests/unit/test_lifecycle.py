@@ -95,7 +95,7 @@ def test_of_several_sources_only_the_legal_ones_count() -> None:
 
 
 def test_a_move_from_nowhere_is_refused() -> None:
-    with pytest.raises(IllegalMove, match="from no state at all to RUNNING"):
+    with pytest.raises(IllegalMove, match="from an empty set of states to RUNNING"):
         context_sources(ContextState.RUNNING, [])
 
 

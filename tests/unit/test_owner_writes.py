@@ -42,7 +42,7 @@ async def test_a_start_that_a_later_epoch_made_is_not_taken_for_ours():
     told = []
     with pytest.raises(Superseded):
         await FencedWrites(LostReply(epoch=2), OURS, told.append).start("j", 1, NOW)
-    assert told == ["epoch 2 of s2 is above ours, 1"]
+    assert told == ["epoch 2 of s2 supersedes this server's epoch 1"]
 
 
 async def test_a_store_that_stays_away_is_told_of_once_for_each_reason(caplog, monkeypatch) -> None:

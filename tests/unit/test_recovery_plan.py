@@ -88,4 +88,4 @@ def test_a_statement_that_writes_says_that_its_write_may_have_happened():
     insert = SqlQuery("insert into t values (1)", "{}", 10)
     running = job(JobState.RUNNING, 1, on_failover=OnFailover.FAIL)
     (decision,) = plan([replace(running, spec=replace(running.spec, sql=insert))], None)
-    assert "write may have happened" in decision.error.message
+    assert "may have written data" in decision.error.message

@@ -74,17 +74,20 @@ def test_roles_and_permissions_add_up():
     [
         (None, "the users file must be a mapping"),
         ({}, "no users"),
-        ({"user": {}}, "user is no section"),
-        ({"users": {"a:b": {"password": str(HASH)}}}, "without a colon"),
-        ({"users": {"ann": {"password": "x"}}}, "users.ann.password is not of the form"),
-        ({"users": {"ann": {"password": str(HASH), "role": []}}}, "users.ann.role is no key"),
-        ({"users": {"ann": {"password": str(HASH), "roles": ["x"]}}}, "there is no role 'x'"),
+        ({"user": {}}, "unknown section user"),
+        ({"users": {"a:b": {"password": str(HASH)}}}, "and no colon"),
+        ({"users": {"ann": {"password": "x"}}}, "users.ann.password does not have the format"),
+        ({"users": {"ann": {"password": str(HASH), "role": []}}}, "users.ann.role is an unknown key"),
+        ({"users": {"ann": {"password": str(HASH), "roles": ["x"]}}}, "unknown role 'x'"),
         (
             {"users": {"ann": {"password": str(HASH), "permissions": ["job:read"]}}},
-            "'job:read' is no permission",
+            "unknown permission 'job:read'",
         ),
-        ({"users": {"ann": {"password": str(HASH), "permissions": "jobs"}}}, "must be a list of texts"),
-        ({"roles": {"r": ["jobz"]}, "users": {"ann": {"password": str(HASH)}}}, "roles.r: 'jobz'"),
+        ({"users": {"ann": {"password": str(HASH), "permissions": "jobs"}}}, "must be a list of strings"),
+        (
+            {"roles": {"r": ["jobz"]}, "users": {"ann": {"password": str(HASH)}}},
+            "roles.r: unknown permission 'jobz'",
+        ),
     ],
 )
 def test_a_users_file_that_cannot_be_meant_is_refused_with_a_sentence(file, sentence):
@@ -163,5 +166,5 @@ def test_a_command_makes_an_entry_that_the_file_takes(monkeypatch, capsys, tmp_p
         assert run(monkeypatch, "config", "check-users", str(file)) == 0
     assert "2 users" in capsys.readouterr().out
     assert run(monkeypatch, "config", "user", "ann", "--permission", "jobz", stdin="secret\n") == 1
-    assert "'jobz' is no permission" in capsys.readouterr().err
+    assert "unknown permission 'jobz'" in capsys.readouterr().err
     assert run(monkeypatch, "config", "user", "ann") == 1

@@ -64,9 +64,9 @@ class Network:
 @pytest.mark.parametrize(
     ("error", "why"),
     [
-        (SILENCE, "no answer in time"),
+        (SILENCE, "the request timed out"),
         (OSError(errno.ECONNREFUSED, "Connect call failed"), "connection refused"),
-        (socket.gaierror(socket.EAI_NONAME, "unknown"), "the name is not known"),
+        (socket.gaierror(socket.EAI_NONAME, "unknown"), "the host name cannot be resolved"),
     ],
 )
 @on_virtual_time
@@ -104,7 +104,7 @@ async def test_a_frozen_server_is_waited_for_until_zookeeper_gives_it_up_but_not
         await net.ways.ask("b", FOLLOW)
     assert not claim.done()
     net.ways.watch({"a": SERVERS["a"]})
-    with pytest.raises(OwnerUnavailable, match="server b cannot be reached"):
+    with pytest.raises(OwnerUnavailable, match="server b is no longer reachable"):
         await claim
 
 
@@ -120,7 +120,7 @@ async def test_no_driver_is_taken_from_a_machine_that_cannot_be_reached():
 async def test_a_server_whose_address_another_advertises_too_is_still_asked():
     net = Network({**SERVERS, "b": replace(SERVERS["b"], url="c")}, b=OSError())
     await asyncio.sleep(10)
-    assert net.ways.unreachable == [Unreachable("server", "b", "c", "server c answers there")]
+    assert net.ways.unreachable == [Unreachable("server", "b", "c", "the address belongs to server c")]
     assert await net.ways.ask("c", FOLLOW) == "ac"
 
 

@@ -16,7 +16,7 @@ from checkpoint.stores.hdfs import HdfsFiles
 from checkpoint.stores.webhdfs import WebHdfs
 from tests.fakes.httpfs import Answer, Call, HttpFs
 
-NO_NAMENODE = r"127\.0\.0\.1:\d+ is no NameNode but an HttpFS server.* webhdfs\.namenodes"
+NO_NAMENODE = r"127\.0\.0\.1:\d+ is not a NameNode\. It appears to be an HttpFS server.* webhdfs\.namenodes"
 
 
 class TestHttpFs:
@@ -60,7 +60,10 @@ class MakesNoFolder(HttpFs):
 
 
 def test_a_folder_that_was_not_made_is_no_success() -> None:
-    with MakesNoFolder().serving() as url, pytest.raises(StoreUnavailable, match="did not make this folder"):
+    with (
+        MakesNoFolder().serving() as url,
+        pytest.raises(StoreUnavailable, match="failed to create the directory"),
+    ):
         WebHdfs(HdfsAccess((url,))).make_folder("/root/c")
 
 
@@ -79,7 +82,7 @@ class SweptBeforeRemoval(WebHdfs):
 
 def test_a_name_counts_as_taken_only_after_an_edit_of_our_own_which_a_removal_of_nothing_is_not() -> None:
     files = HdfsFiles("hdfs://nn:8020/root", HdfsAccess(("http://nn:9870",)), SweptBeforeRemoval)
-    with pytest.raises(StoreUnavailable, match="the outcome is unknown"):
+    with pytest.raises(StoreUnavailable, match="the outcome of the write is unknown"):
         files.write_new("c/manifest/1", b"mine")
 
 
@@ -112,7 +115,7 @@ def test_an_error_never_shows_the_token(tmp_path: Path) -> None:
     file.write_text("hidden-token")
     with NotesTokens().serving() as url:
         web = WebHdfs(HdfsAccess((url,), auth="token", token_file=file))
-    with pytest.raises(StoreUnavailable, match="no answer from HDFS") as away:
+    with pytest.raises(StoreUnavailable, match="no response from HDFS") as away:
         web.remove("/a")
     assert "hidden-token" not in str(away.value)
 

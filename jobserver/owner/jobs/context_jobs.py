@@ -35,7 +35,7 @@ from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
 
-_LOST = "this server has lost the context or its driver"
+_LOST = "this server has lost ownership of the context or the connection to its driver"
 
 
 @dataclass(frozen=True, slots=True)
@@ -330,7 +330,7 @@ class ContextJobs:
         job = self.table.rows.get(job_id)
         if job is None or job.state is not JobState.RUNNING or job.attempt != attempt:
             return
-        text = f"Job {job_id} ran longer than its time limit of {job.spec.time_limit:g} s"
+        text = f"Job {job_id} exceeded its time limit of {job.spec.time_limit:g} s"
         error = ErrorInfo(text, "jobserver.TimeLimitExceeded")
         await self._outcomes.kill(job, error)
 
@@ -351,7 +351,7 @@ class ContextJobs:
                 self.table.accepted.add(job.id)
                 self._waiters.accepted(job)
         elif event is Event.SUPERSEDED:
-            self._superseded(f"the driver saw the marker of epoch {message.get('epoch')}")
+            self._superseded(f"the driver found the checkpoint marker of epoch {message.get('epoch')}")
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
@@ -365,8 +365,8 @@ class ContextJobs:
             return
         error = task.exception()
         if error is not None and not isinstance(error, Superseded):
-            log.error("work on a job of context %s failed", self.context.name, exc_info=error)
-            self._superseded(f"an unforeseen error: {error!r}")
+            log.error("failed to process a job of context %s", self.context.name, exc_info=error)
+            self._superseded(f"unexpected error: {error!r}")
 
 
 def _settle(accepted: asyncio.Future[JobRecord], news: JobRecord | JobServerError) -> None:

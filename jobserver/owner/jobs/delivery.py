@@ -42,7 +42,9 @@ class Delivery:
                 AttemptOutcome(job.id, job.attempt, OutcomeKind.FAILED, error=ErrorInfo(refusal.message))
             )
         except LinkBroken as broken:
-            log.warning("job %s attempt %d: %s; the recovery plan decides", job.id, job.attempt, broken)
+            log.warning(
+                "job %s attempt %d: %s; the job will be handled by recovery", job.id, job.attempt, broken
+            )
         return True
 
     def _run_message(self, job: JobRecord) -> Message:

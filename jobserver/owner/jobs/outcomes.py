@@ -103,7 +103,7 @@ class Outcomes:
                 raise
             # No other owner could commit this outcome either, and each would fail. So the job ends in an error that says that
             # its result is lost; the context and its other jobs are untouched.
-            log.exception("the outcome of job %s cannot be committed", job.id)
+            log.exception("cannot commit the outcome of job %s", job.id)
             outcome, state = _uncommittable(outcome, error), JobState.ERROR
             committed = await self._writes.finish(outcome, state, at)
         if not committed:
@@ -163,7 +163,10 @@ _STATES = {
 
 
 def _uncommittable(outcome: AttemptOutcome, error: Exception) -> AttemptOutcome:
-    text = f"The outcome ({outcome.kind}) could not be recorded: {type(error).__name__}. The server's log has the details"
+    text = (
+        f"The outcome ({outcome.kind}) could not be recorded: "
+        f"{type(error).__name__}. See the server log for details"
+    )
     return AttemptOutcome(
         outcome.job_id,
         outcome.attempt,

@@ -86,7 +86,7 @@ def _decide(job: JobRecord, held: Held | None, why: str | None) -> Plan:
 
 def after_loss(job: JobRecord) -> Rerun | Fail:
     """The driver has had the attempt before and holds nothing of it: the attempt counts, but not as a death."""
-    error = ErrorInfo(f"The driver knows attempt {job.attempt} and holds no outcome of it")
+    error = ErrorInfo(f"The driver received attempt {job.attempt} but has no outcome for it")
     if job.spec.on_failover is OnFailover.FAIL or job.attempt >= job.spec.max_attempts:
         return Fail(job, error)
     return Rerun(job, died=False, error=error)
@@ -95,12 +95,11 @@ def after_loss(job: JobRecord) -> Rerun | Fail:
 def _after_death(job: JobRecord, why: str) -> Rerun | Fail:
     if job.spec.on_failover is OnFailover.FAIL:
         message = (
-            f"The driver of context {job.context_name} died while the job ran{why}, and on_failover is fail"
+            f"The driver of context {job.context_name} died while the job was "
+            f"running{why}; the job is not retried because on_failover is fail"
         )
         if job.spec.sql is not None and effect_of(job.spec.sql.text) is Effect.WRITE:
-            message += (
-                ". The statement's write may have happened: check its target before you submit it again"
-            )
+            message += ". The statement may have written data; check its target before you submit it again"
         return Fail(job, _death(message))
     if job.attempt >= job.spec.max_attempts:
         deaths = job.deaths + 1
