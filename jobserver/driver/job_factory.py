@@ -50,6 +50,7 @@ from jobserver.model import BinaryType, ResultFormat, SqlQuery
 from jobserver.model.applications import APPLICATION
 from jobserver.model.cells import CELL, CLOSING
 from jobserver.model.operations import ENDPOINTS
+from jobserver.pyspark_compat import handles
 from sparkjobserver.api import JobEnvironment
 
 _SCALA_API = "scala api"
@@ -265,7 +266,7 @@ class ContextJobs:
     def _enter(self, attempt: RunningAttempt) -> None:
         """Let the calling thread use Spark for an attempt whose code runs elsewhere."""
         if entered() is not attempt:
-            root = self._spark.root._jsparkSession
+            root = handles.java_session(self._spark.root)
             prepare_thread(self._spark, attempt, threading.get_ident(), root, None)
             set_entered(attempt)
 

@@ -11,13 +11,16 @@ from typing import Any
 from pyspark.sql import HiveContext, SQLContext
 
 from jobserver.model.context_factories import FACTORY, Given, factory_of
+from jobserver.pyspark_compat import handles
 
 
 def given_context(job: Any, session: Any, config: Any) -> Any:
     """The `context` that a class's methods get. `config`: the context's settings as jobs see them."""
     if hasattr(job, "build_context"):
         spark_context = session.sparkContext
-        made = job.build_context(spark_context._gateway, session._jsparkSession, spark_context.getConf())
+        made = job.build_context(
+            handles.gateway(spark_context), handles.java_session(session), spark_context.getConf()
+        )
         if made is not None:
             return made
     factory = factory_of({FACTORY: str(config.get(FACTORY, ""))})
@@ -25,15 +28,7 @@ def given_context(job: Any, session: Any, config: Any) -> Any:
         case Given.SPARK_CONTEXT:
             return session.sparkContext
         case Given.SQL_CONTEXT:
-            return _sql_context(SQLContext, session)
+            return handles.sql_context(SQLContext, session)
         case Given.HIVE_CONTEXT:
-            return _sql_context(HiveContext, session)
+            return handles.sql_context(HiveContext, session)
     return session
-
-
-def _sql_context(kind: Any, session: Any) -> Any:
-    """Make a SQLContext or HiveContext without its constructor, which warns that the class is old."""
-    made = kind.__new__(kind)
-    made._sc, made._jsc, made._jvm = session._sc, session._jsc, session._jvm
-    made.sparkSession, made._jsqlContext = session, session._jsparkSession.sqlContext()
-    return made

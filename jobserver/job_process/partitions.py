@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from typing import Any
 
-from pyspark.rdd import _load_from_socket
+from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat.rdds import fetch_partitions
 
 BYTES_AT_ONCE = 64 * 1024 * 1024
 """Partitions are computed together while Spark estimates their rows at no more than this."""
@@ -28,12 +29,7 @@ def all_rows(frame: Any) -> Iterator[Any]:
     if count > 1:
         # joins multiply estimates: after many, Python refuses to read so many digits
         with suppress(ValueError):
-            estimate = frame._jdf.queryExecution().optimizedPlan().stats().sizeInBytes()
+            estimate = handles.java_frame(frame).queryExecution().optimizedPlan().stats().sizeInBytes()
             step = at_once(count, int(str(estimate)), context.defaultParallelism)
     for first in range(0, count, step):
-        wanted = list(range(first, min(first + step, count)))
-        # SparkContext.runJob would send the rows through Python workers
-        served = context._jvm.PythonRDD.runJob(context._jsc.sc(), rdd._jrdd, wanted)
-        opened = _load_from_socket(served, rdd._jrdd_deserializer)
-        with nullcontext(opened) if isinstance(opened, Iterator) else opened as rows:  # Spark 3.5, Spark 4
-            yield from rows
+        yield from fetch_partitions(rdd, list(range(first, min(first + step, count))))

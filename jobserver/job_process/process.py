@@ -25,9 +25,8 @@ from typing import Any, TextIO
 from py4j.protocol import Py4JError
 from pyhocon import ConfigFactory
 
-from jobserver.job_process import catalog_errors, restart
+from jobserver.job_process import restart
 from jobserver.job_process.added_files import AddedFileChecks
-from jobserver.job_process.application import Kind
 from jobserver.job_process.channel import Channel, Ended, Message
 from jobserver.job_process.driver_client import Driver
 from jobserver.job_process.environment import environment
@@ -38,9 +37,11 @@ from jobserver.job_process.module_isolation import has_late_numpy, put_first
 from jobserver.job_process.output import job_log_handler
 from jobserver.job_process.results import UnusableResult, to_json
 from jobserver.job_process.script import Script, ScriptFailed, arguments, end_as_program
-from jobserver.job_process.spark_objects import SparkObjects
 from jobserver.job_process.values import Exchange
 from jobserver.model import ErrorInfo, ResultFormat
+from jobserver.pyspark_compat import catalog_errors
+from jobserver.pyspark_compat.application import Kind
+from jobserver.pyspark_compat.spark_objects import SparkObjects
 from sparkjobserver.configuration import configuration
 
 _C = ctypes.CDLL(None)
@@ -58,7 +59,7 @@ class Killed(BaseException):
 
 
 class JobProcess:
-    """`control`: the connection by which jobs come. `door`: see `asking.Driver`. `first`: the driver's first message."""
+    """`control`: the connection by which jobs come. `door`: see `driver_client.Driver`. `first`: the driver's first message."""
 
     def __init__(self, control: socket.socket, door: socket.socket, first: Message | None = None) -> None:
         self._pid = os.getpid()
@@ -69,7 +70,7 @@ class JobProcess:
         _write_line_by_line()
         _renew_streams()
         self._driver = Driver(door)
-        self._spark = SparkObjects(self._first, self._driver)
+        self._spark = SparkObjects(self._first, self._driver.ask)
         AddedFileChecks(self._spark, self._driver).install()
         catalog_errors.install()
         self._exchange = Exchange(self._spark, Path(self._first["values"]), self._code_folder)

@@ -29,7 +29,8 @@ from pyspark import RDD, Broadcast
 from pyspark.sql import DataFrame
 
 from jobserver.job_process.channel import Message
-from jobserver.job_process.spark_objects import SparkObjects
+from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat.spark_objects import SparkObjects
 
 _LENGTH = struct.Struct(">I")
 _ROOT = re.compile(r"(c[0-9a-f]{12})\.(.+)")
@@ -165,10 +166,10 @@ class Exchange:
         """Hand a value to the driver; returns what to tell it."""
         key = uuid.uuid4().hex
         if isinstance(value, DataFrame):
-            self._spark.place.give(key, value._jdf)
+            self._spark.place.give(key, handles.java_frame(value))
             return {"kind": "dataframe", "key": key}
         if isinstance(value, RDD):
-            self._spark.place.give(key, value._reserialize()._jrdd)
+            self._spark.place.give(key, handles.java_rdd(value))
             return {"kind": "rdd", "key": key}
         shared = isinstance(value, Broadcast)
         write(value.value if shared else value, self.code, self._folder / key)
@@ -181,7 +182,7 @@ class Exchange:
         kind, key = told["kind"], told["key"]
         if kind == "dataframe":
             session = self._spark.session
-            return DataFrame(self._spark.place.frame(key, session._jsparkSession), session)
+            return DataFrame(self._spark.place.frame(key, handles.java_session(session)), session)
         if kind == "rdd":
             return RDD(self._spark.place.shared(key), self._spark.context)
         known = self._read.get(told["name"])

@@ -2,8 +2,8 @@
 
 import pytest
 
-from jobserver.job_process import settings
-from jobserver.job_process.settings import Known, Scope
+from jobserver.pyspark_compat import job_settings as settings
+from jobserver.pyspark_compat.job_settings import Known, Scope
 
 
 @pytest.mark.parametrize(

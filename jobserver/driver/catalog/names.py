@@ -28,6 +28,7 @@ from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.threads.jobthreads import RunningAttempt, attempt_in, running_attempts, work_for
 from jobserver.model import ErrorInfo
+from jobserver.pyspark_compat import handles
 
 JOB_KEY = "job "
 """Precedes the possible job groups of the asking thread, in questions that do not come from a client's session."""
@@ -65,7 +66,7 @@ class Names:
         self.java = java_classes.new(
             spark.context, java_classes.compiled(spark.context, "NamedTables"), self._global
         )
-        self.java.install(spark.java.scala_context, spark.root._jsparkSession.extensions())
+        self.java.install(spark.java.scala_context, handles.java_session(spark.root).extensions())
         threading.Thread(target=self._listen, name="names", daemon=True).start()
 
     def serve(self, registry: Registry, catalog: Catalog) -> None:

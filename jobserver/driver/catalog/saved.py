@@ -27,6 +27,7 @@ from jobserver.job_process.livy.definitions import Definitions
 from jobserver.job_process.livy.saved import ALL, Loss, Saving
 from jobserver.job_process.statements import words_in
 from jobserver.model import ErrorInfo
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -98,7 +99,7 @@ class Catalog:
         )
         for name in ("PlanWriter", "PlanReader", "Definitions"):
             self.java_class = java_classes.compiled(context, name, self.java_class.getClassLoader())
-        session = self._spark.root._jsparkSession
+        session = handles.java_session(self._spark.root)
         java = java_classes.new(
             context, self.java_class, session, None, context.pythonExec, str(self._folder)
         )
@@ -116,7 +117,7 @@ class Catalog:
         """See `moved`. A metastore in the driver's folder gets its warehouse now: it cannot move `default` after its start."""
         if self._journal is None:
             return None
-        settings, session = self._spark.root.conf, self._spark.root._jsparkSession
+        settings, session = self._spark.root.conf, handles.java_session(self._spark.root)
         own = settings.get("spark.sql.warehouse.dir")
         if not own.endswith(f"/{self._folder.name}/warehouse"):
             return None

@@ -246,7 +246,7 @@ public final class NamedTables {
         }
     }
 
-    /** The driver could not respond. `kind`: the class of its Python exception (job_process/catalog_errors.py). */
+    /** The driver could not respond. `kind`: the class of its Python exception (pyspark_compat/catalog_errors.py). */
     public static final class Unavailable extends IllegalStateException {
         private final String kind;
 

@@ -31,6 +31,7 @@ from jobserver.job_process.loading import SCRIPT, LoadRefused
 from jobserver.model import BinaryType, OutcomeKind
 from jobserver.model.applications import Application
 from jobserver.model.launch_spec import launch_spec
+from jobserver.pyspark_compat import handles
 
 _OF_THE_MACHINE = ("spark.driver.", "spark.port.", "spark.kubernetes.", "spark.local.dir", "spark.ui.enabled")
 """Those of a driver's default settings that a jar gets, too: where it may listen and write. For the rest it expects Spark's."""
@@ -82,7 +83,7 @@ def _script_order(order: RunOrder, script: Path, arguments: list[str]) -> RunOrd
 
 def _fetched(application: Application, spark: Spark, folder: Path) -> Path:
     """Copy the script into the folder. Raises LoadRefused."""
-    jvm, context = spark.context._jvm, spark.java.scala_context
+    jvm, context = handles.jvm(spark.context), spark.java.scala_context
     address, name = re.sub(r"^local:", "file:", application.file), application.file_name
     try:
         jvm.org.apache.spark.util.Utils.doFetchFile(

@@ -31,8 +31,9 @@ from jobserver.driver.jvm.java import HASH_SEED
 from jobserver.driver.spark.root import MAJOR, Spark, SparkKills, cancel_group
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.channel import Channel, Ended
-from jobserver.job_process.spark_objects import CONFIGURATIONS
 from jobserver.model import ErrorInfo
+from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat.spark_objects import CONFIGURATIONS
 
 log = logging.getLogger(__name__)
 
@@ -263,7 +264,7 @@ class JobProcesses:
         pooled = java_classes.compiled(context, "PooledSession")
         places = java_classes.compiled(context, "JobPlaces", pooled.getClassLoader())
         self._places = java_classes.new(
-            context, places, context._jsc, self._spark.root._jsparkSession, MAJOR >= 4
+            context, places, handles.java_context(context), handles.java_session(self._spark.root), MAJOR >= 4
         )
         self._places.share(CONFIGURATIONS, self._spark.isolation.configurations)
 
@@ -428,7 +429,7 @@ class JobProcesses:
             left = process.place.close(CLOSING)
             self._spark.isolation.configurations.close(process.tag)
             # otherwise Java keeps it until Python's next full collection
-            self._spark.context._gateway.detach(process.place)
+            handles.gateway(self._spark.context).detach(process.place)
         except Exception as error:  # noqa: BLE001
             # Spark's failures have no common class; whoever waits must go on
             log.warning("what a job process has left in the JVM could not be freed: %s", error)
@@ -437,7 +438,7 @@ class JobProcesses:
 
     def _stop_dstreams(self, process: JobProcess) -> None:
         """Stop a StreamingContext that the process has left running: a JVM can have only one."""
-        active = self._spark.context._jvm.org.apache.spark.streaming.StreamingContext.getActive()
+        active = handles.jvm(self._spark.context).org.apache.spark.streaming.StreamingContext.getActive()
         if active.isDefined():
             tags = active.get().savedProperties().get().getProperty("spark.job.tags", "")
             if process.tag in tags.split(","):

@@ -20,6 +20,7 @@ from jobserver.model import ALL_ROWS, ResultFormat, SqlQuery
 from jobserver.model.errors import BadRequest
 from jobserver.model.launch_spec import flatten
 from jobserver.model.reuse import reuse_memory
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +55,7 @@ class SqlJob:
 
     def plans(self) -> Any:
         """Spark's QueryExecution of the query."""
-        return self._analyzed()._jdf.queryExecution()
+        return handles.java_frame(self._analyzed()).queryExecution()
 
     def _analyzed(self) -> Any:
         if self._frame is None:

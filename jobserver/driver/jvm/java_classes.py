@@ -16,6 +16,8 @@ from importlib import resources
 from pathlib import Path
 from typing import Any
 
+from jobserver.pyspark_compat import handles
+
 _kept: list[Path] = []
 
 
@@ -62,7 +64,7 @@ def compiled_jar(context: Any, name: str, jar: Path) -> Path:
 
 def new(context: Any, java_class: Any, *given: Any) -> Any:
     """Make an object of a compiled class, which must have exactly one constructor."""
-    gateway = context._gateway
+    gateway = handles.gateway(context)
     values = gateway.new_array(gateway.jvm.java.lang.Object, len(given))
     for at, value in enumerate(given):
         values[at] = value
@@ -70,7 +72,7 @@ def new(context: Any, java_class: Any, *given: Any) -> Any:
 
 
 def _thread_loader(context: Any) -> Any:
-    return context._jvm.java.lang.Thread.currentThread().getContextClassLoader()
+    return handles.jvm(context).java.lang.Thread.currentThread().getContextClassLoader()
 
 
 def _place(folder: Path, name: str) -> Path:
@@ -79,7 +81,7 @@ def _place(folder: Path, name: str) -> Path:
 
 def _compiler(context: Any, name: str, parent: Any) -> Any:
     source = resources.files("jobserver.driver").joinpath("java_source", f"{name}.java")
-    compiler = context._jvm.org.codehaus.janino.SimpleCompiler()
+    compiler = handles.jvm(context).org.codehaus.janino.SimpleCompiler()
     compiler.setParentClassLoader(parent)
     compiler.cook(source.read_text())
     return compiler
@@ -98,9 +100,9 @@ def _keep(classes: Any, place: Path) -> None:
 
 
 def _loader(context: Any, classes: Path, parent: Any) -> Any:
-    urls = context._gateway.new_array(context._jvm.java.net.URL, 1)
-    urls[0] = context._jvm.java.io.File(str(classes)).toURI().toURL()
-    return context._jvm.java.net.URLClassLoader(urls, parent)
+    urls = handles.gateway(context).new_array(handles.jvm(context).java.net.URL, 1)
+    urls[0] = handles.jvm(context).java.io.File(str(classes)).toURI().toURL()
+    return handles.jvm(context).java.net.URLClassLoader(urls, parent)
 
 
 def _digest() -> str:

@@ -17,6 +17,7 @@ from pyspark.sql import DataFrame
 
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.spark.root import Spark
+from jobserver.pyspark_compat import handles
 
 SHARE = 8
 """While jobs run, a cache is filled by one task at a time; on a large cluster by one for so many of its cores."""
@@ -33,9 +34,11 @@ def fill_aside(spark: Spark, frame: DataFrame, level: Any, busy: Callable[[], bo
     # a job has cached it: a second cache would hold all rows twice
     if frame.storageLevel != StorageLevel.NONE:
         return int(frame.count())
-    jvm, session = spark.context._jvm, frame._jdf.sparkSession()
+    jvm, session = handles.jvm(spark.context), handles.java_frame(frame).sparkSession()
     manager = jvm.org.apache.spark.sql.execution.CacheManager()
-    manager.cacheQuery(frame._jdf, jvm.scala.Option.empty(), spark.context._getJavaStorageLevel(level))
+    manager.cacheQuery(
+        handles.java_frame(frame), jvm.scala.Option.empty(), handles.java_storage_level(spark.context, level)
+    )
     cache = java_classes.new(spark.context, _compiled_class(spark), manager)
     try:
         if busy is not None:
@@ -51,7 +54,7 @@ def fill_aside(spark: Spark, frame: DataFrame, level: Any, busy: Callable[[], bo
 
 def _fill_in_steps(spark: Spark, cache: Any, busy: Callable[[], bool]) -> None:
     """Spark's scheduler takes no core away from a task that runs, so cores stay free only if no task is there to take them."""
-    spark.java.set_active_session(spark.root._jsparkSession)
+    spark.java.set_active_session(handles.java_session(spark.root))
     done, parts = 0, cache.parts()
     while done < parts:
         cores = spark.context.defaultParallelism

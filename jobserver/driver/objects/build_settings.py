@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from jobserver.driver.spark.root import Spark
+from jobserver.pyspark_compat import handles
 
 Settings = Mapping[str, str | None]
 """Differences from the context's settings. None: the job has unset the key."""
@@ -29,7 +30,7 @@ _ZONE = "spark.sql.session.timeZone"
 
 def changed_in(spark: Spark, java_session: Any) -> Settings:
     """The settings in which a job's session differs from the context."""
-    own, context = _all(java_session), _all(spark.root._jsparkSession)
+    own, context = _all(java_session), _all(handles.java_session(spark.root))
     keys = (own.keys() | context.keys()).difference(_NO_EFFECT_ON_ROWS)
     return {key: own.get(key) for key in keys if own.get(key) != context.get(key)}
 
@@ -52,7 +53,7 @@ def for_source(spark: Spark, java_session: Any) -> Settings:
 def session_with(spark: Spark, settings: Settings) -> Any:
     """A Java session with these settings, which no job can change."""
     if not settings:
-        return spark.root._jsparkSession
+        return handles.java_session(spark.root)
     session = spark.new_session()
     conf = session.sessionState().conf()
     for key, value in settings.items():

@@ -13,12 +13,13 @@ from jobserver.driver.objects.exchange import JavaRdd
 from jobserver.driver.objects.frames import computed_frame
 from jobserver.driver.objects.held import Held
 from jobserver.driver.spark.root import Spark
+from jobserver.pyspark_compat import handles
 
 
 def persist(spark: Spark, held: Held, level: str) -> None:
     """Mark a DataFrame or an RDD for caching. Computes nothing."""
     if isinstance(held.value, JavaRdd):
-        held.value.java.persist(spark.context._getJavaStorageLevel(_level(held, level)))
+        held.value.java.persist(handles.java_storage_level(spark.context, _level(held, level)))
     else:
         computed_frame(held).persist(_level(held, level))
 

@@ -17,6 +17,7 @@ from pyspark.sql import DataFrame
 from checkpoint.manifest import Kind
 from jobserver.driver.spark.root import Spark
 from jobserver.job_process.channel import Message
+from jobserver.pyspark_compat import handles
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +69,7 @@ class Exchange:
     def share(self, value: Any, key: str) -> str:
         """Let jobs have a DataFrame or RDD by the key, until `free`. Returns the key."""
         if key not in self._shared:
-            self._places().share(key, value.java if isinstance(value, JavaRdd) else value._jdf)
+            self._places().share(key, value.java if isinstance(value, JavaRdd) else handles.java_frame(value))
             self._shared.add(key)
         return key
 

@@ -12,15 +12,18 @@ from jobserver.driver.objects.build_settings import Settings, needs_own_computat
 from jobserver.driver.objects.held import Computation, Held
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
+from jobserver.pyspark_compat import handles
 
 
 def check_storable(spark: Spark, frame: DataFrame) -> None:
     """Raises ValueError, with a message that starts with the remedy, if the DataFrame cannot be stored as Parquet."""
-    schema = frame._jdf.schema()
-    sessions = (spark.root._jsparkSession, frame._jdf.sparkSession())
+    schema = handles.java_frame(frame).schema()
+    sessions = (handles.java_session(spark.root), handles.java_frame(frame).sparkSession())
     sensitive = all(session.sessionState().conf().caseSensitiveAnalysis() for session in sessions)
     columns.check_storable(schema.json(), case_sensitive=sensitive)
-    parquet = spark.context._jvm.org.apache.spark.sql.execution.datasources.parquet.ParquetFileFormat()
+    parquet = handles.jvm(
+        spark.context
+    ).org.apache.spark.sql.execution.datasources.parquet.ParquetFileFormat()
     if not parquet.supportDataType(schema):
         field = next(field for field in schema.fields() if not parquet.supportDataType(field.dataType()))
         raise columns.unsupported_type(field.name(), field.dataType().catalogString())
@@ -29,7 +32,7 @@ def check_storable(spark: Spark, frame: DataFrame) -> None:
 def detach(spark: Spark, held: Held, settings: Settings) -> None:
     """Replace the DataFrame that a job built by one that is computed under `settings` and outlives the job's session."""
     # Spark allows no permanent view over a plan that names a temporary one
-    rule = getattr(spark.context._jvm, "org.apache.spark.sql.catalyst.analysis.EliminateView$")
+    rule = getattr(handles.jvm(spark.context), "org.apache.spark.sql.catalyst.analysis.EliminateView$")
     plan = getattr(rule, "MODULE$").apply(plan_of(held.value))
     java_frame = spark.java.rows_of(session_with(spark, settings), plan)
     hold(spark, held, java_frame, settings)
@@ -43,7 +46,7 @@ def hold(spark: Spark, held: Held, java_frame: Any, settings: Settings) -> None:
     """
     own = DataFrame(java_frame, spark.root).where(lit(held.version) == lit(held.version))
     held.computation = Computation(own, needs_own_computation(settings))
-    held.value = DataFrame(spark.java.rows_of(spark.root._jsparkSession, plan_of(own)), spark.root)
+    held.value = DataFrame(spark.java.rows_of(handles.java_session(spark.root), plan_of(own)), spark.root)
 
 
 def computed_frame(held: Held) -> DataFrame:

@@ -32,6 +32,7 @@ from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.stored_rows import read_rows, write_rows
 from jobserver.driver.threads.jobthreads import current
 from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.pyspark_compat import handles
 from sparkjobserver.api import ObjectDamaged
 
 T = TypeVar("T")
@@ -75,7 +76,9 @@ class SparkShelf:
 
     def _make_frame(self, held: Held, source: Source | None, *, write: bool) -> None:
         """Replace the DataFrame that the job built by the one that readers get. `write`: also give it its record."""
-        schema = held.value._jdf.schema()  # asked in Java: PySpark would import users' own types
+        schema = handles.java_frame(
+            held.value
+        ).schema()  # asked in Java: PySpark would import users' own types
         held.schema = schema.json()
         if not columns.is_cacheable(held.schema):
             held.options = replace(held.options, storage_level="NONE", force_computation=False)
@@ -88,7 +91,7 @@ class SparkShelf:
             java_frame = sources.read(self.spark, source, held.schema, held.version)
             frames.hold(self.spark, held, java_frame, source.settings)
         else:
-            settings = build_settings.changed_in(self.spark, held.value._jdf.sparkSession())
+            settings = build_settings.changed_in(self.spark, handles.java_frame(held.value).sparkSession())
             frames.detach(self.spark, held, settings)
         held.record = record_of(held) if write else None
 
@@ -96,7 +99,7 @@ class SparkShelf:
         """Write a DataFrame and replace it by the written rows. The store makes the files durable while Spark lists them."""
         self._write_rows(held)
         durable = self.sealers.submit(lambda: self._record(held))
-        frame = read_rows(self.spark.root, held.value._jdf.schema(), self._url(held))
+        frame = read_rows(self.spark.root, handles.java_frame(held.value).schema(), self._url(held))
         held.record, held.value, held.computation = durable.result(), frame, None
 
     def write(self, held: Held) -> NamedObject:
@@ -175,7 +178,9 @@ class SparkShelf:
         if record is None or file is None:
             return None
         return read_rows(
-            self.spark.root, held.value._jdf.schema(), self._files_url(f"{record.path}/{file.name}")
+            self.spark.root,
+            handles.java_frame(held.value).schema(),
+            self._files_url(f"{record.path}/{file.name}"),
         )
 
     def warm(self, held: Held, busy: Callable[[], bool] | None = None) -> None:
@@ -225,11 +230,11 @@ class SparkShelf:
         if record.kind is Kind.DATAFRAME:
             return self._written(record.schema, record.path)
         if record.kind is Kind.RDD:
-            return JavaRdd(self.spark.context._jsc.objectFile(self._files_url(record.path)))
+            return JavaRdd(handles.java_context(self.spark.context).objectFile(self._files_url(record.path)))
         return self._read_value(record)
 
     def _written(self, schema: str | None, path: str | None) -> DataFrame:
-        java_schema = self.spark.context._jvm.org.apache.spark.sql.types.DataType.fromJson(schema)
+        java_schema = handles.jvm(self.spark.context).org.apache.spark.sql.types.DataType.fromJson(schema)
         return read_rows(self.spark.root, java_schema, self._files_url(path))
 
     # files
@@ -331,7 +336,8 @@ class SparkShelf:
         folder = self.needed_folder()
         sizes = folder.files.seal_tree(folder.path(path))
         return SavedFrame(
-            frame._jdf.schema().json(), tuple(FileEntry(*each) for each in sorted(sizes.items()))
+            handles.java_frame(frame).schema().json(),
+            tuple(FileEntry(*each) for each in sorted(sizes.items())),
         )
 
     def read_frame(self, saved: SavedFrame, path: str) -> Any:

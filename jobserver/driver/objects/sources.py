@@ -11,6 +11,7 @@ from pyspark.sql import DataFrame
 from jobserver.driver.objects import build_settings
 from jobserver.driver.objects.origins import Source
 from jobserver.driver.spark.root import Spark
+from jobserver.pyspark_compat import handles
 
 VERSION = "jobserver.version"
 """A read option that no format knows; it puts the object's version into the plan. Spark finds cached rows by their plan, which
@@ -21,7 +22,7 @@ _FORMATS = ("parquet", "orc", "json", "csv", "text", "avro")
 
 def source_of(spark: Spark, frame: DataFrame) -> Source | None:
     """The read that made a DataFrame, if it was a read of files without any change to the rows; None otherwise."""
-    plan = frame._jdf.queryExecution().analyzed()
+    plan = handles.java_frame(frame).queryExecution().analyzed()
     if plan.getClass().getSimpleName() != "LogicalRelation" or plan.catalogTable().isDefined():
         return None
     relation = plan.relation()
@@ -35,14 +36,14 @@ def source_of(spark: Spark, frame: DataFrame) -> Source | None:
         name,
         tuple(_texts(relation.location().rootPaths())),
         {key: value for key, value in options.items() if key.lower() not in _OWN_OPTIONS},
-        listing_of(frame._jdf),
+        listing_of(handles.java_frame(frame)),
         build_settings.for_source(spark, relation.sparkSession()),
     )
 
 
 def read(spark: Spark, source: Source, schema: str, version: str) -> Any:
     """Repeat a read under its settings, and return the Java DataFrame. Spark lists the files, but opens none."""
-    jvm = spark.context._jvm
+    jvm = handles.jvm(spark.context)
     reader = build_settings.session_with(spark, source.settings).read().format(source.format)
     reader = reader.options({**source.options, VERSION: version}).schema(
         jvm.org.apache.spark.sql.types.DataType.fromJson(schema)

@@ -17,6 +17,7 @@ from typing import Any
 from py4j.protocol import Py4JError
 
 from jobserver.driver.spark.masters import standalone_masters
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -52,8 +53,8 @@ class ClusterExecutors(Executors):
     """Those that a cluster manager gives. With dynamic allocation they are missed only while Spark has jobs."""
 
     def __init__(self, context: Any, clock: Callable[[], float] = time.monotonic) -> None:
-        self._jvm = context._jvm
-        self._scala = context._jsc.sc()
+        self._jvm = handles.jvm(context)
+        self._scala = handles.java_context(context).sc()
         self._master = str(context.master)
         self._dynamic = context.getConf().get("spark.dynamicAllocation.enabled", "false").lower() == "true"
         self._clock = clock
@@ -148,7 +149,7 @@ class ClusterExecutors(Executors):
 
 def executors_of(context: Any) -> Executors:
     """Those of a SparkContext; on a cluster they are counted from now on."""
-    if context._jsc.sc().isLocal():
+    if handles.java_context(context).sc().isLocal():
         return Executors()
     executors = ClusterExecutors(context)
     threading.Thread(target=executors.keep_counting, name="executors", daemon=True).start()

@@ -9,6 +9,7 @@ from pyspark import SparkContext
 
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.jvm.java import PATCH
+from jobserver.pyspark_compat import handles
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,9 +22,9 @@ class Isolation:
 
 def isolate_jobs() -> Isolation:
     """Call it once, before the SparkContext is created. Raises Py4JError."""
-    SparkContext._ensure_initialized()
+    handles.connect_gateway()
     java_classes.keep(SparkContext, PATCH)  # for the next drivers of this machine
-    patch = SparkContext._jvm.org.apache.spark.SparkContext.jobserverMayStop
+    patch = handles.jvm(SparkContext).org.apache.spark.SparkContext.jobserverMayStop
     configurations = java_classes.new(SparkContext, java_classes.compiled(SparkContext, "JobConfigurations"))
     patch.chooseHadoopWith(configurations)
     return Isolation(patch, configurations)

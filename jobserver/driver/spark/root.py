@@ -28,7 +28,7 @@ from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.spark.executors import Executors, executors_of
 from jobserver.driver.spark.isolation import Isolation, isolate_jobs
 from jobserver.driver.threads.jobthreads import RunningAttempt
-from jobserver.job_process import java_lookups
+from jobserver.pyspark_compat import handles, java_lookups
 
 log = logging.getLogger(__name__)
 
@@ -58,7 +58,7 @@ class JavaClasses:
     @classmethod
     def look_up(cls, context: Any) -> JavaClasses:
         """Find them all."""
-        jvm = context._jvm
+        jvm = handles.jvm(context)
         return cls(
             array_list=jvm.java.util.ArrayList,
             properties=jvm.java.util.Properties,
@@ -67,7 +67,7 @@ class JavaClasses:
             session_module=getattr(getattr(jvm, f"{CLASSIC}.SparkSession$"), "MODULE$"),
             rows_of=getattr(jvm, f"{CLASSIC}.Dataset").ofRows,
             system=jvm.java.lang.System,
-            scala_context=context._jsc.sc(),
+            scala_context=handles.java_context(context).sc(),
         )
 
 
@@ -84,7 +84,7 @@ class Spark:
 
     def new_session(self) -> Any:
         """A new Java session that shares its jars and files with the others, and so the compiled code of queries."""
-        session = self.root._jsparkSession.newSession()
+        session = handles.java_session(self.root).newSession()
         share_artifacts(session)
         return session
 
@@ -119,10 +119,12 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     if not is_local(config.spark_conf.get("spark.master", "local")):
         _add_executor_plugin(config)
     root = SparkSession.builder.config(map=others).getOrCreate()
-    root._jsparkSession.sharedState()  # built now, so that it does not copy the Hadoop configuration of a job
-    share_artifacts(root._jsparkSession)
+    handles.java_session(
+        root
+    ).sharedState()  # built now, so that it does not copy the Hadoop configuration of a job
+    share_artifacts(handles.java_session(root))
     context = root.sparkContext
-    _skip_hidden_log_messages(context._jvm)
+    _skip_hidden_log_messages(handles.jvm(context))
     return Spark(
         root, context, JavaClasses.look_up(context), executors=executors_of(context), isolation=isolation
     )
@@ -150,8 +152,8 @@ def is_local(master: str) -> bool:
 
 def _add_executor_plugin(config: DriverConfig) -> None:
     """Have executors load `java_source/ScopedSerializers.java` when they start. Call it before the SparkContext exists."""
-    SparkContext._ensure_initialized()
-    jvm, name = SparkContext._jvm, "ScopedSerializers"
+    handles.connect_gateway()
+    jvm, name = handles.jvm(SparkContext), "ScopedSerializers"
     jar = java_classes.compiled_jar(SparkContext, name, config.dir / "jobserver-plugin.jar")
     jvm.java.lang.Thread.currentThread().getContextClassLoader().addURL(jvm.java.net.URL(jar.as_uri()))
     for key, value in (("spark.jars", jar.as_uri()), ("spark.plugins", f"jobserver.{name}")):
@@ -184,7 +186,9 @@ def check_user(spark: Spark, wanted: str | None) -> None:
     if wanted is None:
         return
     found = (
-        spark.context._jvm.org.apache.hadoop.security.UserGroupInformation.getCurrentUser().getShortUserName()
+        handles.jvm(spark.context)
+        .org.apache.hadoop.security.UserGroupInformation.getCurrentUser()
+        .getShortUserName()
     )
     if found != wanted:
         raise JvmFailed(
@@ -214,7 +218,7 @@ def warm_up_parquet(spark: Spark, folder: Path) -> None:
     path = (folder / f"warm-up-{threading.get_ident()}.parquet").as_uri()
     rows = spark.root.range(100).selectExpr("id", "id % 3 as k")
     stored_rows.write_rows(rows, path)
-    frame = stored_rows.read_rows(spark.root, rows._jdf.schema(), path).persist()
+    frame = stored_rows.read_rows(spark.root, handles.java_frame(rows).schema(), path).persist()
     try:
         frame.groupBy("k").count().collect()
     finally:
@@ -234,7 +238,7 @@ def prepare_thread(
         reusable.enter(attempt.group, description, attempt.pool)
         return
     java.scala_context.setLocalProperties(java.properties())
-    spark.context._jsc.setJobGroup(attempt.group, description, True)
+    handles.java_context(spark.context).setJobGroup(attempt.group, description, True)
     java.scala_context.setLocalProperty("spark.scheduler.pool", attempt.pool)
     java.set_active_session(java_session)
 
@@ -248,7 +252,7 @@ def note_jvm_thread(spark: Spark, attempt: RunningAttempt, ident: int) -> None:
 def _own_jvm_side(spark: Spark) -> tuple[Any, Any]:
     """`jvm_side`, cached as long as the thread's connection is open. Not for threads that run calls from the JVM."""
     known: tuple[Any, Any] | None = getattr(_here, "jvm_side", None)
-    connection = spark.context._gateway._gateway_client.get_thread_connection()
+    connection = handles.thread_connection(spark.context)
     if known is None or known[1] is not connection or connection is None or connection.socket is None:
         _here.jvm_side = known = jvm_side(spark)
     return known
@@ -256,7 +260,7 @@ def _own_jvm_side(spark: Spark) -> tuple[Any, Any]:
 
 def jvm_side(spark: Spark) -> tuple[Any, Any]:
     """The JVM thread that runs the calling thread's calls, and the connection to it."""
-    return spark.java.thread.currentThread(), spark.context._gateway._gateway_client.get_thread_connection()
+    return spark.java.thread.currentThread(), handles.thread_connection(spark.context)
 
 
 class SparkKills:

@@ -14,6 +14,7 @@ from py4j.protocol import Py4JJavaError
 
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.spark.root import Spark
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -24,24 +25,24 @@ JAVA_SOURCES = ("SessionParts", "SessionRelease", "SessionRefresh")
 def install(spark: Spark) -> None:
     """Put the classes on the class path. Call it once, before any session is handed out."""
     context = spark.context
-    class_path = context._jvm.java.lang.Thread.currentThread().getContextClassLoader()
+    class_path = handles.jvm(context).java.lang.Thread.currentThread().getContextClassLoader()
     for name in JAVA_SOURCES:
         loader = java_classes.compiled(context, name).getClassLoader()
         if loader.getClass().getName() == "java.net.URLClassLoader":
             class_path.addURL(loader.getURLs()[0])
         else:  # compiled classes are not kept on this machine
-            jar = java_classes.compiled_jar(context, name, Path(str(context._temp_dir), f"{name}.jar"))
-            class_path.addURL(context._jvm.java.net.URL(jar.as_uri()))
+            jar = java_classes.compiled_jar(context, name, Path(handles.temp_dir(context), f"{name}.jar"))
+            class_path.addURL(handles.jvm(context).java.net.URL(jar.as_uri()))
 
 
 def refresh(spark: Spark, java_session: Any) -> None:
     """Let the next statement of a long-lived session see all earlier writes."""
-    getattr(spark.context._jvm, "jobserver.SessionRefresh").refresh(java_session)
+    getattr(handles.jvm(spark.context), "jobserver.SessionRefresh").refresh(java_session)
 
 
 def release(spark: Spark, java_session: Any, *, frames: bool = False) -> None:
     """Free the cached tables and catalog connections of an ended session. `frames`: its cached DataFrames, too."""
     try:
-        getattr(spark.context._jvm, "jobserver.SessionRelease").release(java_session, frames)
+        getattr(handles.jvm(spark.context), "jobserver.SessionRelease").release(java_session, frames)
     except Py4JJavaError:
         log.exception("an ended session could not be released")

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Mapping
-from functools import cached_property
 from typing import Any
 
-from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql import DataFrame
 
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.spark.session_pool import PooledSession, SessionPool
@@ -19,12 +18,9 @@ from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_ent
 from jobserver.job_process.statements import may_add_files, paths_in
 from jobserver.model.context_factories import factory_of
 from jobserver.model.launch_spec import flatten
+from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat.lazy_session import LazySession
 
-_OWN = frozenset({"_sc", "_jsc", "_jvm", "_jsparkSession", "_conf", "_catalog"}) | {
-    name for name, value in vars(SparkSession).items() if isinstance(value, cached_property)
-}
-"""Attributes that a job's session does not copy from the root session: `conf` and others would still be the root's. Spark 3.5
-keeps them in fields after their first use, Spark 4 in cached properties."""
 _PLAN = "_jobserver_plan"
 """The attribute in which a shared DataFrame keeps its plan."""
 
@@ -34,7 +30,7 @@ def shared_session(settings: Mapping[str, Any], spark: Spark) -> Any:
     return None if factory_of(dict(flatten(settings))) is None else spark.new_session()
 
 
-class JobSession(SparkSession):  # type: ignore[misc]
+class JobSession(LazySession):
     """A job's session. Its first use takes a Java session; the first use in each thread prepares that thread."""
 
     def __init__(
@@ -44,7 +40,7 @@ class JobSession(SparkSession):  # type: ignore[misc]
         pool: SessionPool,
         shared: Any = None,
     ) -> None:
-        self.__dict__.update({key: value for key, value in spark.root.__dict__.items() if key not in _OWN})
+        super().__init__(spark.root, spark.context)
         self._spark = spark
         self._attempt = attempt
         self._pool = pool
@@ -52,27 +48,8 @@ class JobSession(SparkSession):  # type: ignore[misc]
         self._pooled: PooledSession | None = None
         self._traced = False
 
-    @property
-    def _jsparkSession(self) -> Any:
-        self._enter()
-        return self._java_session
-
-    @property
-    def _sc(self) -> Any:
-        self._enter()
-        return self._spark.context
-
-    @property
-    def _jsc(self) -> Any:
-        self._enter()
-        return self._spark.context._jsc
-
-    @property
-    def _jvm(self) -> Any:
-        return self._spark.context._jvm
-
-    def _enter(self) -> None:
-        """Prepare the calling thread, once for each job."""
+    def _enter(self) -> Any:
+        """Prepare the calling thread, once for each job, and return the Java session."""
         if self._java_session is None:
             self._pooled = self._pool.take()
             self._java_session = self._pooled.java
@@ -80,6 +57,7 @@ class JobSession(SparkSession):  # type: ignore[misc]
             reusable = None if self._pooled is None else self._pooled.reusable
             prepare_thread(self._spark, self._attempt, threading.get_ident(), self._java_session, reusable)
             set_entered(self._attempt)
+        return self._java_session
 
     def sql(self, sqlQuery: str, *args: Any, **kwargs: Any) -> DataFrame:
         """As SparkSession.sql. Raises ValueError for a file that may not be added."""
@@ -109,7 +87,7 @@ def plan_of(shared: DataFrame) -> Any:
     """The analyzed plan of a shared DataFrame. The JVM is asked once; then the DataFrame keeps it."""
     known = vars(shared).get(_PLAN)
     if known is None:
-        known = vars(shared)[_PLAN] = shared._jdf.queryExecution().analyzed()
+        known = vars(shared)[_PLAN] = handles.java_frame(shared).queryExecution().analyzed()
     return known
 
 

@@ -11,6 +11,7 @@ from typing import Any
 from pyspark.sql import DataFrame
 
 from jobserver.driver.jvm import java_classes
+from jobserver.pyspark_compat import handles
 
 ROW_GROUP = 32 * 2**20
 """Bytes of a Parquet row group. A task that writes or reads a row group has all of it in memory: with Parquet's default of
@@ -34,7 +35,7 @@ _loaded: list[Any] = []
 
 def write_rows(frame: DataFrame, url: str) -> None:
     """Compute the rows under the settings of the frame's session, and replace the files at `url`. Raises what Spark raises."""
-    _with_lossless_times(frame._jdf).write().mode("overwrite").options(_OPTIONS).parquet(url)
+    _with_lossless_times(handles.java_frame(frame)).write().mode("overwrite").options(_OPTIONS).parquet(url)
 
 
 def _with_lossless_times(java_frame: Any) -> Any:
@@ -54,8 +55,8 @@ def _with_lossless_times(java_frame: Any) -> Any:
 
 def read_rows(root: Any, schema: Any, url: str) -> DataFrame:
     """The DataFrame of the folder or file at `url`, in the driver's root session. `schema` is a Java object."""
-    empty = root._jsparkSession.emptyDataFrame()
-    return DataFrame(empty.ofRows(root._jsparkSession, _java(root).relation(url, schema)), root)
+    empty = handles.java_session(root).emptyDataFrame()
+    return DataFrame(empty.ofRows(handles.java_session(root), _java(root).relation(url, schema)), root)
 
 
 def loader_for_saved_plans(root: Any, checkpoint_url: str | None) -> Any:
@@ -69,7 +70,7 @@ def loader_for_saved_plans(root: Any, checkpoint_url: str | None) -> Any:
 def _java(root: Any) -> Any:
     with _loading:
         if not _loaded:
-            context, session = root.sparkContext, root._jsparkSession
+            context, session = root.sparkContext, handles.java_session(root)
             compiled = java_classes.compiled(context, "StoredRows", session.sharedState().jarClassLoader())
             _loaded.append(java_classes.new(context, compiled, session))
         return _loaded[0]

@@ -13,6 +13,7 @@ from pyspark import StorageLevel
 from pyspark.sql import DataFrame
 
 from jobserver.driver.spark.root import MAJOR, Spark
+from jobserver.pyspark_compat import handles
 
 NAMED = 5
 """Most names in a phrase."""
@@ -30,14 +31,14 @@ def phrases(names_by_kind: Mapping[str, Iterable[str]]) -> list[str]:
 
 def streams(spark: Spark) -> list[str]:
     """Names or ids of the streaming queries that run. Those of JVM jobs outlive their jobs."""
-    queries = spark.root._jsparkSession.sharedState().activeStreamingQueries().values()
-    dstreams = spark.context._jvm.org.apache.spark.streaming.StreamingContext.getActive().isDefined()
+    queries = handles.java_session(spark.root).sharedState().activeStreamingQueries().values()
+    dstreams = handles.jvm(spark.context).org.apache.spark.streaming.StreamingContext.getActive().isDefined()
     return [query.name() or query.id().toString() for query in queries] + ["a StreamingContext"] * dstreams
 
 
 def in_catalog(spark: Spark, folder: Path, saved: Collection[str]) -> list[str]:
     """What all sessions see, but for the `saved` names. `folder`: the driver's."""
-    state = spark.root._jsparkSession.sharedState()
+    state = handles.java_session(spark.root).sharedState()
     views = {name.lower() for name in _each(state.globalTempViewManager().listViewNames("*"))}
     found = {"global views": views, "added files": spark.added.names}
     hive = spark.root.conf.get("spark.sql.catalogImplementation") == "hive"
@@ -77,12 +78,16 @@ def in_caches(
     spark: Spark, named_frames: Sequence[DataFrame], named_rdds: Sequence[Any], datasets: int
 ) -> list[str]:
     """Cached data that belongs to no named object. `datasets`: how many cached Datasets the named JVM objects hold."""
-    manager = spark.root._jsparkSession.sharedState().cacheManager()
+    manager = handles.java_session(spark.root).sharedState().cacheManager()
     entries = manager.getClass().getDeclaredField("cachedData")
     entries.setAccessible(True)
     frames = entries.get(manager).size() - sum(one.storageLevel != StorageLevel.NONE for one in named_frames)
     named = {rdd.id() for rdd in named_rdds}
-    others = [rdd for key, rdd in spark.context._jsc.getPersistentRDDs().items() if key not in named]
+    others = [
+        rdd
+        for key, rdd in handles.java_context(spark.context).getPersistentRDDs().items()
+        if key not in named
+    ]
     # the cache of a DataFrame is an RDD, too
     others = [rdd for rdd in others if rdd.rdd().getClass().getName() != _STORED_RDD]
     rdds = sum(not rdd.rdd().elementClassTag().toString().startswith(_OF_FRAMES) for rdd in others)

@@ -36,6 +36,7 @@ from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.standby.rehearsal import Rehearsed
 from jobserver.model import BinaryType
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -299,5 +300,5 @@ def java_side(spark: Spark, folder: ContextFolder) -> Any:
     """Make a Java object `QueryShapes` for the named objects of a context."""
     if not _compiled:  # two threads may both compile it, which does no harm
         _compiled.append(java_classes.compiled(spark.context, "QueryShapes"))
-    session = spark.root._jsparkSession
+    session = handles.java_session(spark.root)
     return java_classes.new(spark.context, _compiled[0], folder.url("objects"), session)

@@ -39,6 +39,7 @@ from jobserver.driver.spark.root import (
     warm_up_python,
     warm_up_sql,
 )
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -298,7 +299,7 @@ class Rehearsal:
         sign()
         self._take_group(interrupt=True)
         session = self._spark.root.newSession()
-        share_artifacts(session._jsparkSession)
+        share_artifacts(handles.java_session(session))
         session.conf.set("spark.sql.shuffle.partitions", "1")
         name = f.concat(f.lit("r"), f.col("id") % 7).alias("name")
         made = session.range(0, ROWS, 1, 1).select("id", name, f.rand().alias("amount"))

@@ -3,30 +3,29 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from pyspark.sql import DataFrameWriter
 from pyspark.sql.streaming import DataStreamWriter
 
-from jobserver.job_process.driver_client import Driver
-
 if TYPE_CHECKING:
-    from jobserver.job_process.spark_objects import SparkObjects
+    from jobserver.pyspark_compat.spark_objects import SparkObjects
 
 
 class GuardedWrites:
     """The guards of the running job. Also replaces the two methods that change a table before Spark plans a command."""
 
-    def __init__(self, spark: SparkObjects, driver: Driver) -> None:
+    def __init__(self, spark: SparkObjects, ask: Callable[..., Any]) -> None:
         self._spark = spark
-        self._driver = driver
+        self._ask = ask
         self._guards: dict[str, Any] = {}
         self._replace_writers()
 
     def refuse(self, message: str, *, whole_catalog: bool) -> None:
         """Refuse writes to managed tables from now on, or to all tables of the session catalog."""
         if message not in self._guards:
-            key = self._driver.ask("write_guard")["key"]
+            key = self._ask("write_guard")["key"]
             guard = self._guards[message] = self._spark.place.make(key, [message, whole_catalog])
             self._spark.traced = True
             guard.install(self._spark.session._jsparkSession.sessionState())

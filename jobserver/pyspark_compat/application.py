@@ -18,13 +18,12 @@ from pyspark.errors.exceptions.captured import install_exception_handler
 from pyspark.serializers import AutoBatchedSerializer, BatchedSerializer
 from pyspark.sql import SparkSession
 
-from jobserver.job_process import settings
-from jobserver.job_process.driver_client import Driver
-from jobserver.job_process.guarded_writes import GuardedWrites
-from jobserver.job_process.settings import Known, Scope
+from jobserver.pyspark_compat import job_settings as settings
+from jobserver.pyspark_compat.guarded_writes import GuardedWrites
+from jobserver.pyspark_compat.job_settings import Known, Scope
 
 if TYPE_CHECKING:
-    from jobserver.job_process.spark_objects import SparkObjects
+    from jobserver.pyspark_compat.spark_objects import SparkObjects
 
 _OF_A_JOB = ("appName", "serializer", "_unbatched_serializer", "_batchSize")
 """Attributes of the SparkContext that its arguments change."""
@@ -51,15 +50,15 @@ class Stage(Enum):
 class Application:
     """Replaces the methods of PySpark that create and stop contexts and sessions. `given`: the context's Spark settings."""
 
-    def __init__(self, spark: SparkObjects, driver: Driver, given: Mapping[str, str]) -> None:
+    def __init__(self, spark: SparkObjects, ask: Callable[..., Any], given: Mapping[str, str]) -> None:
         self.kind = Kind.LIVY_SESSION
         self._spark = spark
-        self._driver = driver
+        self._ask = ask
         self._given = dict(given)
         self._lock = threading.RLock()
         self._attributes = {name: getattr(spark.context, name) for name in _OF_A_JOB}
         self._environment = dict(spark.context.environment)
-        self._writes = GuardedWrites(spark, driver)
+        self._writes = GuardedWrites(spark, ask)
         self._stage = Stage.NOTHING
         self._inherited: dict[str, str] = {}
         self._properties: dict[str, str] = {}
@@ -227,7 +226,7 @@ class Application:
             self._writes.refuse(settings.refusal(key), whole_catalog=settings.selects_metastore(key))
 
     def _warn(self, text: str) -> None:
-        self._driver.ask("warn", text=text)
+        self._ask("warn", text=text)
 
     def _set(self, java_session: Any, values: Mapping[str, str]) -> None:
         if values:

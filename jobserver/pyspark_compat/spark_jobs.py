@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 from pyspark import SparkContext, StatusTracker
 from pyspark.sql.streaming.listener import QueryStartedEvent
 
-from jobserver.job_process.application import Kind
+from jobserver.pyspark_compat.application import Kind
 
 if TYPE_CHECKING:
-    from jobserver.job_process.spark_objects import SparkObjects
+    from jobserver.pyspark_compat.spark_objects import SparkObjects
 
 
 def install(spark: SparkObjects) -> None:

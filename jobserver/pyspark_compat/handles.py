@@ -1,0 +1,65 @@
+"""Accessors for the private attributes of PySpark objects, mostly the Py4J handles of their Java counterparts."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pyspark import SparkContext
+
+
+def connect_gateway() -> None:
+    """Connect PySpark to the JVM before a SparkContext exists. Afterwards, `jvm` and `gateway` also accept that class."""
+    SparkContext._ensure_initialized()
+
+
+def jvm(context: Any) -> Any:
+    """The Py4J view of the JVM's packages and classes."""
+    return context._jvm
+
+
+def gateway(context: Any) -> Any:
+    """The Py4J gateway of a SparkContext."""
+    return context._gateway
+
+
+def thread_connection(context: Any) -> Any:
+    """The calling thread's Py4J connection, or None if it has none."""
+    return context._gateway._gateway_client.get_thread_connection()
+
+
+def java_context(context: Any) -> Any:
+    """The JavaSparkContext of a SparkContext."""
+    return context._jsc
+
+
+def java_session(session: Any) -> Any:
+    """The Java SparkSession of a SparkSession."""
+    return session._jsparkSession
+
+
+def java_frame(frame: Any) -> Any:
+    """The Java Dataset of a DataFrame."""
+    return frame._jdf
+
+
+def java_rdd(rdd: Any) -> Any:
+    """The JavaRDD of an RDD, with its elements in the context's default serialization format."""
+    return rdd._reserialize()._jrdd
+
+
+def java_storage_level(context: Any, level: Any) -> Any:
+    """The Java StorageLevel for a `pyspark.StorageLevel`."""
+    return context._getJavaStorageLevel(level)
+
+
+def temp_dir(context: Any) -> str:
+    """The temporary directory of a SparkContext, which Spark removes when it stops."""
+    return str(context._temp_dir)
+
+
+def sql_context(kind: Any, session: Any) -> Any:
+    """Create a SQLContext or HiveContext without calling its constructor, which emits a deprecation warning."""
+    made = kind.__new__(kind)
+    made._sc, made._jsc, made._jvm = session._sc, session._jsc, session._jvm
+    made.sparkSession, made._jsqlContext = session, session._jsparkSession.sqlContext()
+    return made

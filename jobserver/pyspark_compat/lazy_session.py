@@ -1,0 +1,44 @@
+"""A SparkSession that obtains its Java session on first use."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import Any
+
+from pyspark.sql import SparkSession
+
+_OWN = frozenset({"_sc", "_jsc", "_jvm", "_jsparkSession", "_conf", "_catalog"}) | {
+    name for name, value in vars(SparkSession).items() if isinstance(value, cached_property)
+}
+"""Attributes that are not copied from the root session, because `conf` and others would still refer to that session. Spark 3.5
+stores them in fields after their first use, and Spark 4 in cached properties."""
+
+
+class LazySession(SparkSession):  # type: ignore[misc]
+    """A copy of the session `root` on the SparkContext `context`. Subclasses provide the Java session in `_enter`."""
+
+    def __init__(self, root: Any, context: Any) -> None:
+        self.__dict__.update({key: value for key, value in root.__dict__.items() if key not in _OWN})
+        self._shared_context = context
+
+    def _enter(self) -> Any:
+        """Prepare the calling thread and return the Java session. Called whenever PySpark is about to use the JVM."""
+        raise NotImplementedError
+
+    @property
+    def _jsparkSession(self) -> Any:
+        return self._enter()
+
+    @property
+    def _sc(self) -> Any:
+        self._enter()
+        return self._shared_context
+
+    @property
+    def _jsc(self) -> Any:
+        self._enter()
+        return self._shared_context._jsc
+
+    @property
+    def _jvm(self) -> Any:
+        return self._shared_context._jvm

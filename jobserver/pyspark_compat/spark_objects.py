@@ -1,0 +1,326 @@
+"""The Spark objects of a job process: PySpark's own classes, on the one application of the driver's JVM.
+
+Replaced are only those methods of PySpark that would start, stop or change something for every job of the context, or that would
+lose what a job leaves behind (see also `application.py` and `spark_jobs.py`).
+A job that never uses Spark costs no call to the JVM.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import signal
+import struct
+import threading
+from collections.abc import Callable, Mapping
+from typing import Any
+from weakref import WeakValueDictionary
+
+from py4j.clientserver import ClientServerConnection
+from pyspark import RDD, SparkConf, SparkContext, accumulators
+from pyspark.java_gateway import launch_gateway
+from pyspark.sql import DataFrame, SparkSession, SQLContext
+from pyspark.sql import session as pyspark_session
+from pyspark.sql import udf as pyspark_udf
+
+from jobserver.pyspark_compat import java_lookups, spark_jobs
+from jobserver.pyspark_compat.application import Application
+from sparkjobserver import tasks
+
+try:
+    import pyspark.core.rdd as pyspark_rdd
+    from pyspark.sql.classic.dataframe import DataFrame as ClassicFrame
+except ImportError:  # Spark 3.5
+    import pyspark.rdd as pyspark_rdd
+
+    ClassicFrame = DataFrame
+
+CONFIGURATIONS = "hadoop configurations"
+"""The key under which the driver shares the JVM's JobConfigurations object."""
+_NOT_A_JOBS = ("A\n", "m\n")
+"""Py4J's commands that log a connection in and release objects: no job asks for these."""
+_LEAVE_TRACES = (
+    *("addArtifact", "addArtifacts", "addTag", "dataSource", "profile", "readStream"),
+    *("registerProgressHandler", "removeProgressHandler", "streams"),
+)
+"""Attributes of a session that may leave a trace which cannot be found afterwards. A session on which a job uses one of them is
+not used again."""
+
+
+class KnownConf(SparkConf):  # type: ignore[misc]
+    """The settings of the application, known already. PySpark reads them one by one, with three calls to the JVM each."""
+
+    def __init__(self, java_conf: Any, settings: Mapping[str, str]) -> None:
+        super().__init__(loadDefaults=False, _jconf=java_conf)
+        self._settings = settings
+
+    def get(self, key: str, defaultValue: Any = None) -> Any:
+        """See the base class."""
+        return self._settings.get(key, defaultValue)
+
+    def getAll(self) -> Any:
+        """See the base class."""
+        return list(self._settings.items())
+
+    def contains(self, key: str) -> bool:
+        """See the base class."""
+        return key in self._settings
+
+
+class SparkObjects:
+    """The objects of this process. `place` is its place in the driver's JVM (`java_source/JobPlaces.java`).
+
+    * `first`: the driver's first message. `tag`: the one that all Spark jobs of this process have.
+    * `ask`: sends a request to the driver and returns its response.
+    * `session`: the session of the job that runs, or of the next one.
+    * `frame_class`: the class of its DataFrames.
+    * `traced`: the job may have left something in its session that cannot be found.
+    """
+
+    def __init__(self, first: Mapping[str, Any], ask: Callable[..., Any]) -> None:
+        self.tag: str = first["tag"]
+        self._job: tuple[str, str, str] | None = None
+        self._code, self._includes = "", list[str]()
+        self.code_environment: dict[str, str] = {}
+        self._used = False
+        self.traced = False
+        self.frame_class: Any = ClassicFrame
+        java_lookups.install()
+        gateway = _connected(first["port"], first["token"])
+        self._client = gateway._gateway_client
+        self.place = gateway.entry_point
+        self._conf = KnownConf(self.place.context().sc().getConf(), first["settings"])
+        self._configurations = self.place.shared(CONFIGURATIONS)
+        _prepare_threads(self)
+        connect = SparkContext._do_init
+        SparkContext._do_init = lambda context, *given: self._connect(context, connect, given)
+        SparkContext.stop = lambda _context: None  # PySpark calls it if the connection fails
+        self._fetch_updates = _replace_accumulators(self)
+        _note_traces(self)
+        _replace_caching(self)
+        _replace_pickling(self)
+        spark_jobs.install(self)
+        self.context = SparkContext()
+        self._py_files = list(self.context._python_includes)  # those of spark.submit.pyFiles
+        self.session = self._new_session()
+        self.application = Application(self, ask, first["settings"])
+
+    def use_code(self, code: str, includes: list[str], *, own_workers: bool) -> None:
+        """Let executors use this version of the code.
+
+        `own_workers`: in Python workers of its own, because it has compiled modules, which Python cannot forget.
+        """
+        self._code, self._includes = code, includes
+        self.code_environment = {"JOB_CODE": code} if own_workers else {}
+
+    def begin(self, group: str, description: str, pool: str) -> None:
+        """A job begins. Its threads work under its group and in its pool from their first call to the JVM on."""
+        self._job, self._used = (group, description, pool), False
+        self.context.environment.update(self.code_environment)
+        self.context._python_includes[:] = self._py_files + self._includes
+        pyspark_session._monkey_patch_RDD(self.session)
+
+    def leave(self) -> None:
+        """The job has ended. Free what it left in the JVM, and have a session for the next one.
+
+        Raises ConnectionError if the job has ended this process's connection to Spark.
+        """
+        self._job = None
+        if not self._client.is_connected:
+            raise ConnectionError("the job has shut down its connection to Spark")
+        if not self._used:
+            return
+        # the session's catalogs may hold copies of a changed Hadoop configuration
+        changed = self._configurations.reset(self.tag)
+        self._free(keep_session=not self.traced and not changed)
+
+    def restart(self) -> None:
+        """The job has stopped Spark and starts it again: nothing that it has set or cached is left."""
+        self._configurations.reset(self.tag)
+        self.renew_session()
+
+    def renew_session(self) -> None:
+        """Give the running job a new session, unless all jobs of the context share one."""
+        self._free(keep_session=False)
+        if self._job is not None:
+            # a new tuple, so that each thread enters the new session
+            self._job = (self._job[0], *self._job[1:])
+
+    def _free(self, *, keep_session: bool) -> None:
+        if accumulators._accumulatorRegistry:  # a module keeps some for later jobs
+            self._fetch_updates()
+        SQLContext._instantiatedContext = None
+        if not self.place.leave(keep_session):
+            self.session = self._new_session()
+        self.traced = False
+
+    def join_session(self, key: str) -> None:
+        """Work in the session that all jobs of the context share."""
+        self.place.joinSession(key)
+        self.session = self._new_session()
+
+    def _new_session(self) -> SparkSession:
+        made = SparkSession.__new__(SparkSession)
+        made._sc = self.context
+        # set first: PySpark would make the session that it finds missing the default of the whole JVM
+        SparkSession._instantiatedSession = SparkSession._activeSession = made
+        made.__init__(self.context, self.place.session())
+        return made
+
+    # for the replaced methods
+
+    def enter(self) -> None:
+        """Prepare the JVM's thread of the calling thread for the job."""
+        self._used = True
+        if self._job is not None:
+            self.place.enter(*self._job)
+
+    @property
+    def job(self) -> tuple[str, str, str] | None:
+        """Group, description and pool of the job that runs."""
+        return self._job
+
+    def _connect(self, context: Any, connect: Callable[..., None], given: tuple[Any, ...]) -> None:
+        """Connect the process's SparkContext to the application that runs."""
+        _, _, _, _, environment, batch, serializer, _, _, *profilers = given
+        handler = signal.getsignal(signal.SIGINT)
+        connect(
+            context,
+            None,
+            None,
+            None,
+            None,
+            environment,
+            batch,
+            serializer,
+            self._conf,
+            self.place.context(),
+            *profilers,
+        )
+        if threading.current_thread() is threading.main_thread():
+            signal.signal(signal.SIGINT, handler)  # PySpark's own would cancel the jobs of everybody
+        context._javaAccumulator = self.place.updates()
+        self.place.ownFolder(context._temp_dir)
+
+    @property
+    def code(self) -> str:
+        """The version of the uploaded code."""
+        return self._code
+
+
+def _connected(port: int, token: str) -> Any:
+    """Connect as PySpark does to a JVM that runs already. Children of the job must not inherit the way there."""
+    os.environ.update(PYSPARK_GATEWAY_PORT=str(port), PYSPARK_GATEWAY_SECRET=token)
+    try:
+        gateway = launch_gateway()
+    finally:
+        del os.environ["PYSPARK_GATEWAY_PORT"], os.environ["PYSPARK_GATEWAY_SECRET"]
+    SparkContext._gateway, SparkContext._jvm = gateway, gateway.jvm
+    os.register_at_fork(after_in_child=lambda: _cut_off(gateway._gateway_client))
+    return gateway
+
+
+def _cut_off(client: Any) -> None:
+    """In a process that the job has forked: one byte from here would spoil the parent's calls."""
+
+    def refuse(*_: Any, **__: Any) -> Any:
+        raise RuntimeError("Spark cannot be used in a process that a job has forked")
+
+    client.send_command = refuse
+    client.garbage_collect_object = lambda *_, **__: None
+
+
+def _prepare_threads(spark: SparkObjects) -> None:
+    """Before a thread's first call for a job, prepare its partner in the JVM. Threads of the JVM that call Python have theirs."""
+    plain = ClientServerConnection.send_command
+
+    def send_command(connection: Any, command: str) -> Any:
+        mine = connection.initiated_from_client and not command.startswith(_NOT_A_JOBS)
+        if mine and spark.job is not None and vars(connection).get("_entered") is not spark.job:
+            connection._entered = spark.job  # set first: `enter` comes here, too
+            spark.enter()
+        return plain(connection, command)
+
+    ClientServerConnection.send_command = send_command
+
+
+def _note_traces(spark: SparkObjects) -> None:
+    for name in _LEAVE_TRACES:
+        if hasattr(SparkSession, name):  # Spark 3.5 lacks some
+            setattr(SparkSession, name, _tracing(spark, getattr(SparkSession, name)))
+
+
+def _tracing(spark: SparkObjects, plain: Any) -> property:
+    """The attribute `plain` of SparkSession, which notes that the job has used it."""
+
+    def get(session: Any) -> Any:
+        spark.traced = True
+        return plain.__get__(session, SparkSession) if hasattr(plain, "__get__") else plain
+
+    return property(get)
+
+
+class _NoServer:
+    """Stands where PySpark has its server for the updates of accumulators: these wait in the JVM."""
+
+    def __init__(self, token: str, is_socket_file: bool = False, path: str = "") -> None:
+        self.server_address: Any = path if is_socket_file else ("localhost", 1)
+
+    def shutdown(self) -> None:
+        """There is nothing to shut down."""
+
+
+def _replace_accumulators(spark: SparkObjects) -> Callable[[], None]:
+    """Reading an accumulator's value fetches the updates that wait in the JVM. Returns the function that does so."""
+    lock = threading.RLock()
+
+    def fetch() -> None:
+        data, at = bytes(spark.place.takeUpdates()), 0
+        while at < len(data):
+            (length,) = struct.unpack_from(">i", data, at)
+            number, update = pickle.loads(data[at + 4 : at + 4 + length])
+            at += 4 + length
+            known = accumulators._accumulatorRegistry.get(number)
+            if known is not None:
+                vars(known)["_value"] = known.accum_param.addInPlace(vars(known)["_value"], update)
+
+    def get(accumulator: Any) -> Any:
+        with lock:
+            if not accumulator._deserialized:
+                fetch()
+            return vars(accumulator)["_value"]
+
+    def put(accumulator: Any, value: Any) -> None:
+        vars(accumulator)["_value"] = value
+
+    accumulators._accumulatorRegistry = WeakValueDictionary()
+    accumulators._start_update_server = _NoServer
+    accumulators.Accumulator._value = property(get, put)
+    return fetch
+
+
+def _replace_caching(spark: SparkObjects) -> None:
+    """The place notes what a job caches, to free it when the job ends."""
+
+    def noting(plain: Any, java_name: str) -> Any:
+        def cache(data: Any, *args: Any, **kwargs: Any) -> Any:
+            spark.place.caches(getattr(data, java_name))
+            return plain(data, *args, **kwargs)
+
+        cache.__doc__ = plain.__doc__
+        return cache
+
+    ClassicFrame.cache = noting(ClassicFrame.cache, "_jdf")
+    ClassicFrame.persist = noting(ClassicFrame.persist, "_jdf")
+    RDD.persist = noting(RDD.persist, "_jrdd")  # RDD.cache calls it
+
+
+def _replace_pickling(spark: SparkObjects) -> None:
+    """Functions for executors carry the version of their code (`sparkjobserver/tasks.py`)."""
+    plain = pyspark_rdd._prepare_for_python_RDD
+
+    def prepare(context: Any, command: Any) -> Any:
+        return plain(context, tasks.Versioned(command, spark.code) if spark.code else command)
+
+    for module in (pyspark_rdd, pyspark_udf):  # the second has imported the name
+        module._prepare_for_python_RDD = prepare
