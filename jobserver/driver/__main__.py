@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from jobserver.driver.config import BrokenConfig, DriverConfig
-from jobserver.driver.jvm import archive, java_classes
+from jobserver.driver.jvm import archive, bytecode_patches, java_classes
 from jobserver.driver.jvm.java import find_java
 from jobserver.driver.jvm.jvm import HEAP_FULL, Jvm, JvmFailed, cause_of
 from jobserver.driver.jvm.yielding import Courtesy
@@ -30,6 +30,7 @@ from jobserver.driver.startup import read_config, start_spark_jvm, write_private
 from jobserver.job_process.output import worth_telling
 from jobserver.model.protocol import HURRY, MOVED
 from jobserver.model.tls import accepting
+from jobserver.pyspark_compat import versions
 
 if TYPE_CHECKING:  # it imports Spark, which has to wait until the JVM starts
     from jobserver.driver.driver import Driver
@@ -136,7 +137,10 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
     java_classes.keep_in(config.archive_dir)
     spark = connect(jvm, config)
     check_user(spark, config.proxy_user)
-    quicken_closures(spark)
+    if reason := bytecode_patches.reason_to_skip(config.spark_conf, versions.installed()):
+        log.warning("bytecode patches are disabled because %s. %s", reason, bytecode_patches.CONSEQUENCES)
+    else:
+        quicken_closures(spark)
     run(config, options, ending, listener, jvm, spark, courtesy, template)
     last_step.join()
 

@@ -44,7 +44,7 @@ public final class PatchedContext implements BooleanSupplier, BiFunction {
         Patch patch = new Patch(changed);
         original.accept(patch, 0);
         if (patch.methods != 3) {
-            throw new IllegalStateException("this version of Spark is not supported: " + NAME + " has other methods");
+            throw new IllegalStateException(NAME + " cannot be patched: set spark.jobserver.bytecodePatches to false");
         }
         this.patched =
                 MethodHandles.privateLookupIn(neighbor, MethodHandles.lookup()).defineClass(changed.toByteArray());

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from jobserver.driver.config import BrokenConfig, DriverConfig, is_small
+from jobserver.driver.jvm import bytecode_patches
 
 _OPENED = (
     "java.base/java.lang",
@@ -49,7 +50,7 @@ HASH_SEED = "0"
 """As spark-submit sets it: jobs and their tasks must agree on the partition of a key."""
 _DRIVER = ("pyspark-shell",)
 PATCH = "PatchedContext"
-"""A driver's main class, in `java_source`. It changes SparkContext and then runs SparkSubmit."""
+"""A driver's main class, in `java_source`. It changes SparkContext and then runs SparkSubmit. See `bytecode_patches.py`."""
 _COMPILING = (
     "org.codehaus.janino.SimpleCompiler",
     str(Path(__file__).parent.parent / "java_source" / f"{PATCH}.java"),
@@ -132,7 +133,7 @@ def command(
     if not any(option.startswith(_WRITES_ARCHIVE) for option in archive):
         classpath += java.hadoop
     main: tuple[str, ...] = ()
-    if program == _DRIVER:
+    if program == _DRIVER and bytecode_patches.are_enabled(conf):
         main = (*(_COMPILING if patch is None else ()), f"jobserver.{PATCH}")
         classpath += [] if patch is None else [str(patch.absolute())]
     return [

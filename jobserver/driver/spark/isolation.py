@@ -14,17 +14,27 @@ from jobserver.pyspark_compat import handles
 
 @dataclass(frozen=True, slots=True)
 class Isolation:
-    """`patch`: see `java_source/PatchedContext.java`. `configurations`: see `java_source/JobConfigurations.java`."""
+    """`patch`: see `java_source/PatchedContext.java`; None if the bytecode patches are disabled.
+
+    `configurations`: see `java_source/JobConfigurations.java`. Without `patch`, Spark never consults it.
+    """
 
     patch: Any
     configurations: Any
 
+    def allow_stop(self) -> None:
+        """Let the driver stop Spark. Raises Py4JError."""
+        if self.patch is not None:
+            self.patch.allowStop()
 
-def isolate_jobs() -> Isolation:
-    """Call it once, before the SparkContext is created. Raises Py4JError."""
+
+def isolate_jobs(*, patched: bool) -> Isolation:
+    """Call it once, before the SparkContext is created. `patched`: the JVM has patched that class. Raises Py4JError."""
     handles.connect_gateway()
+    configurations = java_classes.new(SparkContext, java_classes.compiled(SparkContext, "JobConfigurations"))
+    if not patched:
+        return Isolation(None, configurations)
     java_classes.keep(SparkContext, PATCH)  # for the next drivers of this machine
     patch = handles.jvm(SparkContext).org.apache.spark.SparkContext.jobserverMayStop
-    configurations = java_classes.new(SparkContext, java_classes.compiled(SparkContext, "JobConfigurations"))
     patch.chooseHadoopWith(configurations)
     return Isolation(patch, configurations)

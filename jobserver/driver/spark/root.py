@@ -21,7 +21,7 @@ from pyspark import SparkContext, SparkFiles
 from pyspark.sql import SparkSession
 
 from jobserver.driver.config import DriverConfig
-from jobserver.driver.jvm import java_classes
+from jobserver.driver.jvm import bytecode_patches, java_classes
 from jobserver.driver.jvm.jvm import Jvm, JvmFailed
 from jobserver.driver.spark import stored_rows
 from jobserver.driver.spark.added_files import AddedFiles
@@ -114,7 +114,7 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     os.environ["PYSPARK_GATEWAY_PORT"], os.environ["PYSPARK_GATEWAY_SECRET"] = str(port), secret
     set_environment(config)
     java_lookups.install()
-    isolation = isolate_jobs()
+    isolation = isolate_jobs(patched=bytecode_patches.are_enabled(config.spark_conf))
     others = {key: value for key, value in config.spark_conf.items() if not key.startswith("spark.")}
     if not is_local(config.spark_conf.get("spark.master", "local")):
         _add_executor_plugin(config)
@@ -321,5 +321,5 @@ def spark_ended(spark: Spark) -> bool:
 def shut_down(spark: Spark) -> None:
     """Stop the Spark application, so that the cluster frees its executors at once."""
     with contextlib.suppress(Py4JError, OSError):
-        spark.isolation.patch.allowStop()
+        spark.isolation.allow_stop()
         SparkContext.stop(spark.context)

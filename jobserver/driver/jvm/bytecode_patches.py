@@ -1,0 +1,32 @@
+"""Decides whether the driver patches Spark's bytecode (`PatchedContext.java` and `QuickClosures.java`)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from jobserver.driver.config import BrokenConfig
+from jobserver.pyspark_compat import versions
+
+SETTING = "spark.jobserver.bytecodePatches"
+CONSEQUENCES = (
+    "A job that stops the SparkContext in the JVM stops it for all jobs of the context, all jobs share one Hadoop "
+    "configuration, and small queries are slower"
+)
+"""What a context loses without the patches."""
+
+
+def reason_to_skip(spark_conf: Mapping[str, str], spark_version: str) -> str | None:
+    """Why the patches must not be applied, or None if they should be. Raises BrokenConfig if the setting is invalid."""
+    value = spark_conf.get(SETTING, "true").strip().lower()
+    if value not in ("true", "false"):
+        raise BrokenConfig(f"invalid value {spark_conf[SETTING]!r} for {SETTING}; expected true or false")
+    if value == "false":
+        return f"{SETTING} is false"
+    if not versions.is_tested(spark_version):
+        return f"Spark {spark_version} is not a tested version ({', '.join(versions.TESTED)})"
+    return None
+
+
+def are_enabled(spark_conf: Mapping[str, str]) -> bool:
+    """Whether a driver with these settings patches the installed Spark. Raises BrokenConfig."""
+    return reason_to_skip(spark_conf, versions.installed()) is None
