@@ -24,7 +24,7 @@ from checkpoint.writer import CheckpointWriter
 from jobserver.driver import binding
 from jobserver.driver.binding import Binding, BindingRefused, ContextRef, Role
 from jobserver.driver.config import DriverConfig
-from jobserver.driver.job_factory import ContextJobs, Served
+from jobserver.driver.job_factory import ActiveContext, JobFactory
 from jobserver.driver.jobs.attempts import Attempts
 from jobserver.driver.jobs.data_files import DataFiles
 from jobserver.driver.jobs.execution import Runner
@@ -93,9 +93,7 @@ class Driver:
         self.rehearsal.warmed = self._warmed
         self.logs = JobLogs(self._log_files, config.job_log_limit)
         self._pool = SessionPool(spark, pool_size)
-        self._jobs = ContextJobs(
-            config, spark, self._pool, self._sealers, self._stored_binary, self.data_file
-        )
+        self._jobs = JobFactory(config, spark, self._pool, self._sealers, self._stored_binary, self.data_file)
         self.processes = self._jobs.processes
         self.processes.gone = lambda: self.end("the process that starts those of jobs has ended")
         self.endpoints, self.recall, self.names = self._jobs.endpoints, self._jobs.recall, self._jobs.names
@@ -238,7 +236,7 @@ class Driver:
                 fill_caches=fill_caches,
                 jobs_run=lambda: bool(self.runner.running),
             )  # fmt: skip
-            served = Served(self._registry, journal, lambda: self.binding.epoch, self._progress)
+            served = ActiveContext(self._registry, journal, lambda: self.binding.epoch, self._progress)
             self._jobs.serve(served, context.settings)
             self.journal, self.binding = journal, new
             self._change_owner(connection, reply)

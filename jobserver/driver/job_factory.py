@@ -1,4 +1,4 @@
-"""Turns orders into jobs of the driver's context, and answers what these ask from their processes."""
+"""Creates runnable jobs from the owner's run requests, and connects them to the services of the driver's context."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ from jobserver.driver.objects.jvm_shelf import JvmShelf
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.progress import JobProgress
 from jobserver.driver.objects.shelf import SparkShelf
-from jobserver.driver.result_cache.eligibility import Judge
-from jobserver.driver.result_cache.entries import KeptAnswers, Question
-from jobserver.driver.result_cache.hit_counts import Repeats
+from jobserver.driver.result_cache.eligibility import EligibilityCheck
+from jobserver.driver.result_cache.entries import CacheKey, ResultCache
+from jobserver.driver.result_cache.hit_counts import HitCounts
 from jobserver.driver.sessions.endpoints import Endpoints
 from jobserver.driver.sessions.livy import Sessions
 from jobserver.driver.spark import session_upkeep, unsaved
@@ -58,7 +58,7 @@ _SCALA_API = "scala api"
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class ActiveContext:
     """The context that the driver serves.
 
     * `epoch`: returns the driver's epoch now. `report`: keeps what an attempt reports of its progress.
@@ -77,8 +77,11 @@ class Served:
         return self.journal.folder if self.journal else None
 
 
-class ContextJobs:
-    """All that jobs need. `stored`: reads an upload from the checkpoint store; `data_file`: finds a data file on this machine."""
+class JobFactory:
+    """Creates jobs and holds the services that they share.
+
+    `stored` reads an upload from the checkpoint store. `data_file` returns the local path of a data file.
+    """
 
     def __init__(
         self,
@@ -95,12 +98,12 @@ class ContextJobs:
         self._sealers = sealers
         self._stored = stored
         self._data_file = data_file
-        self._served: Served | None = None
+        self._served: ActiveContext | None = None
         self.sessions: Sessions
         self.names = Names(spark, self._enter)
-        self._judge = Judge(spark)
+        self._judge = EligibilityCheck(spark)
         self._reuse: Reuse | None = None
-        self.repeats = Repeats()
+        self.repeats = HitCounts()
         self.endpoints = Endpoints(spark, self.names)
         self.kinds: dict[str, Callable[[RunningAttempt, RunOrder], RunnableJob]] = {}
         """Jobs that have neither an upload nor a query, by their main class."""
@@ -121,7 +124,7 @@ class ContextJobs:
         )  # fmt: skip
 
     @property
-    def served(self) -> Served:
+    def served(self) -> ActiveContext:
         """The context. Jobs run in an active driver only."""
         assert self._served is not None
         return self._served
@@ -131,10 +134,10 @@ class ContextJobs:
         self.processes.prepare()
         self._sealers.submit(self._judge.load)
 
-    def serve(self, served: Served, settings: Mapping[str, Any]) -> None:
+    def serve(self, served: ActiveContext, settings: Mapping[str, Any]) -> None:
         """The driver serves this context from now on, which was created with these settings."""
         shared = shared_session(settings, self._spark)
-        self._served = Served(served.registry, served.journal, served.epoch, served.report, shared)
+        self._served = ActiveContext(served.registry, served.journal, served.epoch, served.report, shared)
         self._python.context = facts_of(settings, "" if shared is None else SESSION)
         self._jars.scopes.configure(json.dumps(settings))
         self.sessions = Sessions(
@@ -150,7 +153,7 @@ class ContextJobs:
         # in a shared session any job may change what a text means, by its views, functions and settings
         if shared is None and (memory := memory_for_answers(settings)):
             folder = served.folder.url("objects") if served.folder else None
-            self._reuse = Reuse(KeptAnswers(memory), self._judge, self.repeats, folder)
+            self._reuse = Reuse(ResultCache(memory), self._judge, self.repeats, folder)
 
     def answers(self) -> dict[str, int] | None:
         """Numbers about kept answers; None where the context reuses none."""
@@ -161,8 +164,8 @@ class ContextJobs:
         reuse, registry = self._reuse, self.served.registry
         if reuse is None or not (found := registry.frames_at_hand(words_in(query.text))):
             return None
-        rows = reuse.answers.recall(
-            Question(query, ResultFormat.JSON, frozenset(held.serial for held in found))
+        rows = reuse.answers.lookup(
+            CacheKey(query, ResultFormat.JSON, frozenset(held.serial for held in found))
         )
         if rows is not None:
             registry.count_use(found)
@@ -236,7 +239,7 @@ class ContextJobs:
         find = self.served.registry.find_frame
         found = {word: held for word in words_in(query.text) if (held := find(word))}
         attempt.frames = dict(found)  # the query reads these, also if an update comes before Spark begins
-        question = Question(query, order.result_format, frozenset(held.serial for held in found.values()))
+        question = CacheKey(query, order.result_format, frozenset(held.serial for held in found.values()))
         written = all(
             (held.strategy, held.options.durability) == ("materialize", "sync") for held in found.values()
         )

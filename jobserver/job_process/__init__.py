@@ -1,1 +1,1 @@
-"""What runs in the processes of Python jobs. It imports nothing of the driver, which only sends and receives messages."""
+"""The code that runs in the processes of Python jobs. It communicates with the driver by messages and never imports it."""

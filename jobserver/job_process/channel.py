@@ -1,4 +1,4 @@
-"""Messages between a driver and its job processes: a JSON object, and bytes beside it."""
+"""The message channel between a driver and its job processes. A message is a JSON object with an optional binary payload."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the threads of a job ask the driver: each by a connection of its own, on which the driver may ask back."""
+"""The client for requests from a job to the driver. Each thread has its own connection, which also carries callbacks."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from pyspark import errors
 from jobserver.job_process.channel import Channel, Message
 from sparkjobserver.api import ObjectDamaged
 
-Answers = Mapping[str, Callable[[Message], Message]]
-"""What the driver may ask for while a request waits, such as to build an object."""
+Callbacks = Mapping[str, Callable[[Message], Message]]
+"""Handlers for the requests that the driver may send while a call is pending, such as building an object."""
 
 
 class Driver:
-    """The driver, as the job sees it. `door`: a socket that takes the driver's end of each new connection."""
+    """The job's client for the driver. `door`: the socket through which the driver receives its end of each new connection."""
 
     def __init__(self, door: socket.socket) -> None:
         self._door = door
         self._here = threading.local()
         self._process = os.getpid()
 
-    def ask(self, request: str, answers: Answers | None = None, **fields: Any) -> Message:
-        """Send a request and return its answer. Raises the error that the driver tells, or that one of the `answers` raised."""
+    def ask(self, request: str, callbacks: Callbacks | None = None, **fields: Any) -> Message:
+        """Send a request and return the response. Raises the error that the driver reports or that a callback raised."""
         channel = self._channel()
         try:
-            answer, raised = _asked(channel, {"t": request, **fields}, answers or {})
+            answer, raised = _asked(channel, {"t": request, **fields}, callbacks or {})
         except Exception:  # nothing was sent: JSON has no such field
             raise
         except BaseException:
@@ -43,7 +43,7 @@ class Driver:
         return answer
 
     def tell(self, what: str, **fields: Any) -> None:
-        """Send what needs no answer."""
+        """Send a message that has no response."""
         self._channel().send({"t": what, **fields})
 
     def _channel(self) -> Channel:
@@ -58,8 +58,8 @@ class Driver:
         return known
 
 
-def _asked(channel: Channel, request: Message, answers: Answers) -> tuple[Message, Exception | None]:
-    """Send a request, and answer what the driver asks meanwhile. Returns its answer and the last error of the `answers`."""
+def _asked(channel: Channel, request: Message, callbacks: Callbacks) -> tuple[Message, Exception | None]:
+    """Send a request, and answer what the driver asks meanwhile. Returns its answer and the last error of the `callbacks`."""
     channel.send(request)
     raised: Exception | None = None
     while True:
@@ -67,7 +67,7 @@ def _asked(channel: Channel, request: Message, answers: Answers) -> tuple[Messag
         if message["t"] in ("answer", "error"):
             return message, raised
         try:
-            answer = {"t": "done", **answers[message["t"]](message)}
+            answer = {"t": "done", **callbacks[message["t"]](message)}
         except Exception as error:  # noqa: BLE001 - the author's code may raise anything
             raised, answer = error, {"t": "raised", "text": _text(error)}
         channel.send(answer)

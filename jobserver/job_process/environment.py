@@ -1,4 +1,4 @@
-"""What a job gets as `env`: named objects, progress and streams, all of which the driver keeps."""
+"""Implements a job's `env` argument by forwarding calls for named objects, progress and streams to the driver."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class ContextObjects(NamedObjects):
 
     def _made(self, request: str, name: str, build: Build, options: Mapping[str, Any]) -> Any:
         builds = Builds({name: build}, self._exchange)
-        told = self._driver.ask(request, builds.answers, name=name, options=dict(options))
+        told = self._driver.ask(request, builds.callbacks, name=name, options=dict(options))
         return self._exchange.take(told["object"], builds.made.get(name))
 
 
@@ -71,7 +71,7 @@ class Builds:
         self._builds = builds
         self._exchange = exchange
         self.made: dict[str, Any] = {}
-        self.answers = {"build": self._build, "count": self._count}
+        self.callbacks = {"build": self._build, "count": self._count}
 
     def _build(self, asked: Message) -> Message:
         value = self.made[asked["name"]] = self._builds[asked["name"]]()
@@ -126,7 +126,7 @@ def environment(driver: Driver, exchange: Exchange, order: Message, context_conf
 
     def commit(value: Any, updates: Mapping[str, Build]) -> None:
         builds = Builds(updates, exchange)
-        driver.ask("commit", builds.answers, value=exchange.give(value), names=list(updates))
+        driver.ask("commit", builds.callbacks, value=exchange.give(value), names=list(updates))
 
     return JobEnvironment(
         order["job_id"],

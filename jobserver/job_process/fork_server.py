@@ -1,7 +1,7 @@
-"""The template: one process that has imported PySpark, forks the job processes, and waits for their ends.
+"""The fork server: a process that imports PySpark once, forks the job processes, and reaps them.
 
-It has one thread and no connection to Spark, so a fork copies nothing half done. It alone kills job processes: who waits for a
-process knows that its number is still its own.
+It has one thread and no connection to Spark, so a fork never copies inconsistent state. It is the only process that signals job
+processes, because only their parent can be sure that a process ID has not been reused.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ _FIRST_CALL = "pyspark.testing.utils"
 """PySpark 4 imports this, and with it pandas, at its first call to the JVM."""
 
 
-class Template:
-    """`orders`: the connection by which the driver asks for forks and kills, and hears of ends."""
+class ForkServer:
+    """`orders`: the connection on which the driver requests forks and signals, and is notified of exits."""
 
     def __init__(self, orders: socket.socket) -> None:
         self._orders = orders
@@ -81,15 +81,15 @@ class Template:
         return True
 
     def _become_job_process(self, control: int, door: int, output: int) -> None:
-        """In the child: a job process, in a group of its own, that ends with the template."""
-        template = os.getppid()
+        """In the child: a job process, in a group of its own, that exits with the fork server."""
+        parent = os.getppid()
         os.setpgid(0, 0)
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         for one in (self._orders, self._wake, self._wake_end):
             one.close()
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() != template:
+        if os.getppid() != parent:
             os._exit(1)
         for number in (1, 2):
             os.dup2(output, number)
@@ -129,7 +129,7 @@ def main() -> None:
         importlib.import_module(_FIRST_CALL)
     gc.collect()
     gc.freeze()  # otherwise a collection in a job process would copy every page that it marks
-    Template(orders).serve()
+    ForkServer(orders).serve()
 
 
 if __name__ == "__main__":

@@ -1,12 +1,12 @@
-"""Turns a DataFrame that a job returns into a result: JSON, or Arrow or Parquet if the client asked for that.
+"""Converts a DataFrame that a job returns to a result: JSON by default, or Arrow or Parquet if the client requested it.
 
 * JSON: ``{"schema": [{"name", "type", "nullable"}], "rows": [[…]], "truncated": bool}``. Rows are arrays, because two columns may
   have the same name.
-* Arrow and Parquet: the bytes of the format. A client that asks for JSON nevertheless gets the same object with ``format`` and
-  ``rowCount`` in place of ``rows``.
+* Arrow and Parquet: the bytes of that format. A client that later requests JSON gets the same object with ``format`` and
+  ``rowCount`` instead of ``rows``.
 
-Rows are fetched and written piece by piece, so that a large result is in memory only once. A result is
-kept in one form: with both, a query of some milliseconds would also write a file that hardly anybody reads.
+Rows are fetched and written in chunks, so that a large result is in memory only once. A result is stored in only one format,
+because a second one would make even the smallest query write a file that is rarely read.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The `context` that jobs get in contexts with a `context-factory`, as clients of the old Spark Job Server create them.
+"""Creates the `context` argument for jobs in a context with a Spark Job Server `context-factory`.
 
-All jobs of such a context share one session. A class gets the same kind of object as from that factory in the old server, or
-what its own `build_context` makes. Functions, which the old server did not have, get the session itself.
+All jobs of such a context share one session. A job class receives the type of object that this factory provides in Spark Job
+Server, or the result of its own `build_context`. Job functions, which Spark Job Server does not have, receive the session.
 """
 
 from __future__ import annotations

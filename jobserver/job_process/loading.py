@@ -1,4 +1,4 @@
-"""Finds a job's class or function in its uploaded code, or says why it cannot be had."""
+"""Loads a job's class, function or script from its uploaded code, and reports why loading failed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lets a job import its own code under its own names, also where this process has imported another module of that name."""
+"""Gives a job's modules precedence over modules of the same name that the process has already imported."""
 
 from __future__ import annotations
 

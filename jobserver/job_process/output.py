@@ -1,4 +1,4 @@
-"""How a job's log records come into its output."""
+"""Writes a job's log records to the job's output."""
 
 from __future__ import annotations
 

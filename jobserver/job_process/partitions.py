@@ -1,4 +1,4 @@
-"""Fetches all rows of a DataFrame without having all of them in memory: small partitions together, large ones one by one."""
+"""Fetches all rows of a DataFrame with bounded memory: small partitions in groups, and large ones individually."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A job process: runs one Python job after the other, all of the same version of the code.
+"""The main loop of a job process, which runs Python jobs of one code version sequentially.
 
-What a job changes in its process for good, such as its folder, its environment or a thread that goes on, ends with the process:
-then the driver is told not to use it again.
+If a job leaves a lasting change, such as another working directory, a modified environment or a running thread, the process
+tells the driver not to reuse it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Begins a job process anew, for code that brings packages of its own which the template has loaded already, such as numpy."""
+"""Re-executes a job process whose code bundles a compiled package, such as NumPy, that the fork server has already loaded."""
 
 from __future__ import annotations
 

@@ -1,14 +1,14 @@
-"""Turns a job's result into JSON text. Pure.
+"""Converts a job's result to JSON. Pure.
 
-numbers, texts, booleans, None    as they are; NaN and infinities become null, as JSON has neither
-list, tuple, Row                  array; so are sets, views, ranges, deques and iterators
-dict and other maps               object; see `key_text`. Two keys with the same text are refused
-numpy scalars and arrays          number, array
-pandas frames and series          array of objects, array; NA and NaT become null
-bytes                             text in base64
-geometry, geography               object with `srid`, and `wkb` in base64
-Spark's matrices                  object with the fields that Spark stores; so are user-defined types without a str()
-a DataFrame, RDD or Column        refused: it is a plan, not a value (but see `frames.py`: a DataFrame can be the whole result)
+numbers, strings, booleans, None  unchanged; NaN and infinities become null, because JSON has neither
+list, tuple, Row                  array; likewise sets, views, ranges, deques and iterators
+dict and other mappings           object; see `key_text`. Two keys that become the same string are rejected
+NumPy scalars and arrays          number, array
+pandas DataFrame and Series       array of objects, array; NA and NaT become null
+bytes                             Base64 string
+geometry, geography               object with `srid`, and `wkb` in Base64
+Spark's matrices                  object with the fields that Spark stores; likewise user-defined types without a str()
+DataFrame, RDD, Column            rejected, because it is a plan (but a DataFrame can be the entire result; see `frames.py`)
 anything else                     its str()
 """
 

@@ -1,4 +1,4 @@
-"""Runs a module as a program, as `python script.py` and `python -m package.module` do."""
+"""Runs a module as a program, like `python script.py` or `python -m package.module`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A script that runs the JVM of a jar's main class, and ends with its exit code. Its argument: the file that says how.
+"""Runs a jar's main class in a child JVM and exits with its exit code. The argument is the path of a JSON launch file.
 
-The JVM is in the job's process group, so it gets the signals of a kill, and ends with the driver.
+The JVM is in the job's process group, so it receives the signals that kill the job, and it exits with the driver.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What an SQL text mentions: names of tables, and files that it adds. Pure."""
+"""Extracts possible table names and the paths of added files from SQL text. Pure."""
 
 from __future__ import annotations
 

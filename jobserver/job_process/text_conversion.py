@@ -1,8 +1,8 @@
-"""Has Spark convert to text the values that PySpark would change or cannot fetch.
+"""Makes Spark convert values to strings if PySpark would alter them or cannot fetch them.
 
-* Timestamps: PySpark converts them to the time zone of its process, by Python's rules and only for the years 1 to 9999.
-* Intervals with months.
-* Map keys that are bytes, arrays or structs.
+* Timestamps: PySpark converts them to the process's time zone, using Python's rules and only for the years 1 to 9999.
+* Intervals that contain months.
+* Map keys that are binary values, arrays or structs.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Hands objects from a job to the driver, and back to the jobs of other processes.
+"""Transfers objects from a job to the driver, and from the driver to jobs in other processes.
 
-DataFrames and RDDs stay in the JVM and change hands there. All else is pickled into a file, which each process reads once. The
-pickle refers to classes by the names that their author gave them, so a later version of the code reads it, too. Where the reader
-has no such class, it is taken from the code of the writer.
+DataFrames and RDDs stay in the JVM and are passed by key. Other values are pickled to a file, which each process reads once. A
+pickle refers to classes by their original names, so later versions of the code can read it. If the reader has no such class, it
+is imported from the writer's code.
 """
 
 from __future__ import annotations
@@ -40,6 +40,8 @@ _PARTS = ""
 LARGE = 1024 * 1024
 """Bytes from which on the memory of an array is a buffer of its own, which all readers on a machine share."""
 _ALIGNED = 64
+_PREVIOUS_PACKAGE = "jobserver.driver.job_process."
+"""The name of this package in version 0.1.0. A stored value can refer to it, for example through a caught `Killed`."""
 
 Source = list[str]
 """An upload: its digest, its type, and for a single .py file the name of its module."""
@@ -103,6 +105,8 @@ class _Unpickler(pickle.Unpickler):
         self._find = find
 
     def find_class(self, module_name: str, global_name: str) -> Any:
+        if module_name.startswith(_PREVIOUS_PACKAGE) and module_name not in sys.modules:
+            module_name = f"{__package__}.{module_name.removeprefix(_PREVIOUS_PACKAGE)}"
         found = _ROOT.fullmatch(module_name)
         name = found[2] if found else module_name
         try:

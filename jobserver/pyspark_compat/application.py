@@ -1,7 +1,7 @@
-"""The Spark application as one job sees it: the settings that the job asks for, and what `stop` means.
+"""Gives each job its own view of the shared Spark application: the settings that it requests, and the effect of `stop`.
 
-The real application is the context's, and already runs. A job "starts" it with its first SparkContext or session builder. The
-settings given then apply to that job alone, and those that cannot apply are reported (`settings.py`).
+The real application belongs to the context and is already running. A job appears to start it with its first SparkContext or
+session builder. The settings passed there apply only to that job, and those that cannot apply are reported (`job_settings.py`).
 """
 
 from __future__ import annotations

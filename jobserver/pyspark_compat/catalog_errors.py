@@ -1,4 +1,4 @@
-"""Gives a query that cannot get a named DataFrame the exception that `named_objects.get` would raise."""
+"""Makes a query that cannot load a named DataFrame raise the same exception as `named_objects.get`."""
 
 from __future__ import annotations
 

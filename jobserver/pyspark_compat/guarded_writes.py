@@ -1,4 +1,4 @@
-"""Makes the table writes of a job fail that an ignored setting would send to the wrong place (`java_source/WriteGuard.java`)."""
+"""Rejects table writes that would go to the wrong location because a job's setting was ignored (`WriteGuard.java`)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Caches what Py4J looks up in the JVM: classes by their names, and which static methods they have.
+"""Caches Py4J's lookups of Java classes and their static methods.
 
-For `jvm.functions.col`, Py4J asks the JVM two questions before the call itself. PySpark does that for every column, so half of
-the calls of a small query were questions whose answers never change.
+To call `jvm.functions.col`, Py4J first makes two reflection requests to the JVM. PySpark does this for every column, so without
+the cache, half of a small query's JVM calls would be lookups whose results never change.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decides what a Spark setting means that a job passes to SparkConf, the session builder or SparkContext. Pure."""
+"""Classifies the Spark settings that a job passes to SparkConf, the session builder or SparkContext. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hides the group and the tags by which the driver finds a job's Spark jobs, and shows a job its own Spark jobs only."""
+"""Hides the job group and tags that the driver uses to track Spark jobs, and limits a job's view to its own Spark jobs."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""The Spark objects of a job process: PySpark's own classes, on the one application of the driver's JVM.
+"""Connects PySpark's classes in a job process to the Spark application in the driver's JVM.
 
-Replaced are only those methods of PySpark that would start, stop or change something for every job of the context, or that would
-lose what a job leaves behind (see also `application.py` and `spark_jobs.py`).
-A job that never uses Spark costs no call to the JVM.
+Only those PySpark methods are patched that would start, stop or change something for all jobs of the context, or whose effects
+must be cleaned up after a job (see also `application.py` and `spark_jobs.py`). A job that does not use Spark makes no JVM calls.
 """
 
 from __future__ import annotations

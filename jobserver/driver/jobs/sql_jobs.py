@@ -11,9 +11,9 @@ from typing import Any
 
 from pyspark.errors import AnalysisException, IllegalArgumentException, ParseException
 
-from jobserver.driver.result_cache.eligibility import Judge
-from jobserver.driver.result_cache.entries import KeptAnswers, Question
-from jobserver.driver.result_cache.hit_counts import QUICK, Repeats
+from jobserver.driver.result_cache.eligibility import EligibilityCheck
+from jobserver.driver.result_cache.entries import CacheKey, ResultCache
+from jobserver.driver.result_cache.hit_counts import QUICK, HitCounts
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.frames import Produced, rows_of
 from jobserver.model import ALL_ROWS, ResultFormat, SqlQuery
@@ -67,9 +67,9 @@ class SqlJob:
 class Reuse:
     """What the queries of a context share. `folder`: the URL of the files of its named objects."""
 
-    answers: KeptAnswers
-    judge: Judge
-    repeats: Repeats
+    answers: ResultCache
+    judge: EligibilityCheck
+    repeats: HitCounts
     folder: str | None
 
 
@@ -80,14 +80,14 @@ class ReusingJob:
     """
 
     def __init__(
-        self, job: SqlJob, question: Question, attempt: RunningAttempt, reuse: Reuse, *, written: bool
+        self, job: SqlJob, question: CacheKey, attempt: RunningAttempt, reuse: Reuse, *, written: bool
     ) -> None:
         self._job = job
         self._question = question
         self._attempt = attempt
         self._reuse = reuse
         self._written = written
-        self._known = reuse.answers.knows(question, attempt)
+        self._known = reuse.answers.contains(question, attempt)
 
     def validate(self) -> list[str]:
         """See `orders.RunnableJob`."""
@@ -99,7 +99,7 @@ class ReusingJob:
         if not (self._known or self._is_cacheable()):
             return self._job.run()
         began = time.monotonic()
-        produced = reuse.answers.answer(self._question, self._attempt, self._job.run)
+        produced = reuse.answers.get_or_compute(self._question, self._attempt, self._job.run)
         if self._attempt.reused:
             reuse.repeats.reused(query)
         elif self._written and time.monotonic() - began < QUICK:

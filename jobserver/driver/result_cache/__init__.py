@@ -1,1 +1,1 @@
-"""Answers of SQL on unchanged named data: which may be kept, and how they are given again."""
+"""The result cache for SQL queries on unchanged named DataFrames: which results are eligible, and how they are stored."""

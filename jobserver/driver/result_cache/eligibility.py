@@ -1,4 +1,4 @@
-"""Asks the JVM whether the answer of a query may be kept. The rules are in `java_source/PlanJudge.java`."""
+"""Decides whether a query's result may be cached. The rules run in the JVM; see `java_source/PlanJudge.java`."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from jobserver.driver.spark.root import Spark
 log = logging.getLogger(__name__)
 
 
-class Judge:
-    """One for a driver. Thread-safe."""
+class EligibilityCheck:
+    """Each driver has one. Thread-safe."""
 
     def __init__(self, spark: Spark) -> None:
         self._spark = spark
@@ -23,14 +23,14 @@ class Judge:
         self._java: Any = None
 
     def load(self) -> Any:
-        """The judge in the JVM. The first call takes a moment."""
+        """The JVM's PlanJudge object. The first call compiles it."""
         with self._loading:
             if self._java is None:
                 self._java = java_judge(self._spark.context)
             return self._java
 
     def allows(self, text: str, plans: Any, folder: str | None) -> bool:
-        """Whether an answer depends only on the named DataFrames that its query reads. Logs each reason against that once.
+        """Whether a result depends only on the named DataFrames that the query reads. Logs each reason for a rejection once.
 
         `plans`: the query's QueryExecution. `folder`: the URL of the files of the context's named objects.
         """

@@ -1,7 +1,7 @@
-"""The answers that a driver keeps, and the runs that are making one. Knows nothing of Spark. Thread-safe.
+"""The driver's cache of SQL results, and the queries that are currently computing one. Thread-safe; does not use Spark.
 
-An answer is found only with the very versions that it was made from. So an update needs to tell nobody: whoever asks after it
-comes with another version.
+The cache key includes the versions of the named DataFrames that a query reads. An update therefore needs no invalidation:
+later queries have a different key.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from jobserver.model import ResultFormat, SqlQuery
 from jobserver.model.reuse import RECALLED
 
 SHARE = 8
-"""One answer may take an eighth of the memory, so that it cannot push out all others."""
+"""One result may use an eighth of the memory, so that it cannot evict all others."""
 OVERHEAD = 512
-"""Bytes that are counted for an answer besides its rows and its query."""
+"""Bytes that are counted for an entry in addition to its rows and its query."""
 LOOK = 0.05
-"""Seconds after which a waiting job looks whether it was killed, or the job that it waits for."""
+"""Seconds between checks whether a waiting job, or the job that it waits for, was killed."""
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
-    """All that an answer depends on. `versions`: `Held.serial` of each named DataFrame that the text mentions."""
+class CacheKey:
+    """Everything that a result depends on. `versions`: `Held.serial` of each named DataFrame that the query mentions."""
 
     query: SqlQuery
     form: ResultFormat
@@ -37,132 +37,134 @@ class Question:
 
 
 @dataclass(slots=True)
-class _Answer:
+class _Entry:
     """`rows`: JSON, or the bytes of another format, which `shown` then describes."""
 
-    question: Question
+    key: CacheKey
     rows: str | bytes
     shown: str = ""
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
-        query = self.question.query
+        query = self.key.query
         self.size = OVERHEAD + sum(map(sys.getsizeof, (self.rows, self.shown, query.text, query.args)))
 
     def produced(self) -> Produced:
         if isinstance(self.rows, str):
             return self.rows
-        return Columns(self.question.form, iter([self.rows]), lambda: self.shown)
+        return Columns(self.key.form, iter([self.rows]), lambda: self.shown)
 
 
 @dataclass(slots=True, eq=False)
 class _Run:
-    """An attempt that makes an answer for all who ask meanwhile. It ends without one if it fails, or has too many rows."""
+    """An attempt that computes a result for all concurrent requests. It has no entry if it fails or has too many rows."""
 
     attempt: RunningAttempt
     ended: threading.Event = field(default_factory=threading.Event)
-    answer: _Answer | None = None
+    entry: _Entry | None = None
 
 
-class KeptAnswers:
-    """Keeps at most `memory` bytes; the answer that was not used for the longest time goes first."""
+class ResultCache:
+    """Holds up to `memory` bytes of results and evicts the least recently used one first."""
 
     def __init__(self, memory: int) -> None:
         self._memory = memory
         self._lock = threading.Lock()
-        self._kept: OrderedDict[tuple[SqlQuery, ResultFormat], _Answer] = OrderedDict()
+        self._entries: OrderedDict[tuple[SqlQuery, ResultFormat], _Entry] = OrderedDict()
         # by pool, too: an interactive job must not wait for one that yields to all others
-        self._runs: dict[tuple[Question, str], _Run] = {}
+        self._runs: dict[tuple[CacheKey, str], _Run] = {}
         self._bytes = 0
         self._reused = 0
 
     def summary(self) -> dict[str, int]:
-        """How often an answer was reused, how many are kept, and their bytes."""
-        return {"reused": self._reused, "kept": len(self._kept), "bytes": self._bytes}
+        """The number of cache hits, the number of entries, and their size in bytes."""
+        return {"reused": self._reused, "kept": len(self._entries), "bytes": self._bytes}
 
-    def knows(self, question: Question, attempt: RunningAttempt) -> bool:
-        """Whether the answer is kept or being made. Then the query is valid, and its answer may be kept."""
+    def contains(self, key: CacheKey, attempt: RunningAttempt) -> bool:
+        """Whether the result is cached or being computed. If so, the query is valid and eligible for caching."""
         with self._lock:
-            return self._find(question) is not None or (question, attempt.pool) in self._runs
+            return self._find(key) is not None or (key, attempt.pool) in self._runs
 
-    def recall(self, question: Question) -> str | None:
-        """The kept answer, if it is short JSON. Waits for no run."""
+    def lookup(self, key: CacheKey) -> str | None:
+        """The cached result, if it is short JSON. Does not wait for a running query."""
         with self._lock:
-            answer = self._find(question)
-            if answer is None or not isinstance(answer.rows, str) or len(answer.rows) > RECALLED:
+            entry = self._find(key)
+            if entry is None or not isinstance(entry.rows, str) or len(entry.rows) > RECALLED:
                 return None
             self._reused += 1
-            return answer.rows
+            return entry.rows
 
-    def answer(self, question: Question, attempt: RunningAttempt, make: Callable[[], Produced]) -> Produced:
-        """The kept answer, or that of a run under way, or else what `make` returns. Sets `attempt.reused`.
+    def get_or_compute(
+        self, key: CacheKey, attempt: RunningAttempt, make: Callable[[], Produced]
+    ) -> Produced:
+        """The cached result, the result of an identical running query, or else the result of `make`. Sets `attempt.reused`.
 
-        If the attempt that runs is killed, one of those that wait takes its place. If it fails, each runs by itself.
-        Raises what `make` raises, and InterruptedError if this attempt is killed while it waits.
+        If the running attempt is killed, one of the waiting attempts takes over. If it fails, each of them runs the query itself.
+        Raises the exceptions of `make`, and InterruptedError if this attempt is killed while it waits.
         """
         while True:
-            found = self._answer_or_run(question, attempt)
-            if isinstance(found, _Answer):
+            found = self._entry_or_run(key, attempt)
+            if isinstance(found, _Entry):
                 return self._reuse(found, attempt)
             if found.attempt is attempt:
-                return self._run(question, found, make)
+                return self._run(key, found, make)
             _wait(found, attempt)
-            if found.answer is not None:
-                return self._reuse(found.answer, attempt)
+            if found.entry is not None:
+                return self._reuse(found.entry, attempt)
             if not found.attempt.killing:
                 return make()
 
-    def _answer_or_run(self, question: Question, attempt: RunningAttempt) -> _Answer | _Run:
+    def _entry_or_run(self, key: CacheKey, attempt: RunningAttempt) -> _Entry | _Run:
         with self._lock:
-            if answer := self._find(question):
-                return answer
-            run = self._runs.get((question, attempt.pool))
+            if entry := self._find(key):
+                return entry
+            run = self._runs.get((key, attempt.pool))
             if run is None or run.attempt.killing:
-                run = self._runs[question, attempt.pool] = _Run(attempt)
+                run = self._runs[key, attempt.pool] = _Run(attempt)
             return run
 
-    def _reuse(self, answer: _Answer, attempt: RunningAttempt) -> Produced:
+    def _reuse(self, entry: _Entry, attempt: RunningAttempt) -> Produced:
         with self._lock:
             self._reused += 1
         attempt.reused = True
-        return answer.produced()
+        return entry.produced()
 
-    def _run(self, question: Question, run: _Run, make: Callable[[], Produced]) -> Produced:
+    def _run(self, key: CacheKey, run: _Run, make: Callable[[], Produced]) -> Produced:
         try:
-            made = _gathered(question, make(), self._memory // SHARE)
-            if not isinstance(made, _Answer):
+            made = _gathered(key, make(), self._memory // SHARE)
+            if not isinstance(made, _Entry):
                 return made
             if not run.attempt.killing:  # a kill may have cut its rows short
-                run.answer = made
+                run.entry = made
             return made.produced()
         finally:
             with self._lock:
-                if run.answer is not None:
-                    self._keep(run.answer)
-                if self._runs.get((question, run.attempt.pool)) is run:
-                    del self._runs[question, run.attempt.pool]
+                if run.entry is not None:
+                    self._keep(run.entry)
+                if self._runs.get((key, run.attempt.pool)) is run:
+                    del self._runs[key, run.attempt.pool]
             run.ended.set()
 
     # the caller of these holds the lock
 
-    def _find(self, question: Question) -> _Answer | None:
-        key = question.query, question.form
-        answer = self._kept.get(key)
-        if answer is None or answer.question.versions != question.versions:
+    def _find(self, key: CacheKey) -> _Entry | None:
+        slot = key.query, key.form
+        entry = self._entries.get(slot)
+        if entry is None or entry.key.versions != key.versions:
             return None
-        self._kept.move_to_end(key)
-        return answer
+        self._entries.move_to_end(slot)
+        return entry
 
-    def _keep(self, answer: _Answer) -> None:
-        """Keep an answer in the place of the one that the query had on other versions."""
-        key = answer.question.query, answer.question.form
-        if older := self._kept.pop(key, None):
+    def _keep(self, entry: _Entry) -> None:
+        """Cache a result, replacing the query's result for other versions."""
+        slot = entry.key.query, entry.key.form
+        if older := self._entries.pop(slot, None):
             self._bytes -= older.size
-        if answer.size <= self._memory // SHARE:
-            self._kept[key] = answer
-            self._bytes += answer.size
+        if entry.size <= self._memory // SHARE:
+            self._entries[slot] = entry
+            self._bytes += entry.size
         while self._bytes > self._memory:
-            self._bytes -= self._kept.popitem(last=False)[1].size
+            self._bytes -= self._entries.popitem(last=False)[1].size
 
 
 def _wait(run: _Run, attempt: RunningAttempt) -> None:
@@ -170,13 +172,13 @@ def _wait(run: _Run, attempt: RunningAttempt) -> None:
     while not (run.ended.wait(LOOK) or run.attempt.killing or attempt.killing):
         pass
     if attempt.killing:
-        raise InterruptedError("the job was killed while it waited for the answer of another")
+        raise InterruptedError("the job was killed while it waited for the result of an identical query")
 
 
-def _gathered(question: Question, produced: Produced, most: int) -> _Answer | Produced:
-    """The whole answer. If it is longer than `most`: all its pieces, of which the later ones are not fetched yet."""
+def _gathered(key: CacheKey, produced: Produced, most: int) -> _Entry | Produced:
+    """The complete result as an entry. If it exceeds `most`: its pieces, of which the later ones are not fetched yet."""
     if isinstance(produced, str):
-        return _Answer(question, produced)
+        return _Entry(key, produced)
     rest: Any = produced.pieces if isinstance(produced, Columns) else produced
     head, length = [], 0
     for piece in rest:
@@ -188,5 +190,5 @@ def _gathered(question: Question, produced: Produced, most: int) -> _Answer | Pr
                 Columns(produced.format, pieces, produced.shown) if isinstance(produced, Columns) else pieces
             )
     if isinstance(produced, Columns):
-        return _Answer(question, b"".join(head), produced.shown())
-    return _Answer(question, "".join(head))
+        return _Entry(key, b"".join(head), produced.shown())
+    return _Entry(key, "".join(head))

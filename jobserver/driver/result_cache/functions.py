@@ -1,7 +1,7 @@
-"""The functions of Spark 3.5 and 4, by what their values depend on. Pure data.
+"""The SQL functions of Spark 3.5 and 4, classified by what their values depend on. Pure data.
 
-Only `REPEATABLE` decides. `DEPENDING_ON` names all others, so that a test notices a function of a new Spark that nobody has
-looked at (`tests/integration/test_job_kinds/test_reuse_rules.py`).
+Only `REPEATABLE` affects caching. `DEPENDING_ON` lists all other functions, so that a test can detect an unclassified function in
+a new Spark release (`tests/integration/test_job_kinds/test_reuse_rules.py`).
 """
 
 DEPENDING_ON = {

@@ -1,7 +1,7 @@
-"""Counts how often queries got a reused answer. Thread-safe.
+"""Counts the cache hits of each query. Thread-safe.
 
-Spark does not see these. But a hot standby has to rehearse them (`standby/query_shapes.py`): it has no kept answers, and they
-are the first that it will be asked.
+Spark never sees a cache hit, but a hot standby should warm up with exactly these queries (`standby/query_shapes.py`): its cache
+is empty, and they are the first that it receives after a failover.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ MOST = 256
 """Most queries whose plans are remembered, which takes memory of the JVM."""
 
 
-class Repeats:
-    """The plans of the queries that were asked last, and how often each was repeated."""
+class HitCounts:
+    """The plans of the most recent queries, and the number of cache hits for each."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -35,14 +35,14 @@ class Repeats:
                 self._counts.pop(self._plans.popitem(last=False)[0], None)
 
     def reused(self, query: SqlQuery) -> None:
-        """Count a reused answer."""
+        """Count a cache hit."""
         with self._lock:
             if query in self._plans:
                 self._plans.move_to_end(query)
                 self._counts[query] += 1
 
     def take(self) -> list[tuple[Any, int]]:
-        """Each plan whose answer was reused since the last call, and how often."""
+        """The plans that had cache hits since the last call, each with the number of hits."""
         with self._lock:
             counts, self._counts = self._counts, Counter()
             return [(self._plans[query], count) for query, count in counts.items()]

@@ -1,7 +1,7 @@
-"""The classes that the plan of a kept answer may consist of, besides those of repeatable functions. Pure data.
+"""The classes that the plan of a cacheable query may contain, in addition to those of repeatable functions. Pure data.
 
-They are below `org.apache.spark.sql.catalyst`, in Spark 3.5 or 4. A class that is missing here costs time only: Spark runs
-such a query each time, and the driver's log names the class.
+They are in the package `org.apache.spark.sql.catalyst` of Spark 3.5 or 4. A missing class affects only performance: Spark runs
+the query every time, and the driver logs the name of the class.
 """
 
 _OPERATORS = """

@@ -31,7 +31,7 @@ from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import Held
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.objects.records import SAMPLE
-from jobserver.driver.result_cache.hit_counts import Repeats
+from jobserver.driver.result_cache.hit_counts import HitCounts
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.standby.rehearsal import Rehearsed
@@ -130,11 +130,11 @@ class QueryNotes:
         self._noted: set[str] = set()
         self._written = 0
 
-    def begin(self, repeats: Repeats) -> None:
+    def begin(self, repeats: HitCounts) -> None:
         """Start a thread that listens to queries and writes notes, a few seconds from now. Returns at once."""
         threading.Thread(target=self._run, args=(repeats,), name="query-notes", daemon=True).start()
 
-    def _run(self, repeats: Repeats) -> None:
+    def _run(self, repeats: HitCounts) -> None:
         pause = threading.Event()
         pause.wait(NOTED_EVERY)  # this would slow down the first answers
         try:

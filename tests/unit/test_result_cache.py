@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from jobserver.driver.jobs.sql_jobs import memory_for_answers
 from jobserver.driver.result_cache import hit_counts
-from jobserver.driver.result_cache.entries import SHARE, KeptAnswers, Question
+from jobserver.driver.result_cache.entries import SHARE, CacheKey, ResultCache
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.frames import Columns
 from jobserver.model import AttemptRef, ResultFormat, SqlQuery
@@ -24,7 +24,7 @@ _numbers = itertools.count()
 
 
 def question(text="q", version=1, form=ResultFormat.JSON, **more):
-    return Question(SqlQuery(text, **more), form, frozenset({version}))
+    return CacheKey(SqlQuery(text, **more), form, frozenset({version}))
 
 
 class Attempt(RunningAttempt):
@@ -44,7 +44,7 @@ class Crowd:
     """One attempt that runs until the test ends it, and three that wait for it."""
 
     def __init__(self, threads):
-        self.answers, self.end, self.other_runs = KeptAnswers(MEMORY), queue.SimpleQueue(), []
+        self.answers, self.end, self.other_runs = ResultCache(MEMORY), queue.SimpleQueue(), []
         self.first, self.others, self._runs = Attempt(), [Attempt() for _ in range(3)], threading.Event()
         self.of_first = threads.submit(self.answers.answer, question(), self.first, self._run)
         assert self._runs.wait(LIMIT)
@@ -76,7 +76,7 @@ def crowd():
 
 
 def test_many_who_ask_at_once_cause_one_run(crowd):
-    assert crowd.answers.knows(question(), Attempt())
+    assert crowd.answers.contains(question(), Attempt())
     crowd.end.put(iter(["fir", "st"]))
     assert [crowd.of_first.result(LIMIT), *crowd.results()] == ["first"] * 4
     assert [each.reused for each in (crowd.first, *crowd.others)] == [False, True, True, True]
@@ -88,7 +88,7 @@ def test_one_takes_the_place_of_a_killed_run_without_waiting_for_its_end_and_nob
     assert (crowd.results(), len(crowd.other_runs)) == (["other"] * 3, 1)
     crowd.end.put("cut short")
     crowd.of_first.result(LIMIT)
-    assert crowd.answers.answer(question(), Attempt(), pytest.fail) == "other"
+    assert crowd.answers.get_or_compute(question(), Attempt(), pytest.fail) == "other"
 
 
 def test_a_waiting_job_can_be_killed_and_the_others_wait_on(crowd):
@@ -102,7 +102,7 @@ def test_a_failure_is_neither_shared_nor_kept(crowd):
     crowd.end.put(OSError("an executor is lost"))
     assert isinstance(crowd.of_first.exception(LIMIT), OSError)
     assert (crowd.results(), len(crowd.other_runs)) == (["other"] * 3, 3)
-    assert not crowd.answers.knows(question(), Attempt())
+    assert not crowd.answers.contains(question(), Attempt())
 
 
 def test_an_answer_that_is_too_large_is_handed_on_piece_by_piece_and_nobody_waits_for_it(crowd):
@@ -112,15 +112,15 @@ def test_an_answer_that_is_too_large_is_handed_on_piece_by_piece_and_nobody_wait
 
 
 def test_nobody_waits_for_a_run_on_other_versions_or_in_another_pool(crowd):
-    assert crowd.answers.answer(question(version=2), Attempt(), crowd.other) == "other"
-    assert crowd.answers.answer(question(), Attempt("batch"), crowd.other) == "other"
+    assert crowd.answers.get_or_compute(question(version=2), Attempt(), crowd.other) == "other"
+    assert crowd.answers.get_or_compute(question(), Attempt("batch"), crowd.other) == "other"
 
 
 @pytest.mark.parametrize("size", [1, MEMORY])
 def test_rows_in_another_format_come_whole_with_their_description(size):
-    answers, form = KeptAnswers(MEMORY), ResultFormat.ARROW
+    answers, form = ResultCache(MEMORY), ResultFormat.ARROW
     for attempt in (Attempt(), Attempt()):
-        got = answers.answer(
+        got = answers.get_or_compute(
             question(form=form), attempt, lambda: Columns(form, iter([b"a" * size, b"b"]), lambda: "{}")
         )
         assert (got.format, b"".join(got.pieces), got.shown()) == (form, b"a" * size + b"b", "{}")
@@ -128,16 +128,16 @@ def test_rows_in_another_format_come_whole_with_their_description(size):
 
 
 def test_the_answer_that_was_not_used_for_the_longest_time_goes_first():
-    answers = KeptAnswers(MEMORY)
+    answers = ResultCache(MEMORY)
     for text in "abcdefghai":
-        answers.answer(question(text), Attempt(), lambda: "x" * (MEMORY // SHARE - 1000))
-    assert [text for text in "abcdefghi" if not answers.knows(question(text), Attempt())] == ["b"]
+        answers.get_or_compute(question(text), Attempt(), lambda: "x" * (MEMORY // SHARE - 1000))
+    assert [text for text in "abcdefghi" if not answers.contains(question(text), Attempt())] == ["b"]
 
 
 def test_a_new_answer_takes_the_place_of_that_on_older_data():
-    answers = KeptAnswers(MEMORY)
+    answers = ResultCache(MEMORY)
     for version in range(3):
-        answers.answer(question(version=version), Attempt(), lambda: "rows")
+        answers.get_or_compute(question(version=version), Attempt(), lambda: "rows")
     assert answers.summary()["kept"] == 1
 
 
@@ -154,15 +154,18 @@ QUESTIONS = st.builds(
 @settings(deadline=None, derandomize=True, max_examples=30, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.tuples(QUESTIONS, st.sampled_from([0, 9_000, 20_000])), min_size=40))
 def test_each_question_gets_its_own_answer_and_the_memory_is_never_exceeded(asked):
-    answers = KeptAnswers(MEMORY)
+    answers = ResultCache(MEMORY)
     for each, size in asked:
         rows = repr(each).ljust(size)
-        assert answers.answer(each, Attempt(), lambda rows=rows: rows).rstrip() == repr(each)
+        assert answers.get_or_compute(each, Attempt(), lambda rows=rows: rows).rstrip() == repr(each)
         assert 0 <= answers.summary()["bytes"] <= MEMORY
 
 
 def test_repeats_are_told_once_and_only_the_last_plans_are_remembered():
-    counted, queries = hit_counts.Repeats(), [SqlQuery(str(number)) for number in range(hit_counts.MOST + 1)]
+    counted, queries = (
+        hit_counts.HitCounts(),
+        [SqlQuery(str(number)) for number in range(hit_counts.MOST + 1)],
+    )
     for query in queries:
         counted.ran(query, query.text)
     for query in queries[:2] * 3:
