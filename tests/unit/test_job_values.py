@@ -17,6 +17,7 @@ from checkpoint.manifest import Kind
 from checkpoint.stores.local import LocalFiles
 from jobserver.driver.code.uploads import Source
 from jobserver.job_process.module_isolation import put_first
+from jobserver.job_process.process import Killed
 from jobserver.job_process.values import LARGE, Exchange, read, write
 from jobserver.model import BinaryType
 from tests.fakes.uploads import Place, zipped
@@ -83,7 +84,8 @@ def test_a_value_has_the_class_of_the_readers_version(jobs, main):
 
 
 def test_a_class_that_the_reader_lacks_is_that_of_the_writer_and_one_class_in_all_values(jobs):
-    paths = [jobs.written(version("old")) for _ in range(2)]
+    upload = version("old")  # once: a zip file contains the current time
+    paths = [jobs.written(upload) for _ in range(2)]
     with jobs.place.process():
         assert jobs.place.loaded(zipped({"other.py": "def run(): return 1"}), "other:run")() == 1
         first, second = (read(path, jobs.find) for path in paths)
@@ -92,7 +94,8 @@ def test_a_class_that_the_reader_lacks_is_that_of_the_writer_and_one_class_in_al
 
 
 def test_a_class_that_the_readers_module_lacks_leaves_that_module_as_it_is(jobs):
-    paths = [jobs.written(version("old")) for _ in range(2)]
+    upload = version("old")  # once: a zip file contains the current time
+    paths = [jobs.written(upload) for _ in range(2)]
     with jobs.place.process():
         load = jobs.place.loaded(
             zipped({"jobs.py": "def run(): return 'new'", "helper.py": "VERSION = 'new'"}), "jobs:run"
@@ -199,3 +202,9 @@ def test_saved_progress_leaves_no_file_when_its_job_has_read_it(tmp_path):
     exchange = Exchange(None, tmp_path, None)
     assert exchange.take({**exchange.give([1]), "name": ""}) == [1]
     assert not list(tmp_path.iterdir())
+
+
+def test_a_value_may_name_the_package_that_job_processes_had_in_version_0_1_0(tmp_path):
+    stored = b"cjobserver.driver.job_process.process\nKilled\n)R."
+    (tmp_path / "value").write_bytes(struct.pack(">I", 2) + b"{}" + stored)
+    assert type(read(tmp_path / "value", pytest.fail)) is Killed

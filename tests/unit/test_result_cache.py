@@ -46,10 +46,10 @@ class Crowd:
     def __init__(self, threads):
         self.answers, self.end, self.other_runs = ResultCache(MEMORY), queue.SimpleQueue(), []
         self.first, self.others, self._runs = Attempt(), [Attempt() for _ in range(3)], threading.Event()
-        self.of_first = threads.submit(self.answers.answer, question(), self.first, self._run)
+        self.of_first = threads.submit(self.answers.get_or_compute, question(), self.first, self._run)
         assert self._runs.wait(LIMIT)
         self.of_others = [
-            threads.submit(self.answers.answer, question(), each, self.other) for each in self.others
+            threads.submit(self.answers.get_or_compute, question(), each, self.other) for each in self.others
         ]
         assert all(each.waits.wait(LIMIT) for each in self.others)
 
