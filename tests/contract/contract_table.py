@@ -136,7 +136,7 @@ ROWS = (
     ),
     Row(
         "4.4", "unknown factory", "POST /contexts/{new}?context-factory=no.such.Factory", 500,
-        exc("CONTEXT INIT ERROR", re.compile(r"there is no context factory 'no.such.Factory'; known are .*PythonSessionContextFactory.*")),
+        exc("CONTEXT INIT ERROR", re.compile(r"unknown context factory 'no.such.Factory'; expected one of .*PythonSessionContextFactory.*")),
     ),
     Row("4.4", "number that is none", "POST /contexts/{new}?num-cpu-cores=many", 400, err(re.compile("context setting num-cpu-cores is 'many'; .*"))),
     Row("4.4", "size that is none", "POST /contexts/{new}?memory-per-node=much", 400, err(re.compile("context setting memory-per-node is 'much'; .*"))),

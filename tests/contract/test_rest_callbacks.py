@@ -228,7 +228,7 @@ async def test_a_name_that_leads_to_a_forbidden_address_is_not_called(
     await cluster.server(private=False).deliver()
     assert receiver.told == []
     assert "callbacks.private_addresses" in (cluster.row.last_error or "")
-    with pytest.raises(OSError, match="may be called"):
+    with pytest.raises(OSError, match="are not allowed"):
         await GuardedResolver(private=False).resolve("localhost", 80)
 
 
@@ -252,4 +252,4 @@ async def test_settings_can_forbid_private_addresses_at_the_submission(behind: O
     async with TestClient(TestServer(app)) as client:
         reply = await client.post("/jobs?cp=x&mainClass=m.C&callbackUrl=http://10.0.0.1/", data=b"")
         assert reply.status == 400
-        assert "private ones only with callbacks.private_addresses" in (await reply.json())["result"]
+        assert "private addresses require callbacks.private_addresses" in (await reply.json())["result"]

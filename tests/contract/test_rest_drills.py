@@ -115,7 +115,7 @@ async def test_scorecards_are_kept_and_never_replaced(enabled):
 
 @pytest.mark.parametrize(
     ("body", "words"),
-    [("{", "the body"), (card(verdict="fine"), "verdict"), (card(id="a/b"), "must be like")],
+    [("{", "the body"), (card(verdict="fine"), "verdict"), (card(id="a/b"), "invalid scorecard ID")],
     ids=range(3),
 )
 async def test_what_is_no_scorecard_is_refused(enabled, body, words):

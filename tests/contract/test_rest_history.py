@@ -254,4 +254,4 @@ async def test_what_was_done_is_answered_though_the_audit_cannot_be_written(rest
     context = await rest.context()
     behind.sql.trouble, behind.sql.operations = "the store is away", ("add_operation",)
     assert (await rest("DELETE", f"/contexts/{context}")).status == 200
-    assert "not in the audit: anonymous did delete context" in caplog.text
+    assert "could not write to the audit log (user anonymous, action delete context" in caplog.text

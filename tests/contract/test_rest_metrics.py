@@ -16,7 +16,9 @@ async def test_a_server_that_does_without_a_part_is_well_and_says_what_is_missin
 ) -> None:
     behind.server.coordination.cut()
     reply = await rest("GET", "/healthz")
-    missing = "ZooKeeper does not answer: running contexts go on, but none can change its owner"
+    missing = (
+        "ZooKeeper is unavailable; running contexts continue, but failover to another server is not possible"
+    )
     assert (reply.status, reply.json) == (200, {"status": "SUCCESS", "degraded": [missing]})
 
 

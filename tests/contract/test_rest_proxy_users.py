@@ -150,7 +150,7 @@ async def test_a_user_names_himself_and_only_who_may_do_everything_names_others(
         for path in ("/contexts/c2?spark.proxy.user=joe", f"{JOB}&spark.proxy.user=joe"):
             reply = await rest("POST", path, headers=as_("ann"))
             assert reply.status == 400
-            assert "only users with the permission * may name others" in reply.json["result"]
+            assert "only users with the permission * may impersonate other users" in reply.json["result"]
         assert (await rest("POST", "/contexts/c3?spark.proxy.user=joe", headers=as_("root"))).status == 200
     assert list(behind.created_with) == ["c1", "c3"]
 

@@ -37,9 +37,9 @@ async def test_each_takeover_is_told_with_its_own_cause(rest, behind):
     behind.driver.kill()
     found = await takeovers(rest, behind.server, 3)
     assert [(one["kind"], one["from"], one["server"], one["how"], one["why"][:17]) for one in found] == [
-        ("move", "server-1", "server-2", "moved-adopted", "server-1 handed i"),
-        ("failover", "server-2", "server-1", "adopted", "its owner stopped"),
-        ("failover", "server-1", "server-1", "restored-cold", "its driver was lo"),
+        ("move", "server-1", "server-2", "moved-adopted", "server-1 handed o"),
+        ("failover", "server-2", "server-1", "adopted", "the owner stopped"),
+        ("failover", "server-1", "server-1", "restored-cold", "the driver was lo"),
     ]
     assert [one["action"] for one in (await rest("GET", "/audit")).json] == ["switchover", "create context"]
 

@@ -267,4 +267,4 @@ class FaultyFiles(MemoryFiles):
 
 def _check(path: str) -> None:
     if not path or path[0] == "/" or "\0" in path or (".." in path and ".." in path.split("/")):
-        raise ValueError(f"{path!r} is no path below the store's root")
+        raise ValueError(f"path {path!r} is not inside the root of the checkpoint store")

@@ -44,7 +44,8 @@ def test_servers_that_are_cut_off_from_each_other_answer_through_the_third(clust
     rules = {owner: f"ip saddr {cut} tcp dport 8090", cut: f"ip saddr {owner} tcp dport 8090"}
     with Clients(cluster, QUICK, 1) as clients, cluster.hosts.dropping(**rules):
         cluster.wait_until_told(
-            f"https://{ADDRESSES[owner]}:8090: no answer in time; it asks through server {third}", cut
+            f"https://{ADDRESSES[owner]}:8090: the request timed out; requests are routed through server {third}",
+            cut,
         )
         clients.go_on(25)
         assert cluster.ask(cut, "GET", "/contexts/shop/objects")[0] == 200  # SQL does not know these

@@ -95,7 +95,7 @@ async def test_after_a_drivers_death_the_cell_that_ran_is_interrupted_and_those_
 
 async def test_a_planned_move_does_not_repeat_a_cell(notebooks):
     first = await notebooks.submit("a", 0, "hold")
-    with pytest.raises(MoveRefused, match="may not run a second time"):
+    with pytest.raises(MoveRefused, match="cannot be retried"):
         await notebooks.server.switchover.by_name("ctx", None, 0.01, keep_driver=False)
     notebooks.cluster.launcher.drivers[0].finish(first.id, "{}")
     assert (await notebooks.end_of(first)).state is JobState.FINISHED

@@ -155,7 +155,7 @@ def test_two_servers_cut_off_from_each_other_only_move_nothing(
     seen = "→ linked"
     if how is Cut.RESET:
         assert wait_until(lambda: has_logged(live, other, seen, since), 15), "the link is up again"
-    assert not has_logged(live, other, "is proven dead", since)
+    assert not has_logged(live, other, "is confirmed dead", since)
 
 
 @pytest.mark.parametrize("how", list(Cut), ids=lambda how: how.value)

@@ -109,7 +109,7 @@ async def test_a_server_without_the_password_is_told_so_and_other_clusters_need_
 
 async def test_a_zookeeper_of_another_authority_is_not_spoken_to(join, files, tmp_path):
     await join("s1", tls=connecting(files.ca, files.cert, files.key))
-    with pytest.raises(CoordinationLost, match=r"TLS with 127\.0\.0\.1 failed"):
+    with pytest.raises(CoordinationLost, match=r"TLS handshake with 127\.0\.0\.1 failed"):
         await join("s2", timeout=2, tls=connecting(make(tmp_path).ca, files.cert, files.key))
 
 

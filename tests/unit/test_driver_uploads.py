@@ -97,7 +97,7 @@ def test_a_broken_archive_is_refused_and_leaves_nothing(place, data):
     "name", ["../job.py", "/tmp/job.py", "a/../../job.py", "x-1.data/purelib/../../../job.py"]
 )
 def test_an_entry_that_leaves_the_archive_is_refused(place, name):
-    with pytest.raises(LoadRefused, match="leaves it"):
+    with pytest.raises(LoadRefused, match="points outside the archive"):
         place.unpacked(zipped({"ok.py": "", name: "x"}))
     assert sorted(path.name for path in place.folder.rglob("*")) == ["binary", "code"]
 

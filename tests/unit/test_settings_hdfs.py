@@ -69,9 +69,9 @@ def test_what_cannot_work_is_refused_with_a_sentence(values: dict[str, object], 
 
 def test_a_store_of_no_known_kind_is_refused() -> None:
     for root in ("s3://bucket/x", "viewfs://x/y"):
-        with pytest.raises(UnknownStore, match="give a directory or hdfs"):
+        with pytest.raises(UnknownStore, match="use a directory or hdfs"):
             open_store(root, "c")
-    with pytest.raises(UnknownStore, match="names no NameNode"):
+    with pytest.raises(UnknownStore, match="does not specify a NameNode"):
         access_of("hdfs:///x")
 
 

@@ -66,7 +66,7 @@ def test_a_sync_job_answers_a_large_result_and_one_beyond_the_limit_is_its_error
 def test_a_job_ends_when_its_time_limit_is_over(live: Live, context: str, large: str) -> None:
     reply = live.submit(large, "large:sleeps", context, timeoutRun=1)
     assert (reply.status, reply.json["status"]) == (200, "KILLED"), str(reply)
-    assert "ran longer than its time limit of 1 s" in reply.json["result"]["message"]
+    assert "exceeded its time limit of 1 s" in reply.json["result"]["message"]
     assert live.value(large, "large:nothing", context, timeoutRun=60) is None
 
 

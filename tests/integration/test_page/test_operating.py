@@ -16,7 +16,9 @@ async def test_a_context_is_moved_a_server_is_drained_and_the_audit_tells_by_who
     await tab.field("To").select_option(target)
     await tab.page.get_by_label("Keep the driver").check()
     await tab.confirm("Move")
-    await shows(tab.card("Timeline"), f"shop moved from {source} to {target} in", f"{source} handed it over")
+    await shows(
+        tab.card("Timeline"), f"shop moved from {source} to {target} in", f"{source} handed over the context"
+    )
     await shows(tab.row("shop"), f"{target} epoch", f"{source} cold")
     await tab.click("Drain", tab.server(target))
     await shows(tab.dialog, "move to other servers: shop")
