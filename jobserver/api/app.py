@@ -1,7 +1,7 @@
-"""Takes HTTP requests, finds the handler of each, and sends what it answers.
+"""The aiohttp application: it routes, authorizes and audits each request, and sends the handler's response.
 
-One aiohttp handler takes every path, and `requests/routes.py` finds the route: trailing slashes, `_method` and refusals
-must be as existing clients know them, which differs from aiohttp's way.
+A single aiohttp handler receives every path, and `routing.py` finds the route. aiohttp's own router cannot be used, because
+trailing slashes, `_method` and routing errors must behave as in Spark Job Server.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -22,6 +22,7 @@ from jobserver.api import (
     cluster,
     contexts,
     cors,
+    current_user,
     drills,
     history,
     job_views,
@@ -32,146 +33,46 @@ from jobserver.api import (
     passes,
     saved,
     tokens,
-    visitors,
 )
-from jobserver.api.envelopes import Answer, Streamed, error_answer, internal_error, text_answer
+from jobserver.api.envelopes import Answer, Streamed, internal_error, text_answer
 from jobserver.api.metrics import COUNTERS, Metrics
-from jobserver.api.openapi.operations import OPERATIONS
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.principals import Everybody, Principals
 from jobserver.api.requests.queries import METHOD, plain_query
-from jobserver.api.requests.routes import NEEDS, Route, Target, effective_method, target
+from jobserver.api.routing import ROUTER, Endpoint, Route, Router, effective_method
 from jobserver.model.errors import JobServerError
-from jobserver.protocols.jdbc import handlers as jdbc
-from jobserver.protocols.jdbc.results import Results
-from jobserver.protocols.livy import handlers as livy
-from jobserver.protocols.livy.responses import error as livy_error
 from jobserver.service.saved import note
 from jobserver.service.service import Service
 
 log = logging.getLogger(__name__)
 
-Handler = Callable[[Call], Awaitable[Answer | Streamed]]
-
-HANDLERS: dict[Route, Handler] = {
-    Route.LIST_BINARIES: binaries.list_binaries,
-    Route.GET_BINARY: binaries.get_binary,
-    Route.POST_BINARY: binaries.post_binary,
-    Route.POST_JAR: binaries.post_jar,
-    Route.DELETE_BINARY: binaries.delete_binary,
-    Route.LIST_CONTEXTS: contexts.list_contexts,
-    Route.GET_CONTEXT: contexts.get_context,
-    Route.LIST_OBJECTS: objects.list_objects,
-    Route.GET_OBJECT: objects.get_object,
-    Route.POST_OBJECT: objects.post_object,
-    Route.DELETE_OBJECT: objects.delete_object,
-    Route.POST_CONTEXT: contexts.post_context,
-    Route.DELETE_CONTEXT: contexts.delete_context,
-    Route.RESET_CONTEXTS: contexts.reset_contexts,
-    Route.LIST_JOBS: jobs.list_jobs,
-    Route.GET_JOB: jobs.get_job,
-    Route.GET_JOB_CONFIG: jobs.get_job_config,
-    Route.GET_PROGRESS: job_views.get_progress,
-    Route.GET_EVENTS: job_views.get_events,
-    Route.GET_LOG: job_views.get_log,
-    Route.GET_RESULT: job_views.get_result,
-    Route.POST_JOB: jobs.post_job,
-    Route.DELETE_JOB: jobs.delete_job,
-    Route.DELETE_JOBS: jobs.delete_jobs,
-    Route.GET_JOB_HISTORY: history.job_history,
-    Route.LIST_CLIENTS: clients.list_clients,
-    Route.GET_CLIENT: clients.get_client,
-    Route.DELETE_CLIENT: clients.delete_client,
-    Route.LIST_TOKENS: tokens.list_tokens,
-    Route.POST_TOKEN: tokens.post_token,
-    Route.DELETE_TOKEN: tokens.delete_token,
-    Route.GET_SUBMISSION: history.job_submission,
-    Route.LIST_CONFIGS: saved.list_configs,
-    Route.GET_CONFIG: saved.get_config,
-    Route.PUT_CONFIG: saved.put_config,
-    Route.POST_CONFIG: saved.put_config,
-    Route.DELETE_CONFIG: saved.delete_config,
-    Route.LIST_QUERIES: saved.list_queries,
-    Route.GET_QUERY: saved.get_query,
-    Route.PUT_QUERY: saved.put_query,
-    Route.POST_QUERY: saved.put_query,
-    Route.DELETE_QUERY: saved.delete_query,
-    Route.LIST_OPERATIONS: history.list_operations,
-    Route.TIMELINE: history.list_timeline,
-    Route.ME: visitors.me,
-    Route.PAGE_PASS: visitors.page_pass,
-    Route.JDBC: jdbc.post_call,
-    Route.JDBC_BY_SETTING: jdbc.post_call,
-    **livy.HANDLERS,
-    Route.LIST_DATA: binaries.list_data,
-    Route.POST_DATA: binaries.post_data,
-    Route.DELETE_DATA: binaries.delete_data,
-    Route.RESET_DATA: binaries.reset_data,
-    Route.HEALTH: cluster.health,
-    Route.STATUSZ: pages.statusz,
-    Route.METRICZ: metrics.metricz,
-    Route.PROMETHEUS: metrics.prometheus,
-    Route.CLUSTER: cluster.cluster,
-    Route.SWITCHOVER: cluster.switchover,
-    Route.DRAIN: cluster.drain,
-    Route.UNDRAIN: cluster.undrain,
-    Route.GET_FAULTS: drills.get_faults,
-    Route.POST_FAULT: drills.post_fault,
-    Route.LIST_SCORECARDS: drills.list_scorecards,
-    Route.GET_SCORECARD: drills.get_scorecard,
-    Route.POST_SCORECARD: drills.post_scorecard,
-    Route.OPENAPI: pages.openapi,
-    Route.PAGE: pages.page,
-    Route.PAGE_FILE: pages.page_file,
-    Route.DOCS: pages.docs,
-}
-
-
-AUDITED: dict[Route, str] = {
-    Route.POST_BINARY: "upload",
-    Route.POST_JAR: "upload",
-    Route.DELETE_BINARY: "delete binary",
-    Route.POST_CONTEXT: "create context",
-    Route.DELETE_CONTEXT: "delete context",
-    Route.RESET_CONTEXTS: "reset contexts",
-    Route.POST_OBJECT: "change object",
-    Route.DELETE_OBJECT: "delete object",
-    Route.DELETE_JOB: "kill",
-    Route.DELETE_JOBS: "kill all of a context",
-    Route.POST_TOKEN: "create token",
-    Route.DELETE_TOKEN: "withdraw token",
-    Route.PUT_CONFIG: "save config",
-    Route.POST_CONFIG: "save config",
-    Route.DELETE_CONFIG: "delete config",
-    Route.PUT_QUERY: "save query",
-    Route.POST_QUERY: "save query",
-    Route.DELETE_QUERY: "delete query",
-    Route.POST_DATA: "upload data",
-    Route.DELETE_DATA: "delete data",
-    Route.RESET_DATA: "reset data",
-    Route.SWITCHOVER: "switchover",
-    Route.DRAIN: "drain",
-    Route.UNDRAIN: "undrain",
-}
-"""Routes that the audit notes, with its name for what they do. Jobs have a history of their own."""
+REST_MODULES = (
+    *(binaries, contexts, objects, jobs, job_views, history, clients, tokens, saved),
+    *(cluster, current_user, metrics, drills, pages),
+)
+"""The modules that declare the routes of the REST API."""
+_REST_ROUTES = Router(*REST_MODULES)
 
 _NOTED = 255
 """Longest text in the audit, in characters."""
 
 
 def make_app(
-    service: Service, limits: ApiLimits | None = None, principals: Principals | None = None
+    service: Service,
+    limits: ApiLimits | None = None,
+    principals: Principals | None = None,
+    router: Router = _REST_ROUTES,
 ) -> web.Application:
-    """The REST API on the parts of a server. Applications that are added to it, like `/internal`, are asked first.
+    """Returns the application that serves the routes of `router`. Sub-applications such as `/internal` take precedence.
 
-    Without `principals` everybody may do everything.
+    Without `principals`, authentication is disabled.
     """
     bounds = limits or ApiLimits()
     app = web.Application(client_max_size=min(bounds.max_config, bounds.max_body))
-    app[jdbc.RESULTS] = Results()
-    app[COUNTERS] = Metrics(service.vitals)
-    api = _Api(service, bounds, app[COUNTERS], principals or Everybody())
+    app[ROUTER] = router
+    app[COUNTERS] = Metrics(service.vitals, (endpoint.route for endpoint in router.endpoints))
+    api = _Api(router, service, bounds, app[COUNTERS], principals or Everybody())
     app.on_shutdown.append(api.end_lasting)
     for path in ("/jobs", "/{path:(?s:.*)}"):  # the busiest path is found without a pattern
         app.router.add_route("*", path, api.serve, expect_handler=_expect)
@@ -181,7 +82,10 @@ def make_app(
 class _Api:
     """Serves every request."""
 
-    def __init__(self, service: Service, limits: ApiLimits, metrics: Metrics, principals: Principals) -> None:
+    def __init__(
+        self, router: Router, service: Service, limits: ApiLimits, metrics: Metrics, principals: Principals
+    ) -> None:
+        self._router = router
         self._principals = principals
         self._service = service
         self._limits = limits
@@ -232,55 +136,41 @@ class _Api:
         )
 
     async def _answer(self, request: web.Request) -> tuple[Answer | Streamed, Route | None]:
-        found: Target | None = None
+        route, raw_path = None, request.rel_url.raw_path
         try:
             method = effective_method(request.method, request.query.get(METHOD))
-            found = target(method, request.rel_url.raw_path)
+            endpoint, name, item = self._router.match(method, raw_path)
+            route = endpoint.route
             if not self._has_pass(request):
                 cors.check_change(request, method, self._limits.trusted_origins)
-            who = await self._principals.admit(request.headers, NEEDS[found.route])
-            query = _query(request, found.route, reads=method == "GET")
-            call = Call(self._service, self._limits, found.name, query, request, found.item, who)
-            answer = await HANDLERS[found.route](call)
-            await _note(call, found, answer)
-            return answer, found.route
+            who = await self._principals.admit(request.headers, route.permission)
+            query = _query(request, endpoint, reads=method == "GET")
+            call = Call(self._service, self._limits, name, query, request, item, who)
+            answer = await endpoint.handler(call)
+            if route.audit is not None and answer.status < 400:
+                await _audit(call, route.audit)
+            return answer, route
         except JobServerError as error:
-            route = None if found is None else found.route
-            if livy.has_path(request.rel_url.raw_path):
-                return livy_error(error), route
-            return error_answer(error, route), route
+            return route.on_error(error) if route else self._router.on_unmatched(raw_path, error), route
         except Exception:  # a client must not see the details of a bug
             self._metrics.unforeseen()
-            log.exception(
-                "a request ended in an error nobody foresaw: %s %s", request.method, request.raw_path
-            )
-            return internal_error(), None if found is None else found.route
+            log.exception("unexpected error while handling %s %s", request.method, request.raw_path)
+            return internal_error(), route
 
 
-_PARAMETERS = {
-    route: frozenset({METHOD, *(parameter.name for parameter in operation.parameters)})
-    for route, operation in OPERATIONS.items()
-}
-
-
-def _query(request: web.Request, route: Route, *, reads: bool) -> Mapping[str, str]:
+def _query(request: web.Request, endpoint: Endpoint, *, reads: bool) -> Mapping[str, str]:
     if not request.query:
         return {}
-    operation = OPERATIONS.get(route)
-    any_name = operation is not None and operation.any_query
-    known, sent = _PARAMETERS.get(route, ()), request.rel_url.raw_query_string
-    return plain_query(request.query, sent, known, any_name=any_name, reads=reads)
+    sent, any_name = request.rel_url.raw_query_string, endpoint.route.any_query
+    return plain_query(request.query, sent, endpoint.query_names, any_name=any_name, reads=reads)
 
 
-async def _note(call: Call, found: Target, answer: Answer | Streamed) -> None:
-    """Notes in the audit what the request has changed."""
-    action = AUDITED.get(found.route)
-    if action is None or answer.status >= 400:
-        return
+async def _audit(call: Call, action: str) -> None:
+    """Records a successful request in the audit log."""
     detail = {name: value[:_NOTED] for name, value in call.query.items() if name != METHOD}
-    if found.item:
-        detail["item"] = found.item[:_NOTED]
-    await note(call.service.store, call.principal, action, found.name[:_NOTED], detail)
+    if call.item:
+        detail["item"] = call.item[:_NOTED]
+    await note(call.service.store, call.principal, action, call.name[:_NOTED], detail)
 
 
 def _shared(answer: Answer | Streamed, headers: Mapping[str, str]) -> Answer | Streamed:

@@ -1,32 +1,65 @@
-"""Uploads: code under /binaries (old clients say /jars), and data files under /data."""
+"""Routes for uploads: code under /binaries (or the legacy path /jars), and data files under /data."""
 
 from __future__ import annotations
 
 from jobserver.api.envelopes import JSON, Answer, instant, json_answer, ok, text_answer
 from jobserver.api.headers import tagged
-from jobserver.api.requests.binary_formats import check_bytes, named_type
+from jobserver.api.openapi.responses import DELETED, NOT_MODIFIED, Response
+from jobserver.api.openapi.schemas import ANY, BYTES, PLAIN_TEXT, SUCCESS, TEXT, array, ref
+from jobserver.api.requests.binary_formats import MEDIA_TYPES, check_bytes, named_type
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.forms import SEND_THE_FILE, WITH_FILES, media_type
 from jobserver.api.requests.names import check_binary_name
 from jobserver.api.requests.parameters import Flag, Word
+from jobserver.api.routing import Route
 from jobserver.model import BinaryRecord, BinaryType
 from jobserver.model.errors import BadBinary, UnsupportedBinaryType
 
 
+@Route(
+    "GET",
+    "/binaries",
+    "binaries:read",
+    [Response(200, "The binaries, keyed by name.", ref("Binaries"))],
+    legacy_path="/jars",
+    timer="binary-get-duration",
+)
 async def list_binaries(call: Call) -> Answer:
-    """GET /binaries"""
+    """Lists the latest version of each binary."""
     return json_answer({binary.name: _shown(binary) for binary in await call.service.binaries.all()})
 
 
+@Route(
+    "GET",
+    "/binaries/{name}",
+    "binaries:read",
+    [Response(200, "The latest version of the binary.", ref("Binary"), headers=("ETag",)), NOT_MODIFIED],
+    headers=["If-None-Match"],
+    legacy_path="/jars/{name}",
+    timer="binary-get-single-duration",
+)
 async def get_binary(call: Call) -> Answer:
-    """GET /binaries/<name>"""
+    """Returns the metadata of a binary."""
     binary = await call.service.binaries.find(call.name)
     answer = json_answer({"app-name": binary.name, **_shown(binary)})
     return tagged(answer, f"{binary.digest}.{binary.uploaded_at.timestamp():.6f}", call.request.headers)
 
 
+@Route(
+    "POST",
+    "/binaries/{name}",
+    "binaries:upload",
+    [Response(201, "The data was stored durably.", SUCCESS)],
+    body=dict.fromkeys(MEDIA_TYPES, BYTES),
+    errors=[408, 413, 415],
+    audit="upload",
+    timer="binary-post-duration",
+)
 async def post_binary(call: Call) -> Answer:
-    """POST /binaries/<name>: the type comes from the content type, which is checked before the bytes."""
+    """Uploads a binary. If the name exists, a new version is created, and running jobs keep their version.
+
+    The content type determines the binary type and is checked before the body.
+    """
     kind = named_type(call.content_type)
     if kind is None:
         hint = f": {SEND_THE_FILE}" if media_type(call.content_type) == WITH_FILES else ""
@@ -35,16 +68,37 @@ async def post_binary(call: Call) -> Answer:
     return ok(status=201)
 
 
+@Route(
+    "POST",
+    "/jars/{name}",
+    "binaries:upload",
+    [Response(200, "The text `OK`.", TEXT, PLAIN_TEXT)],
+    tag="binaries",
+    body={"application/octet-stream": BYTES},
+    errors=[408, 413],
+    deprecated=True,
+    audit="upload",
+)
 async def post_jar(call: Call) -> Answer:
-    """POST /jars/<name>: for the oldest clients. A jar is the default, and the answer is `OK`."""
+    """Uploads a jar regardless of the content type. This endpoint exists for legacy clients."""
     if media_type(call.content_type) == WITH_FILES:
         raise BadBinary(f"Binary is not of the right format: {SEND_THE_FILE}")
     await _store(call, named_type(call.content_type) or BinaryType.JAR)
     return text_answer("OK")
 
 
+@Route(
+    "DELETE",
+    "/binaries/{name}",
+    "binaries:delete",
+    [DELETED],
+    errors=[403],
+    legacy_path="/jars/{name}",
+    audit="delete binary",
+    timer="binary-delete-duration",
+)
 async def delete_binary(call: Call) -> Answer:
-    """DELETE /binaries/<name>"""
+    """Deletes all versions of a binary."""
     await call.service.binaries.delete(call.name)
     return ok()
 
@@ -68,13 +122,26 @@ RESET = Word("reset", "Delete all data files.", ("reboot",), needed=True)
 SYNC = Flag("sync", "Wait for the operation to complete before responding.", default=True)
 
 
+@Route("GET", "/data", "data:read", [Response(200, "The paths of the files.", array(TEXT))])
 async def list_data(call: Call) -> Answer:
-    """GET /data: the paths, as jobs open them."""
+    """Lists data files by the paths that jobs use to open them."""
     return json_answer(await call.service.data.all())
 
 
+@Route(
+    "POST",
+    "/data/{name}",
+    "data:upload",
+    [Response(200, "The data was stored durably.", ref("DataFile"))],
+    body={"application/octet-stream": BYTES},
+    errors=[408, 413, 415],
+    audit="upload data",
+)
 async def post_data(call: Call) -> Answer:
-    """POST /data/<prefix>: takes any bytes. The answer has no `status`: existing clients know it so."""
+    """Uploads a data file. The name in the path becomes the prefix of the file name.
+
+    The response has no `status` key, as in Spark Job Server.
+    """
     if media_type(call.content_type) == WITH_FILES:
         raise UnsupportedBinaryType(SEND_THE_FILE)
     async with call.upload() as data:
@@ -82,14 +149,29 @@ async def post_data(call: Call) -> Answer:
     return json_answer({"result": {"filename": path}})
 
 
+@Route(
+    "DELETE",
+    "/data/{name}",
+    "data:delete",
+    [Response(200, "The text `OK`, which is not valid JSON despite the content type.", ANY)],
+    audit="delete data",
+)
 async def delete_data(call: Call) -> Answer:
-    """DELETE /data/<percent-encoded path>"""
+    """Deletes a data file by its percent-encoded path."""
     await call.service.data.delete(call.name)
     return Answer(200, b"OK", JSON)  # no JSON, but existing clients know it so
 
 
+@Route(
+    "PUT",
+    "/data",
+    "data:reset",
+    [Response(200, "The operation is complete.", SUCCESS)],
+    parameters=[RESET, SYNC],
+    audit="reset data",
+)
 async def reset_data(call: Call) -> Answer:
-    """PUT /data?reset=reboot"""
+    """Deletes all data files."""
     RESET.read(call.query)
     wait = SYNC.read(call.query)
     await call.service.data.reset()

@@ -1,4 +1,4 @@
-"""The sessions of Livy, JDBC and Spark Connect clients, as operators and the page see them. `/sessions` is Livy's own path."""
+"""Routes under /clients, which list and close Livy, JDBC and Spark Connect sessions. The path /sessions belongs to Livy."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from collections.abc import Mapping, Sized
 from typing import Any
 
 from jobserver.api.envelopes import Answer, instant, json_answer, ok
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import SUCCESS, array, ref
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.parameters import Moment, Whole
+from jobserver.api.routing import Route
 from jobserver.model.errors import NotFound
 from jobserver.model.sessions import Dialect, Ending, Session
 
@@ -22,8 +25,17 @@ LAST_ENTRIES = 20
 _LABEL = re.compile(rf"({'|'.join(Dialect)})-([0-9]{{1,18}})")
 
 
+@Route(
+    "GET",
+    "/clients",
+    "jobs:read",
+    [Response(200, "The sessions.", array(ref("Client")))],
+    parameters=[LIMIT, SINCE],
+)
 async def list_clients(call: Call) -> Answer:
-    """GET /clients"""
+    """Lists your Livy, JDBC and Spark Connect sessions, oldest first. Users with the `*` permission see the sessions
+    of all users.
+    """
     sessions, _ = await call.service.sessions.listed(
         call.caller, ended_since=SINCE.read(call.query), limit=call.limits.length(LIMIT.read(call.query))
     )
@@ -31,8 +43,9 @@ async def list_clients(call: Call) -> Answer:
     return json_answer([_shown(session, working) for session in sessions])
 
 
+@Route("GET", "/clients/{name}", "jobs:read", [Response(200, "The session.", ref("Client"))])
 async def get_client(call: Call) -> Answer:
-    """GET /clients/<id>"""
+    """Returns a session by its ID, with its most recent jobs in `jobs`."""
     session = await _named(call)
     entries = await call.service.sessions.entries(session, start=session.entries - LAST_ENTRIES)
     jobs = dict.fromkeys(entry.job_id for entry in reversed(entries) if entry.job_id)
@@ -40,8 +53,9 @@ async def get_client(call: Call) -> Answer:
     return json_answer({**_shown(session, working), "jobs": list(jobs)})
 
 
+@Route("DELETE", "/clients/{name}", "jobs:delete", [Response(200, "The session was closed.", SUCCESS)])
 async def delete_client(call: Call) -> Answer:
-    """DELETE /clients/<id>"""
+    """Closes a session and stops its jobs. If the session has its own context, that context is also stopped."""
     await call.service.sessions.end(call.caller, await _named(call), Ending.KILLED)
     return ok()
 

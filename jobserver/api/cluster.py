@@ -1,4 +1,4 @@
-"""The cluster as an operator sees it: health of a server, who owns what, and planned moves of contexts."""
+"""Routes for operators: health checks, cluster status, switchovers and drains."""
 
 from __future__ import annotations
 
@@ -12,8 +12,12 @@ from ha.coordination import ServerInfo
 from ha.draining import state_of
 from ha.reach import sentence, unreached_by
 from jobserver.api.envelopes import Answer, failed, instant, json_answer, ok
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import ref
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.parameters import Flag, Span, Word
+from jobserver.api.requests.principals import PUBLIC
+from jobserver.api.routing import Route
 from jobserver.model import timeline
 from jobserver.service.contexts import ContextView
 
@@ -25,10 +29,14 @@ GONE_FOR = timedelta(days=3)
 """How long a server is listed after it has left: over a weekend."""
 
 
+@Route(
+    "GET", "/healthz", PUBLIC, [Response(200, "The server can handle requests.", ref("Health"))], tag="server"
+)
 async def health(call: Call) -> Answer:
-    """GET /healthz: 200, or 500 with one sentence; existing monitors look for exactly these codes.
+    """Checks the server's health. It returns 200 if the server can handle requests, and 500 otherwise. `degraded`
+    lists what is not working.
 
-    A server that serves without some of its parts is well; it names them under `degraded`.
+    Existing monitors expect exactly these two status codes.
     """
     found = await call.service.vitals.health()
     if found.down is not None:
@@ -38,8 +46,11 @@ async def health(call: Call) -> Answer:
     return ok()
 
 
+@Route(
+    "GET", "/cluster", "cluster:read", [Response(200, "The cluster status.", ref("Cluster"))], tag="server"
+)
 async def cluster(call: Call) -> Answer:
-    """GET /cluster: servers, leader and living contexts, as this server knows them."""
+    """Returns the servers, the leader and the owner of each context."""
     coordination, contexts = call.service.coordination, await call.service.contexts.living()
     names = {view.record.id: view.record.name for view in contexts}
     owned = Counter(node.server for node in coordination.owners.values())
@@ -103,8 +114,18 @@ def _context(view: ContextView) -> dict[str, Any]:
     }
 
 
+@Route(
+    "POST",
+    "/contexts/{name}/switchover",
+    "cluster:move",
+    [Response(200, "The context was moved.", {"type": "object"})],
+    tag="server",
+    parameters=[TO, GRACE, KEEP_DRIVER],
+    errors=[409],
+    audit="switchover",
+)
 async def switchover(call: Call) -> Answer:
-    """POST /contexts/<name>/switchover: answered when the context runs on the other server."""
+    """Moves a context to another server (switchover), and responds when the context is running there."""
     moved = await call.service.switchover.by_name(
         call.name, TO.read(call.query), _grace(call), keep_driver=KEEP_DRIVER.read(call.query)
     )
@@ -112,8 +133,20 @@ async def switchover(call: Call) -> Answer:
     return json_answer({**shown, "epoch": moved.epoch, "seconds": moved.seconds})
 
 
+@Route(
+    "POST",
+    "/cluster/{name}/drain",
+    "cluster:move",
+    [Response(202, "The drain has started. `GET /cluster` shows its progress.", {"type": "object"})],
+    tag="server",
+    parameters=[GRACE, KEEP_DRIVERS],
+    errors=[409],
+    audit="drain",
+)
 async def drain(call: Call) -> Answer:
-    """POST /cluster/<server>/drain: 202; GET /cluster shows `draining`, then `drained`."""
+    """Drains a server by moving all contexts to other servers and all drivers off its machine. The server accepts no
+    new ones.
+    """
     keep_drivers = KEEP_DRIVERS.read(call.query)
     await call.service.switchover.drain(call.name, _grace(call), keep_drivers=keep_drivers)
     return json_answer({"server": call.name, "state": "draining"}, 202)
@@ -124,7 +157,16 @@ def _grace(call: Call) -> float:
     return call.limits.default_grace if grace is None else grace
 
 
+@Route(
+    "POST",
+    "/cluster/{name}/undrain",
+    "cluster:move",
+    [Response(200, "The server accepts contexts again.", {"type": "object"})],
+    tag="server",
+    errors=[409],
+    audit="undrain",
+)
 async def undrain(call: Call) -> Answer:
-    """POST /cluster/<server>/undrain: the server takes contexts again."""
+    """Allows a drained server to own contexts again."""
     await call.service.switchover.undrain(call.name)
     return json_answer({"server": call.name, "state": "alive"})

@@ -1,17 +1,19 @@
-"""Contexts: routes under /contexts."""
+"""Routes under /contexts, which list, create and stop contexts."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
-from jobserver.api.envelopes import Answer, instant, json_answer, ok
+from jobserver.api.envelopes import Answer, error_answer, instant, json_answer, ok
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import SUCCESS, TEXT, array, posted, ref
 from jobserver.api.requests.bodies import configuration, refuse
 from jobserver.api.requests.calls import Call, of_context, told_of
 from jobserver.api.requests.misspellings import CONTEXT_SETTINGS, check_settings, check_spelling
 from jobserver.api.requests.names import (
     MAX_NAME,
-    NAMES,
     OF_CONTEXTS,
     check_code,
     check_context_name,
@@ -19,6 +21,7 @@ from jobserver.api.requests.names import (
 )
 from jobserver.api.requests.parameters import Flag, Word
 from jobserver.api.requests.queries import METHOD
+from jobserver.api.routing import Route
 from jobserver.model import Failover
 from jobserver.model.proxy_users import asked_in, proxy_user, shown_name, stored_name, with_proxy_user
 from jobserver.peers.questions import KEPT_AWAKE_BY
@@ -31,27 +34,53 @@ KEEP = Flag(
 FORCE = Flag("force", "Stop the driver immediately, without cancelling running jobs first.")
 RESET = Word("reset", "Stop all contexts and restart the predefined ones.", ("reboot",), needed=True)
 SYNC = Flag("sync", "Wait for the operation to complete before responding.", default=True)
-SETTINGS = dict.fromkeys(OF_CONTEXTS, NAMES)
-"""Settings of a context whose values have a form that is looked at, as OpenAPI describes them."""
 
 
+@Route(
+    "GET",
+    "/contexts",
+    "contexts:read",
+    [Response(200, "The context names.", array(TEXT))],
+    timer="context-get-duration",
+)
 async def list_contexts(call: Call) -> Answer:
-    """GET /contexts"""
+    """Lists the names of contexts, newest first."""
     names = await call.service.contexts.names()
     mine = (shown_name(call.limits.proxy_users, call.caller, name) for name in names)
     return json_answer([name for name in mine if name is not None])
 
 
+@Route(
+    "GET",
+    "/contexts/{name}",
+    "contexts:read",
+    [Response(200, "The context.", ref("Context"))],
+    timer="context-get-single-duration",
+)
 async def get_context(call: Call) -> Answer:
-    """GET /contexts/<name>"""
+    """Returns the most recent context with this name, even if it has ended."""
     view = await of_context(call, call.name, call.service.contexts.view)
     data = await call.service.objects.summary(view.record)
     stored = view.record.name
     return json_answer(shown(view, shown_name(call.limits.proxy_users, call.caller, stored) or stored, data))
 
 
+@Route(
+    "POST",
+    "/contexts/{name}",
+    "contexts:start",
+    [Response(200, "The context is running.", SUCCESS)],
+    body=posted(ref("ContextConfiguration")),
+    any_query=True,
+    errors=[408, 413],
+    on_error=partial(error_answer, title="CONTEXT INIT ERROR"),
+    audit="create context",
+    timer="context-post-duration",
+)
 async def post_context(call: Call) -> Answer:
-    """POST /contexts/<name>: answered when the context runs."""
+    """Creates a context. Each query parameter is a context setting, and `spark.context-settings` in the body takes
+    precedence. `spark.proxy.user` specifies the user to impersonate, if the `access.proxy_users` setting allows it.
+    """
     check_context_name(call.name)
     config = await configuration(await call.body(), call.charset, call.limits, call.content_type)
     settings = merged_settings(call.query, config)
@@ -65,8 +94,25 @@ async def post_context(call: Call) -> Answer:
     return ok("Context initialized")
 
 
+@Route(
+    "DELETE",
+    "/contexts/{name}",
+    "contexts:delete",
+    [
+        Response(200, "The context has stopped.", SUCCESS),
+        Response(
+            202,
+            "The context is still stopping. Poll the URL in `Location`.",
+            headers=("Location", "Retry-After"),
+        ),
+    ],
+    parameters=[FORCE, KEEP],
+    on_error=partial(error_answer, title="CONTEXT DELETE ERROR"),
+    audit="delete context",
+    timer="context-delete-duration",
+)
 async def delete_context(call: Call) -> Answer:
-    """DELETE /contexts/<name>: 202 with the address to ask again when the context is still stopping after the wait."""
+    """Stops a context and its jobs."""
     force = FORCE.read(call.query)
     keep = KEEP.read(call.query)
     if await of_context(
@@ -78,8 +124,20 @@ async def delete_context(call: Call) -> Answer:
     )
 
 
+@Route(
+    "PUT",
+    "/contexts",
+    "contexts:reset",
+    [Response(200, "The reset is complete or, with `sync=false`, has started.", SUCCESS)],
+    parameters=[RESET, SYNC],
+    audit="reset contexts",
+    timer="context-put-duration",
+)
 async def reset_contexts(call: Call) -> Answer:
-    """PUT /contexts?reset=reboot. Any other word is the request's fault, so it is a 400, where older servers answer 500."""
+    """Stops all contexts and restarts the predefined ones.
+
+    Any other value of `reset` is a client error (400), although Spark Job Server returns 500.
+    """
     RESET.read(call.query)
     wait = SYNC.read(call.query)
     await call.service.contexts.reset(wait=wait)

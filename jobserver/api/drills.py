@@ -1,11 +1,14 @@
-"""Drills: the faults that a server brings about when it is asked, and the scorecards."""
+"""Routes for drills: fault injection and scorecards."""
 
 from __future__ import annotations
 
 from jobserver import __version__
-from jobserver.api.envelopes import Answer, instant, json_answer
+from jobserver.api.envelopes import JSON, Answer, instant, json_answer
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import SUCCESS, array, ref
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.parameters import Span, Whole, Word
+from jobserver.api.routing import Route
 from jobserver.model.drills import LONGEST_OUTAGE, Fault
 from jobserver.model.errors import BadRequest, FaultRefused
 from jobserver.service.drills import Faults
@@ -19,25 +22,52 @@ SECONDS = Span(
 )
 
 
+@Route(
+    "GET",
+    "/drills",
+    "cluster:read",
+    [Response(200, "The scorecards.", array(ref("Scorecard")))],
+    parameters=[LIMIT],
+)
 async def list_scorecards(call: Call) -> Answer:
-    """GET /drills: newest first."""
+    """Lists drill scorecards, newest first."""
     return json_answer(await call.service.scorecards.newest(LIMIT.read(call.query) or 0))
 
 
+@Route("GET", "/drills/{name}", "cluster:read", [Response(200, "The scorecard.", ref("Scorecard"))])
 async def get_scorecard(call: Call) -> Answer:
-    """GET /drills/<id>"""
+    """Returns a scorecard."""
     return json_answer(await call.service.scorecards.find(call.name))
 
 
+@Route(
+    "POST",
+    "/drills",
+    "drills:run",
+    [Response(201, "The data was stored durably.", SUCCESS)],
+    body={JSON: ref("Scorecard")},
+    errors=[408, 409, 413],
+)
 async def post_scorecard(call: Call) -> Answer:
-    """POST /drills"""
+    """Stores a scorecard. It requires `drills.enabled`."""
     _enabled(call)
     await call.service.scorecards.keep(await call.body())
     return json_answer({"status": "SUCCESS"}, 201)
 
 
+@Route(
+    "GET",
+    "/cluster/{name}/faults",
+    "drills:run",
+    [Response(200, "The fault status of this server.", {"type": "object"})],
+    tag="drills",
+    parameters=[CONTEXT],
+    errors=[409],
+)
 async def get_faults(call: Call) -> Answer:
-    """GET /cluster/<server>/faults: what it can break, whether something is broken, and what it sees of a context."""
+    """Returns the faults that this server can inject, whether a fault is active, and the server's view of a context.
+    This request is never forwarded.
+    """
     faults, context_id = _own(call), CONTEXT.read(call.query)
     return json_answer(
         {
@@ -53,8 +83,19 @@ async def get_faults(call: Call) -> Answer:
     )
 
 
+@Route(
+    "POST",
+    "/cluster/{name}/faults",
+    "drills:run",
+    [Response(202, "The fault was recorded in the audit log and will start shortly.", {"type": "object"})],
+    tag="drills",
+    parameters=[FAULT, CONTEXT, SECONDS],
+    errors=[409],
+)
 async def post_fault(call: Call) -> Answer:
-    """POST /cluster/<server>/faults: 202 when the fault is in the audit; it begins a moment later."""
+    """Injects a fault into this server or into the driver of a drill. It requires `drills.enabled`. This request is
+    never forwarded.
+    """
     breaker, fault = _own(call).breaker, Fault(FAULT.read(call.query) or "")
     asked = SECONDS.read(call.query)
     seconds = breaker.outage if asked is None else asked

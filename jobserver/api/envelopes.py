@@ -13,7 +13,6 @@ from datetime import UTC, datetime, tzinfo
 from typing import Any
 
 from jobserver.api.requests.rejections import MalformedUrl, Rejected
-from jobserver.api.requests.routes import Route
 from jobserver.model import ErrorInfo
 from jobserver.model.errors import (
     ContextInitFailed,
@@ -111,11 +110,8 @@ def internal_error() -> Answer:
     return text_answer("There was an internal server error.", 500)
 
 
-_TITLES = {Route.POST_CONTEXT: "CONTEXT INIT ERROR", Route.DELETE_CONTEXT: "CONTEXT DELETE ERROR"}
-
-
-def error_answer(error: JobServerError, route: Route | None = None) -> Answer:
-    """The answer to a request that ended in this error. `route` is None when no route was found."""
+def error_answer(error: JobServerError, title: str | None = None) -> Answer:
+    """Returns the response for an error. `title` replaces the `status` of a driver failure or a malformed code URL."""
     status = error.http_status
     match error:
         case Rejected():
@@ -123,9 +119,8 @@ def error_answer(error: JobServerError, route: Route | None = None) -> Answer:
         case QueueFull():
             return failed(status, error.message, "NO SLOTS AVAILABLE", error.retry_after)
         case MalformedUrl():
-            step = "CONTEXT INIT ERROR" if route is Route.POST_CONTEXT else "JOB LOADING FAILED"
             info = ErrorInfo(error.message, "java.net.MalformedURLException")
-            return exception(status, f"{step}: Malformed URL", info)
+            return exception(status, f"{title or 'JOB LOADING FAILED'}: Malformed URL", info)
         case JobLoadingFailed():
             return exception(
                 status, "JOB LOADING FAILED", ErrorInfo(error.message, error.error_class, error.stack)
@@ -140,8 +135,7 @@ def error_answer(error: JobServerError, route: Route | None = None) -> Answer:
             extra = {} if error.job_id is None else {"jobId": error.job_id}
             return json_answer({"status": "ERROR", "result": error.message, **extra}, status)
         case ContextInitFailed() | DriverFailed():
-            title = _TITLES.get(route, "ERROR") if route else "ERROR"
-            return exception(status, title, ErrorInfo(error.message, "java.lang.RuntimeException"))
+            return exception(status, title or "ERROR", ErrorInfo(error.message, "java.lang.RuntimeException"))
         case _:
             return failed(status, error.message, retry_after=error.retry_after)
 

@@ -1,4 +1,4 @@
-"""The past: the states of a job, the audit, and the timeline."""
+"""Routes for historical records: a job's states and submission, the audit log, and the cluster timeline."""
 
 from __future__ import annotations
 
@@ -7,9 +7,12 @@ from datetime import timedelta
 from typing import Any
 
 from jobserver.api.envelopes import Answer, instant, json_answer
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import array, ref
 from jobserver.api.private_jobs import check_open, find_open
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.parameters import Moment, Whole
+from jobserver.api.routing import Route
 from jobserver.model.history import Operation
 from jobserver.model.timeline import OF_SERVERS, Kind
 
@@ -17,8 +20,11 @@ LIMIT = Whole("limit", "Maximum number of entries to return.", lowest=0)
 SINCE = Moment("since", "Return only events at or after this time. Defaults to the last 30 days.")
 
 
-async def job_history(call: Call) -> Answer:
-    """GET /jobs/<id>/history: every state that the job has been in, oldest first."""
+@Route(
+    "GET", "/jobs/{id}/history", "jobs:read", [Response(200, "The states of the job.", array(ref("JobMove")))]
+)
+async def get_job_history(call: Call) -> Answer:
+    """Returns the state history of a job, oldest first."""
     await check_open(call)
     moves = await call.service.jobs.history(call.name)
     return json_answer(
@@ -36,8 +42,9 @@ async def job_history(call: Call) -> Answer:
     )
 
 
-async def job_submission(call: Call) -> Answer:
-    """GET /jobs/<id>/submission: who has submitted what, which the job's configuration need not say."""
+@Route("GET", "/jobs/{id}/submission", "jobs:read", [Response(200, "The submission.", ref("Submission"))])
+async def get_submission(call: Call) -> Answer:
+    """Returns the user who submitted a job, and the job's binaries or SQL statement."""
     job = await find_open(call)
     spec = job.spec
     what: dict[str, Any] = (
@@ -52,8 +59,16 @@ async def job_submission(call: Call) -> Answer:
     )
 
 
+@Route(
+    "GET",
+    "/audit",
+    "cluster:read",
+    [Response(200, "The audit log entries.", array(ref("Operation")))],
+    tag="server",
+    parameters=[LIMIT],
+)
 async def list_operations(call: Call) -> Answer:
-    """GET /audit: what operators and clients have changed, newest first."""
+    """Returns the audit log of actions by operators and clients, newest first."""
     most = call.limits.length(LIMIT.read(call.query))
     return json_answer(
         [
@@ -70,8 +85,16 @@ async def list_operations(call: Call) -> Answer:
     )
 
 
-async def list_timeline(call: Call) -> Answer:
-    """GET /timeline: failovers, moves, and servers that came and went, newest first."""
+@Route(
+    "GET",
+    "/timeline",
+    "cluster:read",
+    [Response(200, "The timeline.", array(ref("TimelineEntry")))],
+    tag="server",
+    parameters=[LIMIT, SINCE],
+)
+async def timeline(call: Call) -> Answer:
+    """Lists failovers, planned moves, and servers that joined or left the cluster, newest first."""
     store = call.service.store
     since = SINCE.read(call.query) or store.now() - timedelta(days=30)
     entries = await store.audit.timeline(tuple(Kind), call.limits.length(LIMIT.read(call.query)), since)

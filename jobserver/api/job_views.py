@@ -1,4 +1,4 @@
-"""What can be seen of a job: progress, events, output and result, all under /jobs/<id>."""
+"""Routes for the progress, events, output and result of a job."""
 
 from __future__ import annotations
 
@@ -9,10 +9,13 @@ from dataclasses import replace
 
 from jobserver.api.envelopes import JSON, Answer, Streamed, dumps, encoded, job_time, json_answer
 from jobserver.api.headers import FORMATS, preferred, submitted_format
+from jobserver.api.openapi.responses import COLUMNAR, Response
+from jobserver.api.openapi.schemas import ANY, PLAIN_TEXT, TEXT, ref
 from jobserver.api.private_jobs import check_open, find_open
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.parameters import Whole, Word
 from jobserver.api.requests.rejections import malformed
+from jobserver.api.routing import Route
 from jobserver.model import ALL_ROWS, JobRecord, JobState, ResultFormat
 from jobserver.model.errors import BadRequest, NotAcceptable, NotFound
 from jobserver.model.job_events import EventId, JobEvent, shown_progress
@@ -38,8 +41,11 @@ LIMIT = Whole("limit", "Maximum number of bytes to return.", 0, 2**31 - 1)
 _RANGE = re.compile(r"bytes=(\d{0,15})-(\d{0,15})")
 
 
+@Route(
+    "GET", "/jobs/{id}/progress", "jobs:read", [Response(200, "The progress of the job.", ref("JobProgress"))]
+)
 async def get_progress(call: Call) -> Answer:
-    """GET /jobs/<id>/progress"""
+    """Returns the progress that a job reports, and the progress of its Spark stages and tasks."""
     await check_open(call)
     seen = await call.service.watch.progress(call.name)
     job = seen.job
@@ -52,8 +58,18 @@ async def get_progress(call: Call) -> Answer:
     )
 
 
+@Route(
+    "GET",
+    "/jobs/{id}/events",
+    "jobs:read",
+    [Response(200, "A stream of events, each with an ID.", ref("JobEvent"), EVENTS)],
+    parameters=[LAST_EVENT_ID],
+    headers=["Last-Event-ID"],
+)
 async def get_events(call: Call) -> Streamed:
-    """GET /jobs/<id>/events: server-sent events until the job has ended."""
+    """Streams the states and progress of a job as server-sent events until the job ends. After a disconnect, the
+    client can resume the stream on any server.
+    """
     text = call.request.headers.get("Last-Event-ID") or LAST_EVENT_ID.read(call.query)
     last = EventId.parse(text) if text else None
     if text and last is None:
@@ -80,8 +96,26 @@ def _event(event: JobEvent | None) -> bytes:
     return encoded(f"id: {event.id}\nevent: {event.kind}\ndata: {dumps(event.data)}\n\n")
 
 
+@Route(
+    "GET",
+    "/jobs/{id}/log",
+    "jobs:read",
+    [
+        Response(
+            200,
+            "The output. The `X-Log-Size` header contains its total size.",
+            TEXT,
+            PLAIN_TEXT,
+            ("X-Log-Size",),
+        ),
+        Response(206, "The requested byte range.", TEXT, PLAIN_TEXT, ("Content-Range",)),
+        Response(416, "The range starts after the end of the output.", headers=("Content-Range",)),
+    ],
+    parameters=[OFFSET, LIMIT],
+    headers=["Range"],
+)
 async def get_log(call: Call) -> Answer | Streamed:
-    """GET /jobs/<id>/log: what the job has written. The header `Range`, or `offset` and `limit`, ask for a part."""
+    """Returns the stdout, stderr and log output of a job. The output is also available while the job runs."""
     offset, limit = OFFSET.read(call.query), LIMIT.read(call.query)
     await check_open(call)
     output = await call.service.watch.output(call.name)
@@ -94,8 +128,20 @@ async def get_log(call: Call) -> Answer | Streamed:
     return Streamed(200, output.read(start, end), PLAIN, headers, end - start)
 
 
+@Route(
+    "GET",
+    "/jobs/{id}/result",
+    "jobs:read",
+    [
+        Response(200, "The result.", ANY, headers=("X-Truncated",), others=COLUMNAR),
+        Response(206, "The requested byte range.", headers=("Content-Range", "X-Truncated")),
+        Response(416, "The range starts after the end of the result.", headers=("Content-Range",)),
+    ],
+    headers=["Range"],
+    errors=[406],
+)
 async def get_result(call: Call) -> Answer | Streamed:
-    """GET /jobs/<id>/result: only the result, in the format that `Accept` asks for, or a range of its bytes."""
+    """Returns only the result of a finished job. A DataFrame is returned in the format that was requested at submission."""
     job = await find_open(call)
     stored = stored_result(job.result)
     kept = ResultFormat.JSON if stored is None else stored.format

@@ -1,4 +1,4 @@
-"""Jobs: routes under /jobs. What can be seen of a single one is in `job_views.py`."""
+"""Routes that submit, list, return and kill jobs. Progress, output and results are in `job_views.py`."""
 
 from __future__ import annotations
 
@@ -9,13 +9,24 @@ from jobserver.api import job_answers
 from jobserver.api.envelopes import JSON, Answer, Streamed, encoded, json_answer
 from jobserver.api.headers import applied, preferred_wait, submitted_format, tagged
 from jobserver.api.job_views import filled, valued
+from jobserver.api.openapi.responses import COLUMNAR, NOT_MODIFIED, Response
+from jobserver.api.openapi.schemas import array, posted, ref
 from jobserver.api.private_jobs import PRIVATE, check_open, find_open, is_open, listed_for
 from jobserver.api.requests.bodies import configuration
 from jobserver.api.requests.calls import Call, next_page, of_context, told_of
 from jobserver.api.requests.names import check_key
 from jobserver.api.requests.parameters import Moment, Span, Whole, Word
 from jobserver.api.requests.statements import QUERY, check_posted
-from jobserver.api.requests.submissions import CONFIG, Asker, for_user, request_digest, submission, waiting
+from jobserver.api.requests.submissions import (
+    CONFIG,
+    PARAMETERS,
+    Asker,
+    for_user,
+    request_digest,
+    submission,
+    waiting,
+)
+from jobserver.api.routing import Route
 from jobserver.api.saved import laid_under_query
 from jobserver.model import JobRecord, JobState
 from jobserver.model.listing import JobQuery, Place, place_of
@@ -31,13 +42,26 @@ SINCE = Moment("since", "Return only jobs submitted at or after this time.")
 UNTIL = Moment("until", "Return only jobs submitted before this time.")
 CURSOR = Word("cursor", "Pagination cursor from the `Link` header of the previous page.")
 OFFSET = Whole("offset", "Number of jobs to skip. Using `cursor` is faster.", 0, 1_000_000)
-LISTING = (LIMIT, STATUS, IN_CONTEXT, OF_CLASS, SINCE, UNTIL, CURSOR, OFFSET)
-"""What GET /jobs reads of its query."""
 ALL_OF = Word("context", "The context whose jobs are killed.", needed=True)
 
 
+@Route(
+    "GET",
+    "/jobs",
+    "jobs:read",
+    [
+        Response(
+            200,
+            "A page of jobs. The `Link` header points to the next page.",
+            array(ref("Job")),
+            headers=("Link",),
+        )
+    ],
+    parameters=[LIMIT, STATUS, IN_CONTEXT, OF_CLASS, SINCE, UNTIL, CURSOR, OFFSET],
+    timer="job-get-duration",
+)
 async def list_jobs(call: Call) -> Answer:
-    """GET /jobs: newest first, without results; a `Link` header leads to the next page."""
+    """Lists jobs without their results, newest first."""
     query = _job_query(call)
     found = await call.service.store.find_jobs(query.with_one_more())
     page = found[: query.limit]
@@ -65,8 +89,25 @@ def _states(status: str | None) -> frozenset[JobState] | None:
     return None if status is None else frozenset(state for state in JobState if state.value == status.upper())
 
 
+@Route(
+    "GET",
+    "/jobs/{id}",
+    "jobs:read",
+    [
+        Response(
+            200,
+            "The job. After the job has ended, this response no longer changes.",
+            ref("Job"),
+            headers=("ETag", "Preference-Applied", "X-Truncated"),
+        ),
+        NOT_MODIFIED,
+    ],
+    parameters=[WAIT],
+    headers=["If-None-Match", "Prefer"],
+    timer="job-get-single-duration",
+)
 async def get_job(call: Call) -> Answer | Streamed:
-    """GET /jobs/<id>: with `wait` (or `Prefer: wait`), answered when the job ends or the time is over."""
+    """Returns a job with its result or error. With `wait`, the server responds when the job ends or the wait times out."""
     asked, preferred = WAIT.read(call.query), preferred_wait(call.request.headers)
     seconds = preferred if asked is None else asked
     if not seconds:
@@ -87,15 +128,49 @@ def _single(call: Call, job: JobRecord) -> Answer:
     return tagged(answer, f"{job.id}.{job.attempt}.{job.state.value}", call.request.headers)
 
 
+@Route(
+    "GET",
+    "/jobs/{id}/config",
+    "jobs:read",
+    [Response(200, "The configuration.", {"type": "object"})],
+    timer="config-get-duration",
+)
 async def get_job_config(call: Call) -> Answer:
-    """GET /jobs/<id>/config: the posted configuration, printed for people."""
+    """Returns the configuration that was submitted with a job."""
     job = await find_open(call)
     text = json.dumps(json.loads(job.spec.config), ensure_ascii=False, indent=2)
     return Answer(200, encoded(text), JSON)
 
 
+@Route(
+    "POST",
+    "/jobs",
+    "jobs:start",
+    [
+        Response(
+            200,
+            "The result or error of the job, if the request waited for it.",
+            ref("JobValue"),
+            headers=("Preference-Applied", "X-Job-Id", "X-Reused", "X-Truncated"),
+            others=COLUMNAR,
+        ),
+        Response(
+            202,
+            "The job was accepted and will not be lost in a failure.",
+            ref("JobStarted"),
+            headers=("Preference-Applied",),
+        ),
+    ],
+    parameters=PARAMETERS,
+    headers=["Idempotency-Key", "Prefer"],
+    body=posted(ref("JobConfiguration")),
+    errors=[406, 408, 409, 413, 422],
+    timer="job-post-duration",
+)
 async def post_job(call: Call) -> Answer | Streamed:
-    """POST /jobs: the same request with the same Idempotency-Key gets the same job."""
+    """Submits a job. The body is the job configuration. Repeating the request with the same `Idempotency-Key` returns
+    the same job.
+    """
     wait = waiting(call.query, call.limits)
     key = check_key(call.idempotency_key)
     body = await call.body()
@@ -103,13 +178,13 @@ async def post_job(call: Call) -> Answer | Streamed:
     check_posted(call.query, config)
     if (saved := CONFIG.read(call.query)) is not None:
         config = laid_under((await call.service.saved.config(saved)).body, config)
-    posted, config, context = config, laid_under(call.limits.job_defaults, config), None
+    own, config, context = config, laid_under(call.limits.job_defaults, config), None
     if (name := QUERY.read(call.query)) is not None:
         query = await call.service.saved.query(name)
         config, context = laid_under_query(query, config), query.context
     digest = None if key is None else request_digest("POST", "/jobs", call.query_text, body)
     asker = Asker(call.principal, key, digest, submitted_format(call.request.headers.get("Accept")))
-    asked = submission(call.query, config, wait, asker, call.limits, posted)
+    asked = submission(call.query, config, wait, asker, call.limits, own)
     if asked.sql is not None and isinstance(named := config.get("context"), str):
         context = named  # no code would read it
     if context is not None and asked.context is None:
@@ -134,14 +209,36 @@ async def _preferred(call: Call, outcome: Submitted, seconds: float) -> Answer |
     return await valued(call, applied(job_answers.submitted(Submitted(job, kind), sync=True), seconds), job)
 
 
+@Route(
+    "DELETE",
+    "/jobs/{id}",
+    "jobs:delete",
+    [
+        Response(
+            200,
+            "The job was killed. If it had already failed, the response contains its error.",
+            ref("Killed"),
+        )
+    ],
+    audit="kill",
+    timer="job-delete-duration",
+)
 async def delete_job(call: Call) -> Answer:
-    """DELETE /jobs/<id>"""
+    """Kills a job."""
     job = await call.service.jobs.kill(call.name)
     return job_answers.killed(job if is_open(job, call.caller) else replace(job, error=PRIVATE))
 
 
+@Route(
+    "DELETE",
+    "/jobs",
+    "jobs:delete",
+    [Response(200, "The IDs of the jobs that this request killed.", ref("KilledJobs"))],
+    parameters=[ALL_OF],
+    audit="kill all of a context",
+)
 async def delete_jobs(call: Call) -> Answer:
-    """DELETE /jobs?context=<name>: kills all jobs of the context."""
+    """Kills all unfinished jobs of a context."""
     name = ALL_OF.read(call.query) or ""
     killed = await of_context(call, name, call.service.jobs.kill_all)
     return json_answer({"status": "KILLED", "jobs": killed})

@@ -1,6 +1,6 @@
-"""What a server counts and measures: `/metricz` for existing monitors, `/metrics` for Prometheus.
+"""A server's metrics: `/metrics` for Prometheus, and `/metricz` in the format of Spark Job Server.
 
-Gauges are read when a monitor asks. The clock of meters and timers is a parameter.
+Gauges are read when the metrics are requested. Meters and timers take the current time as a parameter.
 """
 
 from __future__ import annotations
@@ -25,8 +25,12 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from jobserver.api.envelopes import TEXT, Answer, encoded
+from jobserver.api.openapi import schemas
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import PLAIN_TEXT
 from jobserver.api.requests.calls import Call
-from jobserver.api.requests.routes import Route
+from jobserver.api.requests.principals import PUBLIC
+from jobserver.api.routing import Route
 from jobserver.service.health import Vitals
 
 PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
@@ -34,23 +38,6 @@ WEB = "spark.jobserver.WebApi"
 STATUS = "spark.jobserver.JobStatusActor"
 OWN = "jobserver"
 
-_TIMERS = {
-    Route.LIST_BINARIES: "binary-get-duration",
-    Route.GET_BINARY: "binary-get-single-duration",
-    Route.POST_BINARY: "binary-post-duration",
-    Route.DELETE_BINARY: "binary-delete-duration",
-    Route.LIST_CONTEXTS: "context-get-duration",
-    Route.GET_CONTEXT: "context-get-single-duration",
-    Route.POST_CONTEXT: "context-post-duration",
-    Route.DELETE_CONTEXT: "context-delete-duration",
-    Route.RESET_CONTEXTS: "context-put-duration",
-    Route.LIST_JOBS: "job-get-duration",
-    Route.GET_JOB: "job-get-single-duration",
-    Route.POST_JOB: "job-post-duration",
-    Route.DELETE_JOB: "job-delete-duration",
-    Route.GET_JOB_CONFIG: "config-get-duration",
-}
-"""Routes that are timed, with the names that existing dashboards ask for."""
 _BUCKETS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0)
 _READS = frozenset({"GET", "HEAD", "OPTIONS"})
 
@@ -58,12 +45,12 @@ _READS = frozenset({"GET", "HEAD", "OPTIONS"})
 class Metrics:
     """One per server. `vitals` is asked for its gauges when a monitor looks."""
 
-    def __init__(self, vitals: Vitals) -> None:
+    def __init__(self, vitals: Vitals, routes: Iterable[Route] = ()) -> None:
         self.requests = self.internal_errors = 0
         self._reads = self._writes = self._failed = 0
         self._vitals = vitals
         now = time.monotonic()
-        self._timers = {route: Timer(now) for route in _TIMERS}
+        self._timers = {route.timer: Timer(now) for route in routes if route.timer}
         self._registry = CollectorRegistry()
         self._seconds = Histogram(
             "jobserver_request_seconds",
@@ -100,15 +87,14 @@ class Metrics:
         duration, count = self._series_of(route, status)
         duration.observe(seconds)
         count.inc()
-        timer = None if route is None else self._timers.get(route)
-        if timer is not None:
-            timer.update(seconds, time.monotonic())
+        if route is not None and route.timer:
+            self._timers[route.timer].update(seconds, time.monotonic())
 
     def _series_of(self, route: Route | None, status: int) -> tuple[Histogram, Counter]:
         """The series of a route and status. They are remembered, as finding them by their labels takes longer than counting."""
         series = self._series.get((route, status))
         if series is None:
-            name = "none" if route is None else route.value
+            name = "none" if route is None else route.name
             series = self._seconds.labels(name), self._answers.labels(name, str(status))
             self._series[route, status] = series
         return series
@@ -125,7 +111,7 @@ class Metrics:
     def metricz(self) -> dict[str, dict[str, object]]:
         """The object of `/metricz`: metrics by the names of classes of existing servers."""
         now = time.monotonic()
-        web: dict[str, object] = {_TIMERS[route]: timer.shown(now) for route, timer in self._timers.items()}
+        web: dict[str, object] = {name: timer.shown(now) for name, timer in self._timers.items()}
         web["total-read-requests"] = _counter(self._reads)
         web["total-write-requests"] = _counter(self._writes)
         web["internal-server-error-status-code"] = _counter(self._failed)
@@ -156,13 +142,27 @@ class _Gauges(Collector):
         return ()
 
 
+@Route(
+    "GET",
+    "/metricz",
+    PUBLIC,
+    [Response(200, "The metrics as JSON, with a plain-text content type.", schemas.TEXT, PLAIN_TEXT)],
+    tag="server",
+)
 async def metricz(call: Call) -> Answer:
-    """GET /metricz: indented JSON that is sent as text: existing monitors know it so."""
+    """Returns metrics in the format that monitoring tools for Spark Job Server expect."""
     return Answer(200, encoded(json.dumps(call.request.app[COUNTERS].metricz(), indent=2)), TEXT)
 
 
+@Route(
+    "GET",
+    "/metrics",
+    PUBLIC,
+    [Response(200, "The metrics in the Prometheus text format.", schemas.TEXT, PLAIN_TEXT)],
+    tag="server",
+)
 async def prometheus(call: Call) -> Answer:
-    """GET /metrics: the same and more for Prometheus."""
+    """Returns Prometheus metrics."""
     return Answer(200, call.request.app[COUNTERS].prometheus(), PROMETHEUS)
 
 

@@ -1,12 +1,15 @@
-"""Named objects of a running context: routes under /contexts/<name>/objects."""
+"""Routes for the named objects of a running context."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from jobserver.api.envelopes import Answer, json_answer, ok
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import SUCCESS, array, ref
 from jobserver.api.requests.calls import Call, of_context
 from jobserver.api.requests.parameters import Whole, Word
+from jobserver.api.routing import Route
 from jobserver.model import NamedObjectInfo, ObjectDeed, ObjectOrder
 from jobserver.model.errors import BadRequest
 
@@ -15,25 +18,63 @@ REVERT = Word("revert", "Version to revert to.")
 TIMEOUT = Whole("timeout", "Seconds to wait for the build. The build continues after a timeout.", lowest=0)
 
 
+@Route(
+    "GET",
+    "/contexts/{name}/objects",
+    "contexts:read",
+    [Response(200, "The named objects.", array(ref("NamedObject")))],
+    tag="named objects",
+)
 async def list_objects(call: Call) -> Answer:
-    """GET /contexts/<name>/objects"""
+    """Lists the named objects of a running context."""
     found = await of_context(call, call.name, call.service.objects.list)
     return json_answer([_shown(item) for item in found])
 
 
+@Route(
+    "GET",
+    "/contexts/{name}/objects/{item}",
+    "contexts:read",
+    [
+        Response(200, "The named object.", ref("NamedObject")),
+        Response(202, "The object is being rebuilt.", ref("NamedObject")),
+    ],
+    tag="named objects",
+)
 async def get_object(call: Call) -> Answer:
-    """GET /contexts/<name>/objects/<object>: with its schema, and with older versions if it is damaged."""
+    """Returns a named object and its schema."""
     return _answer(await _carried_out(call, ObjectOrder(call.item)))
 
 
+@Route(
+    "DELETE",
+    "/contexts/{name}/objects/{item}",
+    "contexts:delete",
+    [Response(200, "The object was deleted durably.", SUCCESS)],
+    tag="named objects",
+    audit="delete object",
+)
 async def delete_object(call: Call) -> Answer:
-    """DELETE /contexts/<name>/objects/<object>: answered when the object is gone for good."""
+    """Deletes a named object."""
     await _carried_out(call, ObjectOrder(call.item, ObjectDeed.DESTROY))
     return ok(f"Named object {call.item} destroyed")
 
 
+@Route(
+    "POST",
+    "/contexts/{name}/objects/{item}",
+    "contexts:start",
+    [
+        Response(200, "The operation is complete.", {"anyOf": [ref("NamedObject"), SUCCESS]}),
+        Response(202, "The build is still running.", ref("NamedObject")),
+    ],
+    tag="named objects",
+    parameters=[REFRESH, REVERT, TIMEOUT],
+    errors=[409],
+    audit="change object",
+)
 async def post_object(call: Call) -> Answer:
-    """POST /contexts/<name>/objects/<object>?refresh or ?revert=<version>: 202 when the refresh takes longer than `timeout`."""
+    """Rebuilds a named object or reverts it to an earlier version."""
     wanted = [key for key in (REFRESH.name, REVERT.name) if key in call.query]
     if len(wanted) != 1:
         raise BadRequest(

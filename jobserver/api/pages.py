@@ -1,6 +1,6 @@
-"""Serves the page at `/`, and the API's browser at `/html/api.html`. No file comes from another host.
+"""Routes for the web UI and the API documentation.
 
-They are made of the files in `page/`, and of Chart.js and Swagger UI from installed packages. No other file is served.
+They serve only the files in `page/`, and Chart.js and Swagger UI from installed packages. Nothing is loaded from other hosts.
 """
 
 from __future__ import annotations
@@ -15,8 +15,12 @@ from pathlib import Path
 from jobserver.api.envelopes import JSON, Answer
 from jobserver.api.headers import tagged
 from jobserver.api.openapi.document import document
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import TEXT
 from jobserver.api.requests.calls import Call
+from jobserver.api.requests.principals import PUBLIC
 from jobserver.api.requests.rejections import no_route
+from jobserver.api.routing import ROUTER, Route, Router
 
 INDEX = "index.html"
 STATUS = "statusz.html"
@@ -42,20 +46,23 @@ _POLICY = (
 )
 
 
+@Route("GET", "/", PUBLIC, [Response(200, "An HTML page.", TEXT, "text/html")], tag="server")
 async def page(call: Call) -> Answer:
-    """GET /"""
+    """Returns the web UI for queries, jobs and cluster status."""
     return await _file(call, INDEX)
 
 
+@Route("GET", "/html/{name}", PUBLIC, [], any_query=True)
 async def page_file(call: Call) -> Answer:
-    """GET /html/<file>: a file of these pages. Raises Rejected (404) for every other name."""
+    """Returns a static file of the web UI or the API documentation. Raises Rejected (404) for any other name."""
     if call.name == INDEX:
         raise no_route()
     return await _file(call, call.name)
 
 
+@Route("GET", "/statusz", PUBLIC, [Response(200, "An HTML page.", TEXT, "text/html")], tag="server")
 async def statusz(call: Call) -> Answer:
-    """GET /statusz: the operator's own page, `statusz.html` of the server's working directory. Raises Rejected (404)."""
+    """Returns a custom status page, the file `statusz.html` in the server's working directory."""
     try:
         body = await asyncio.to_thread(Path(STATUS).read_bytes)
     except OSError:
@@ -63,15 +70,29 @@ async def statusz(call: Call) -> Answer:
     return Answer(200, body, _TYPES["html"])
 
 
+@Route(
+    "GET",
+    "/docs",
+    PUBLIC,
+    [Response(302, "A redirect to the documentation page.", headers=("Location",))],
+    tag="server",
+)
 async def docs(call: Call) -> Answer:
-    """GET /docs: leads to the page of the API."""
+    """Redirects to the interactive API documentation."""
     up = "../" if call.request.path.endswith("/") else ""
     return Answer(302, b"", headers={"Location": f"{up}html/api.html"})
 
 
+@Route(
+    "GET",
+    "/openapi.json",
+    PUBLIC,
+    [Response(200, "The document in OpenAPI 3.1 format.", {"type": "object"})],
+    tag="server",
+)
 async def openapi(call: Call) -> Answer:
-    """GET /openapi.json"""
-    body, tag = _description()
+    """Returns this OpenAPI document."""
+    body, tag = _description(call.request.app[ROUTER])
     return tagged(Answer(200, body, JSON), tag, call.request.headers)
 
 
@@ -89,8 +110,8 @@ async def _file(call: Call, name: str) -> Answer:
 
 
 @functools.cache
-def _description() -> tuple[bytes, str]:
-    body = json.dumps(document(), separators=(",", ":"), ensure_ascii=False).encode()
+def _description(router: Router) -> tuple[bytes, str]:
+    body = json.dumps(document(router), separators=(",", ":"), ensure_ascii=False).encode()
     return body, hashlib.sha256(body).hexdigest()[:32]
 
 

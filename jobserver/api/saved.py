@@ -1,7 +1,4 @@
-"""Configurations and SQL queries that clients save under a name: routes under /configs and /queries.
-
-`POST /jobs?config=<name>` and `POST /jobs?query=<name>` use them.
-"""
+"""Routes for saved configurations and SQL queries, which `POST /jobs?config=<name>` and `?query=<name>` use."""
 
 from __future__ import annotations
 
@@ -10,29 +7,64 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from jobserver.api.envelopes import JSON, Answer, encoded, instant, json_answer, ok
+from jobserver.api.openapi.responses import DELETED, Response
+from jobserver.api.openapi.schemas import SUCCESS, array, posted, ref
 from jobserver.api.requests.bodies import configuration, refuse
 from jobserver.api.requests.calls import Call, next_page
 from jobserver.api.requests.misspellings import check_spelling
 from jobserver.api.requests.names import check_config_name, check_context_name
 from jobserver.api.requests.parameters import Whole, Word
 from jobserver.api.requests.statements import arguments, sql_text
+from jobserver.api.routing import Route
 from jobserver.model.saved import SavedConfig, SavedQuery
 from jobserver.service.saved import laid_under
 
 CONFIG_LIMIT = Whole("limit", "Maximum number of configurations to return.", lowest=0)
 QUERY_LIMIT = Whole("limit", "Maximum number of queries to return.", lowest=0)
 AFTER = Word("after", "Return only names that sort after this one.")
+_SAVED = [
+    Response(201, "The entry was created.", SUCCESS),
+    Response(200, "An existing entry was replaced.", SUCCESS),
+]
 
 
+@Route(
+    "GET",
+    "/configs",
+    "jobs:read",
+    [
+        Response(
+            200,
+            "A page of configurations. The `Link` header points to the next page.",
+            array(ref("Config")),
+            headers=("Link",),
+        )
+    ],
+    parameters=[CONFIG_LIMIT, AFTER],
+)
 async def list_configs(call: Call) -> Answer:
-    """GET /configs: by name, without their bodies."""
+    """Lists saved configurations by name, without their contents."""
     most = call.limits.length(CONFIG_LIMIT.read(call.query))
     found = await call.service.store.saved.configs(most + 1, AFTER.read(call.query) or "")
     return _page(call, most, found, [_dated(config) for config in found])
 
 
+@Route(
+    "GET",
+    "/queries",
+    "jobs:read",
+    [
+        Response(
+            200,
+            "A page of queries. The `Link` header points to the next page.",
+            array(ref("Query")),
+            headers=("Link",),
+        )
+    ],
+    parameters=[QUERY_LIMIT, AFTER],
+)
 async def list_queries(call: Call) -> Answer:
-    """GET /queries: by name."""
+    """Lists saved queries by name."""
     most = call.limits.length(QUERY_LIMIT.read(call.query))
     found = await call.service.store.saved.queries(most + 1, AFTER.read(call.query) or "")
     return _page(call, most, found, [_shown(query) for query in found])
@@ -46,33 +78,74 @@ def _page(
     return json_answer(shown[:most], headers=next_page(call, after=found[most - 1].name) if more else None)
 
 
+@Route("GET", "/configs/{name}", "jobs:read", [Response(200, "The configuration.", {"type": "object"})])
 async def get_config(call: Call) -> Answer:
-    """GET /configs/<name>: the saved configuration, printed for people."""
+    """Returns a saved configuration."""
     config = await call.service.saved.config(call.name)
     return Answer(200, encoded(json.dumps(config.body, ensure_ascii=False, indent=2)), JSON)
 
 
+@Route(
+    "PUT",
+    "/configs/{name}",
+    "jobs:start",
+    _SAVED,
+    body=posted({"type": "object"}),
+    errors=[408, 413],
+    audit="save config",
+)
+@Route(
+    "POST",
+    "/configs/{name}",
+    "jobs:start",
+    _SAVED,
+    name="post_config",
+    body=posted({"type": "object"}),
+    errors=[408, 413],
+    audit="save config",
+)
 async def put_config(call: Call) -> Answer:
-    """PUT or POST /configs/<name>: HOCON or JSON; 201 when the name is new, 200 when it replaces what had it."""
+    """Saves a job configuration for use with `POST /jobs?config=<name>`."""
     name = check_config_name(call.name)
     body = await configuration(await call.body(), call.charset, call.limits, call.content_type)
     new = await call.service.saved.save_config(name, body, call.principal)
     return ok(status=201 if new else 200)
 
 
+@Route("DELETE", "/configs/{name}", "jobs:delete", [DELETED], audit="delete config")
 async def delete_config(call: Call) -> Answer:
-    """DELETE /configs/<name>"""
+    """Deletes a saved configuration."""
     await call.service.saved.delete_config(call.name)
     return ok()
 
 
+@Route("GET", "/queries/{name}", "jobs:read", [Response(200, "The query.", ref("Query"))])
 async def get_query(call: Call) -> Answer:
-    """GET /queries/<name>"""
+    """Returns a saved query."""
     return json_answer(_shown(await call.service.saved.query(call.name)))
 
 
+@Route(
+    "PUT",
+    "/queries/{name}",
+    "jobs:start",
+    _SAVED,
+    body=posted(ref("QueryToSave")),
+    errors=[408, 413],
+    audit="save query",
+)
+@Route(
+    "POST",
+    "/queries/{name}",
+    "jobs:start",
+    _SAVED,
+    name="post_query",
+    body=posted(ref("QueryToSave")),
+    errors=[408, 413],
+    audit="save query",
+)
 async def put_query(call: Call) -> Answer:
-    """PUT or POST /queries/<name>: `sql`, and optionally `args` (values by name) and `context`."""
+    """Saves a query for use with `POST /jobs?query=<name>`. The body contains `sql`, and optionally `args` and `context`."""
     name = check_config_name(call.name)
     body = await configuration(await call.body(), call.charset, call.limits, call.content_type)
     check_spelling("key of a saved query", body, ("sql", "args", "context"))
@@ -88,8 +161,9 @@ async def put_query(call: Call) -> Answer:
     return ok(status=201 if new else 200)
 
 
+@Route("DELETE", "/queries/{name}", "jobs:delete", [DELETED], audit="delete query")
 async def delete_query(call: Call) -> Answer:
-    """DELETE /queries/<name>"""
+    """Deletes a saved query."""
     await call.service.saved.delete_query(call.name)
     return ok()
 

@@ -1,14 +1,18 @@
-"""Routes under /tokens. They want a password: a token that made tokens would outlive its end."""
+"""Routes for API tokens. They require a password, because a token that could create tokens would outlive its expiry."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from jobserver.api.envelopes import Answer, instant, json_answer, ok
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import SUCCESS, array, ref
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.names import check_text
 from jobserver.api.requests.parameters import Word
+from jobserver.api.requests.principals import ANY_USER
 from jobserver.api.requests.rejections import Rejected
+from jobserver.api.routing import Route
 from jobserver.model.errors import BadRequest
 from jobserver.model.tokens import TokenRecord
 from jobserver.model.units import seconds_of
@@ -24,13 +28,29 @@ EXPIRES = Word(
 )
 
 
+@Route(
+    "GET",
+    "/tokens",
+    ANY_USER,
+    [Response(200, "The tokens, without their secret values.", array(ref("Token")))],
+)
 async def list_tokens(call: Call) -> Answer:
-    """GET /tokens"""
+    """Lists your API tokens, oldest first. Users with the `*` permission see the tokens of all users."""
     return json_answer([_shown(call, token) for token in await call.service.tokens.listed(_user(call))])
 
 
+@Route(
+    "POST",
+    "/tokens/{name}",
+    ANY_USER,
+    [Response(201, "The new token. Its secret value is returned only once.", ref("Token"))],
+    parameters=[PERMISSIONS, EXPIRES],
+    audit="create token",
+)
 async def post_token(call: Call) -> Answer:
-    """POST /tokens/<name>: the only answer that has the token's text."""
+    """Creates an API token that acts on your behalf, for use in `Authorization: Bearer <token>`. The name describes
+    the token's purpose.
+    """
     words = [word.strip() for word in (PERMISSIONS.read(call.query) or "").split(",")]
     name, seconds = (
         check_text("token name", call.name, LONGEST_NAME),
@@ -40,8 +60,15 @@ async def post_token(call: Call) -> Answer:
     return json_answer({**_shown(call, token), "token": text}, 201, {"Cache-Control": "no-store"})
 
 
+@Route(
+    "DELETE",
+    "/tokens/{name}",
+    ANY_USER,
+    [Response(200, "The token was revoked.", SUCCESS)],
+    audit="withdraw token",
+)
 async def delete_token(call: Call) -> Answer:
-    """DELETE /tokens/<id>"""
+    """Revokes the token whose ID is in the path."""
     await call.service.tokens.withdraw(_user(call), call.name)
     return ok()
 

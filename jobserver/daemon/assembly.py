@@ -93,6 +93,7 @@ class Core:
     pool: DriverPool
     standbys: HotStandbys
     service: Service
+    livy: Livy
     kept: KeptCheckpoints
     announcer: Announcer
     drainer: Drainer
@@ -142,6 +143,8 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
     answers = Answers(ports.me, registry, ports.store, standbys, pool)
     owners = Owners(ports.me, registry, answers, ports.peers)
     service = _service(settings, secret, ports, registry, owners, pool, kept, writes)
+    livy_settings = from_settings.livy_settings(settings)
+    livy = Livy(ports.store, service.sessions, service.jobs, service.watch, livy_settings, ports.new_id)
     announcer = Announcer(ports.me, ports.coordination, pool, standbys)
     registry.sleepers.announce = announcer.awake
     answers.drains = drainer = Drainer(
@@ -162,6 +165,7 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
         pool=pool,
         standbys=standbys,
         service=service,
+        livy=livy,
         kept=kept,
         announcer=announcer,
         drainer=drainer,
@@ -208,7 +212,6 @@ def _service(
         scorecards=Scorecards(files),
         saved=Saved(store),
         sessions=sessions,
-        livy=Livy(store, sessions, jobs, watch, from_settings.livy_settings(settings), ports.new_id),
         tokens=Tokens(files, secret.encode(), store.now),
         switchover=switchover,
         vitals=Vitals(

@@ -21,7 +21,6 @@ from ha.peers import PeerLinks
 from ha.processes import own_start_ticks
 from ha.zookeeper import ZooKeeperCoordination
 from jobserver import __version__
-from jobserver.api.app import make_app
 from jobserver.api.internal import add_detours, internal_routes
 from jobserver.api.requests.binary_formats import check_bytes
 from jobserver.api.requests.limits import ApiLimits
@@ -30,6 +29,7 @@ from jobserver.daemon import from_settings
 from jobserver.daemon.assembly import Core, Ports, assemble
 from jobserver.daemon.callbacks import CallbackDelivery, CallbackSettings
 from jobserver.daemon.encryption import Encryption, encryption_of, zookeeper_access
+from jobserver.daemon.http_api import http_app
 from jobserver.faults.breaker import Breaker
 from jobserver.faults.cut import Cut
 from jobserver.faults.traces import Traces
@@ -41,7 +41,6 @@ from jobserver.peers.ways import Ways
 from jobserver.service.addresses import Fetch, fetcher, refuse
 from jobserver.service.drills import Faults
 from jobserver.service.saved import nested
-from jobserver.service.service import Service
 from jobserver.service.troubles import Troubles
 from jobserver.settings import Settings
 from jobserver.standby.far_drivers import FarDrivers
@@ -116,9 +115,7 @@ def wire(settings: Settings, store: Metadata) -> Parts:
         leads=lambda: coordination.leader == me.id,
         now=store.now,
     )
-    return Parts(
-        core, coordination, peers, links, troubles, callbacks, _app(settings, core.service, internal), tls
-    )
+    return Parts(core, coordination, peers, links, troubles, callbacks, _app(settings, core, internal), tls)
 
 
 def _with_faults(
@@ -170,7 +167,7 @@ def _machine() -> str:
     return f"{boot}/{Path('/proc/self/ns/pid').readlink()}"
 
 
-def _app(settings: Settings, service: Service, internal: web.Application) -> web.Application:
+def _app(settings: Settings, core: Core, internal: web.Application) -> web.Application:
     limits = ApiLimits(
         max_body=settings.api.max_body,
         max_config=settings.api.max_config,
@@ -185,6 +182,11 @@ def _app(settings: Settings, service: Service, internal: web.Application) -> web
         secret=from_settings.cluster_secret(settings).encode(),
     )
     users = settings.access.users_file
-    app = make_app(service, limits, None if users is None else UsersFile(users, tokens=service.tokens))
+    app = http_app(
+        core.service,
+        core.livy,
+        limits,
+        None if users is None else UsersFile(users, tokens=core.service.tokens),
+    )
     app.add_subapp("/internal", internal)
     return app

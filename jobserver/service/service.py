@@ -1,11 +1,10 @@
-"""The parts of a server that answer requests. Routes ask them directly; any server can, whoever owns the context."""
+"""The services that request handlers call. Every server provides all of them, regardless of which server owns a context."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
 from ha.coordination import Coordination
-from jobserver.protocols.livy.sessions import Livy
 from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
 from jobserver.service.data_files import DataFiles
@@ -36,7 +35,6 @@ class Service:
     scorecards: Scorecards
     saved: Saved
     sessions: Sessions
-    livy: Livy
     tokens: Tokens
     switchover: Switchover
     vitals: Vitals

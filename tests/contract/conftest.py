@@ -20,9 +20,11 @@ import pytest
 from aiohttp.test_utils import TestServer
 from yarl import URL
 
-from jobserver.api import ApiLimits, make_app
+from jobserver.api import ApiLimits
 from jobserver.api.metrics import COUNTERS
 from jobserver.api.requests.principals import Principals
+from jobserver.daemon.http_api import http_app
+from jobserver.protocols.livy.sessions import Livy
 from jobserver.service.service import Service
 from tests.fakes.one_server import OneServer, one_server
 
@@ -135,7 +137,7 @@ def limits() -> ApiLimits:
 async def rest(own_server: OneServer | None, limits: ApiLimits) -> AsyncIterator[Rest]:
     """The client. On our own server, every test ends with the check that no error of ours was met."""
     if own_server is not None:
-        async with served(own_server.service, limits) as client:
+        async with served(own_server.service, limits, livy=own_server.server.core.livy) as client:
             yield client
         return
     async with aiohttp.ClientSession(skip_auto_headers={"Content-Type"}) as session:
@@ -144,10 +146,13 @@ async def rest(own_server: OneServer | None, limits: ApiLimits) -> AsyncIterator
 
 @asynccontextmanager
 async def served(
-    service: Service, limits: ApiLimits | None = None, principals: Principals | None = None
+    service: Service,
+    limits: ApiLimits | None = None,
+    principals: Principals | None = None,
+    livy: Livy | None = None,
 ) -> AsyncIterator[Rest]:
-    """A client of the API on this service. It ends with the check that no error of ours was met."""
-    app = make_app(service, limits, principals)
+    """A client of the API on this service. Only the Livy routes need `livy`. Fails if a request hit a bug."""
+    app = http_app(service, livy, limits, principals)
     async with (
         TestServer(app, host="127.0.0.1") as server,
         aiohttp.ClientSession(skip_auto_headers={"Content-Type"}) as session,

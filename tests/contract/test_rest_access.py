@@ -10,7 +10,7 @@ import pytest
 
 from jobserver.api import ApiLimits
 from jobserver.api.requests.principals import LOOK_EVERY, UsersFile
-from jobserver.api.requests.routes import NEEDS, Route, listed
+from jobserver.daemon.http_api import ALL_ROUTES
 from jobserver.model.errors import SettingsRefused
 from jobserver.model.users import PERMISSIONS, PasswordHash
 from tests.contract.conftest import Rest, served
@@ -64,16 +64,13 @@ def file(tmp_path: Path) -> Path:
 @pytest.fixture
 async def guarded(file: Path, clock: Clock, behind: OneServer) -> AsyncIterator[Rest]:
     """Our API with a users file; tests end with the check that no error of ours was met."""
-    async with served(behind.service, ApiLimits(), UsersFile(file, clock)) as client:
+    async with served(behind.service, ApiLimits(), UsersFile(file, clock), behind.server.core.livy) as client:
         yield client
 
 
-PROTECTED = [(method, path, NEEDS[route]) for route, method, path in listed() if NEEDS[route]]
-OPEN = [
-    (method, path)
-    for route, method, path in listed()
-    if NEEDS[route] is None and route is not Route.PAGE_FILE
-]
+ROUTES = [(each.route.method, each.path, each.route.permission) for each in ALL_ROUTES.endpoints]
+PROTECTED = [(method, path, need) for method, path, need in ROUTES if need]
+OPEN = [(method, path) for method, path, need in ROUTES if need is None and path != "/html/{name}"]
 
 
 def told(reply, path):
@@ -111,7 +108,7 @@ async def test_monitors_and_pages_are_open(guarded: Rest, method: str, path: str
 
 def test_the_routes_of_the_contract_need_what_its_table_says() -> None:
     table = {line.name: line.cells["permission"] or None for line in lines("route")}
-    ours = {f"{method} {path}": NEEDS[route] for route, method, path in listed()}
+    ours = {f"{method} {path}": need for method, path, need in ROUTES}
     assert {key: ours[key] for key in table} == table
     assert {need for need in ours.values() if need} == PERMISSIONS
 

@@ -24,12 +24,11 @@ from hypothesis import strategies as st
 from schemathesis import GenerationMode
 from schemathesis.checks import CHECKS
 
-from jobserver.api import ApiLimits, make_app
-from jobserver.api.app import COUNTERS, HANDLERS
+from jobserver.api import ApiLimits
+from jobserver.api.app import COUNTERS
 from jobserver.api.openapi.document import document
-from jobserver.api.openapi.operations import OPERATIONS
 from jobserver.api.requests.parameters import Flag, Moment, Span, Whole, Word
-from jobserver.api.requests.routes import Route, listed
+from jobserver.daemon.http_api import ALL_ROUTES, http_app
 from jobserver.model import BinaryType
 from jobserver.service.jobs import Submission
 from tests.contract.conftest import JOBS, Rest
@@ -44,7 +43,8 @@ EXAMPLES = settings(
     derandomize=True,
     suppress_health_check=list(HealthCheck),
 )
-SCHEMA = schemathesis.openapi.from_dict(document())
+DOCUMENT = document(ALL_ROUTES)
+SCHEMA = schemathesis.openapi.from_dict(document(ALL_ROUTES))
 PROMISED = CHECKS.get_by_names(
     [
         "not_a_server_error",
@@ -99,7 +99,7 @@ def served() -> Iterator[tuple[str, web.Application]]:
     async def start() -> tuple[web.AppRunner, str, web.Application]:
         await behind.start()
         await furnish(behind)
-        app = make_app(behind.service, ApiLimits(max_body=100_000, read_timeout=5.0))
+        app = http_app(behind.service, behind.server.core.livy, ApiLimits(max_body=100_000, read_timeout=5.0))
         runner = web.AppRunner(app)
         await runner.setup()
         site = web.TCPSite(runner, "127.0.0.1", 0)
@@ -121,7 +121,7 @@ def operation(label: str) -> Any:
 
 def test_the_description_is_valid_openapi() -> None:
     SCHEMA.validate()
-    assert document()["openapi"] == "3.1.0"
+    assert DOCUMENT["openapi"] == "3.1.0"
 
 
 @pytest.mark.parametrize("label", LABELS)
@@ -166,20 +166,25 @@ def exchange(
     ask()
 
 
-def test_every_route_is_described_and_handled() -> None:
-    assert set(OPERATIONS) == set(Route) - {Route.PAGE_FILE}
-    assert set(HANDLERS) == set(Route)
-    assert {route for route, _, _ in listed()} == set(Route)
+def test_every_route_except_static_files_is_described() -> None:
+    described = {
+        (method, path)
+        for path, each in DOCUMENT["paths"].items()
+        for method in each
+        if each[method]["summary"]
+    }
+    declared = {(each.route.method.lower(), each.path) for each in ALL_ROUTES.endpoints}
+    assert declared - described == {("get", "/html/{name}")}
 
 
 def test_operation_ids_are_unique() -> None:
-    ids = [each["operationId"] for path in document()["paths"].values() for each in path.values()]
+    ids = [each["operationId"] for path in DOCUMENT["paths"].values() for each in path.values()]
     assert len(ids) == len(set(ids))
 
 
 def test_every_parameter_that_a_handler_module_defines_is_described() -> None:
-    known = {id(parameter) for each in OPERATIONS.values() for parameter in each.parameters}
-    modules = {handler.__module__ for handler in HANDLERS.values()}
+    known = {id(parameter) for each in ALL_ROUTES.endpoints for parameter in each.route.parameters}
+    modules = {each.handler.__module__ for each in ALL_ROUTES.endpoints}
     for name in sorted(modules):
         module = __import__(name, fromlist=["_"])
         for key, value in vars(module).items():
@@ -189,13 +194,13 @@ def test_every_parameter_that_a_handler_module_defines_is_described() -> None:
 
 async def test_the_description_is_served_and_not_sent_twice(rest: Rest) -> None:
     reply = await rest("GET", "/openapi.json")
-    assert (reply.status, reply.json) == (200, json.loads(json.dumps(document())))
+    assert (reply.status, reply.json) == (200, json.loads(json.dumps(DOCUMENT)))
     again = await rest("GET", "/openapi.json", None, {"If-None-Match": reply.headers["ETag"]})
     assert (again.status, again.text) == (304, "")
 
 
 async def test_every_refusal_of_the_framework_kind_is_described(rest: Rest) -> None:
-    described = document()["paths"]["/jobs"]["get"]["responses"]
+    described = DOCUMENT["paths"]["/jobs"]["get"]["responses"]
     for path in ("/jobs?limit=abc", "/jobs?limit=-1"):
         reply = await rest("GET", path)
         assert re.split(";", reply.type)[0] in described[str(reply.status)]["content"]
@@ -258,7 +263,7 @@ def in_context(settings: Any) -> dict[str, Any]:
 async def test_the_described_bodies_are_those_that_routes_take(
     rest: Rest, schema: str, request_line: str, taken: dict[str, Any], refused: list[dict[str, Any]]
 ) -> None:
-    described = {"$ref": f"#/components/schemas/{schema}", "components": document()["components"]}
+    described = {"$ref": f"#/components/schemas/{schema}", "components": DOCUMENT["components"]}
     method, path = request_line.split(" ")
     for body, good in [(taken, True), *(({**taken, **change}, False) for change in refused)]:
         assert jsonschema_rs.is_valid(described, body) == good, body

@@ -16,8 +16,9 @@ from aiohttp.test_utils import TestServer
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from jobserver.api import ApiLimits, make_app
+from jobserver.api import ApiLimits
 from jobserver.api.app import COUNTERS
+from jobserver.daemon.http_api import http_app
 from tests.fakes.one_server import one_server
 
 pytestmark = pytest.mark.skipif("JOBSERVER_URL" in os.environ, reason="reads the counters of the application")
@@ -221,7 +222,7 @@ async def exchange(port: int, data: bytes) -> bytes:
 async def served() -> AsyncIterator[TestServer]:
     """A server; it ends with the check that it met no error of ours."""
     async with one_server() as behind:
-        app = make_app(behind.service, ApiLimits(max_body=10_000, read_timeout=0.2))
+        app = http_app(behind.service, behind.server.core.livy, ApiLimits(max_body=10_000, read_timeout=0.2))
         async with TestServer(app, host="127.0.0.1") as server:
             yield server
         assert app[COUNTERS].internal_errors == 0

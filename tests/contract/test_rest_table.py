@@ -13,6 +13,7 @@ import pytest
 
 from jobserver.api import ApiLimits
 from jobserver.api.openapi.document import document
+from jobserver.daemon.http_api import ALL_ROUTES
 from tests.contract.conftest import LIVE, Rest
 from tests.contract.contract_document import Line, lines, says
 from tests.contract.contract_table import ALONE, ELSEWHERE, ROWS, Row
@@ -64,7 +65,8 @@ def test_each_route_of_the_contract_is_asked_by_a_row(line: Line) -> None:
 def test_each_parameter_of_the_contract_is_described_and_used(line: Line) -> None:
     method, path = line.cells["of"].split(" ")
     described = {
-        each["name"]: each["schema"] for each in document()["paths"][path][method.lower()]["parameters"]
+        each["name"]: each["schema"]
+        for each in document(ALL_ROUTES)["paths"][path][method.lower()]["parameters"]
     }
     limits = {"limit": ApiLimits().default_list, "timeout": int(ApiLimits().default_wait)}
     default = described[line.name].get("default", limits.get(line.name, ""))

@@ -1,4 +1,4 @@
-"""The pure parts of the REST API: routes, dates, parameters, submissions and how outcomes become answers."""
+"""The pure parts of the REST API: dates, parameters, submissions and how outcomes become answers."""
 
 from __future__ import annotations
 
@@ -16,10 +16,9 @@ from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.names import check_binary_name, check_context_name
 from jobserver.api.requests.parameters import flag, integer
 from jobserver.api.requests.rejections import Rejected
-from jobserver.api.requests.routes import Route, Target, effective_method, target
 from jobserver.api.requests.submissions import Asker, Waiting, request_digest, submission
 from jobserver.model import ErrorInfo, JobRecord, JobSpec, JobState, OutcomeKind
-from jobserver.model.errors import BadRequest, JobServerError
+from jobserver.model.errors import BadRequest
 from jobserver.service.jobs import Submitted
 
 AT = datetime(2013, 5, 29, 1, 2, 3, 4_999, tzinfo=UTC)
@@ -138,35 +137,7 @@ def test_a_duration_is_in_seconds_with_a_fraction(after: timedelta | None, text:
     assert duration(AT, None if after is None else AT + after) == text
 
 
-# routes and parameters
-
-
-@pytest.mark.parametrize(
-    ("method", "path", "expected"),
-    [
-        ("GET", "/jobs", Target(Route.LIST_JOBS)),
-        ("GET", "/jobs/", Target(Route.LIST_JOBS)),
-        ("GET", "/jobs/a%20b/config/", Target(Route.GET_JOB_CONFIG, "a b")),
-        ("POST", "/jars/x", Target(Route.POST_JAR, "x")),
-        ("GET", "/contexts/c/objects", Target(Route.LIST_OBJECTS, "c")),
-        ("GET", "/contexts/c/objects/a%2Fb/", Target(Route.GET_OBJECT, "c", "a/b")),
-        ("POST", "/contexts/c/objects/o", Target(Route.POST_OBJECT, "c", "o")),
-        ("DELETE", "/contexts/c/objects/objects", Target(Route.DELETE_OBJECT, "c", "objects")),
-        ("DELETE", "/contexts/a%2Fb", Target(Route.DELETE_CONTEXT, "a/b")),
-    ],
-)
-def test_a_path_leads_to_one_route(method: str, path: str, expected: Target) -> None:
-    assert target(method, path) == expected
-
-
-@given(st.text(max_size=6), st.text(st.sampled_from("/jobscntexi%2F."), max_size=20))
-def test_every_path_is_routed_or_refused(method: str, path: str) -> None:
-    refused = 0
-    try:
-        target(effective_method("GET", method), path)
-    except JobServerError as error:
-        refused = error.http_status
-    assert refused in (0, 400, 404, 405, 501)
+# parameters
 
 
 @pytest.mark.parametrize("text", ["true", "YES", "On", "1"])

@@ -5,7 +5,6 @@ import io
 import pytest
 
 from jobserver.api.requests.principals import credentials, read_users
-from jobserver.api.requests.routes import NEEDS, Route
 from jobserver.cli import credentials as cli_credentials
 from jobserver.cli.main import main
 from jobserver.client.core import Credentials, server_of
@@ -109,11 +108,6 @@ def test_a_user_who_stands_twice_in_the_file_is_refused_without_showing_a_hash(t
     file.write_text("users:\n  ann: {password: one}\n  ann: {password: two}\n")
     with pytest.raises(SettingsRefused, match=r"duplicate key 'ann' \(line 3, column 3\)$"):
         read_users(file)
-
-
-def test_every_route_says_what_it_needs():
-    assert set(NEEDS) == set(Route)
-    assert {need for need in NEEDS.values() if need} == PERMISSIONS
 
 
 @pytest.mark.parametrize(

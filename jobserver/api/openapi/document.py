@@ -1,4 +1,4 @@
-"""Makes `/openapi.json` (OpenAPI 3.1) of the routes, their operations and the parameters that handlers read. Pure."""
+"""Generates `/openapi.json` (OpenAPI 3.1) from the route declarations."""
 
 from __future__ import annotations
 
@@ -8,15 +8,14 @@ from typing import Any
 
 from jobserver import __version__
 from jobserver.api.envelopes import JSON
-from jobserver.api.openapi.operations import OPERATIONS, PLAIN
-from jobserver.api.openapi.replies import Operation, Reply
-from jobserver.api.openapi.schemas import BODIES, SCHEMAS, Schema
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import BODIES, BYTES, PLAIN_TEXT, SCHEMAS, Schema
 from jobserver.api.requests.parameters import Parameter, Word
-from jobserver.api.requests.routes import NEEDS, Route, listed
-from jobserver.protocols.livy import openapi
+from jobserver.api.requests.principals import PUBLIC
+from jobserver.api.routing import Route, Router
 
 COMMON = (400, 404, 500, 503)
-"""Errors of every route: bad request, not found, driver failed or wait over, a part of the cluster is away."""
+"""Error statuses that every route can return."""
 GUARDED = (401, 403)
 """Errors of routes that need a permission."""
 
@@ -64,13 +63,15 @@ _DESCRIPTION = (
 )
 
 
-def document() -> dict[str, Any]:
-    """The whole description."""
+def document(router: Router) -> dict[str, Any]:
+    """Returns the OpenAPI document for the routes of a router."""
     paths: dict[str, dict[str, Any]] = {}
-    for route, method, path in listed():
-        operation = OPERATIONS.get(route)
-        if operation is not None:
-            paths.setdefault(path, {})[method.lower()] = _operation(route, path, operation)
+    schemas = {**SCHEMAS, **BODIES}
+    for endpoint in router.endpoints:
+        path, route = endpoint.path, endpoint.route
+        schemas |= route.schemas
+        if route.responses:
+            paths.setdefault(path, {})[route.method.lower()] = _operation(route, path)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -81,28 +82,28 @@ def document() -> dict[str, Any]:
         },
         "servers": [{"url": "."}],
         "paths": paths,
-        "components": {"schemas": {**SCHEMAS, **BODIES, **openapi.SCHEMAS}},
+        "components": {"schemas": schemas},
     }
 
 
-def _operation(route: Route, path: str, operation: Operation) -> dict[str, Any]:
-    alias = path.startswith("/jars")
+def _operation(route: Route, path: str) -> dict[str, Any]:
+    alias = path == route.legacy_path
     shown: dict[str, Any] = {
-        "operationId": f"{route.value}_by_jars" if alias and route is not Route.POST_JAR else route.value,
-        "tags": [operation.tag],
-        "summary": operation.summary,
+        "operationId": f"{route.name}_by_{path.split('/')[1]}" if alias else route.name,
+        "tags": [route.tag],
+        "summary": route.summary,
         "parameters": [
-            *(_in_path(name, operation) for name in _names(path)),
-            *(_in_query(parameter) for parameter in operation.parameters),
-            *(_in_header(name) for name in operation.headers),
-            *([_ANY_QUERY] if operation.any_query else []),
+            *(_in_path(name, route) for name in _names(path)),
+            *(_in_query(parameter) for parameter in route.parameters),
+            *(_in_header(name) for name in route.headers),
+            *([_ANY_QUERY] if route.any_query else []),
         ],
-        "responses": _responses(operation, guarded=NEEDS[route] is not None),
+        "responses": _responses(route),
     }
-    if alias:
+    if alias or route.deprecated:
         shown["deprecated"] = True
-    if operation.body:
-        content = {kind: {"schema": schema} for kind, schema in operation.body.items()}
+    if route.body:
+        content = {kind: {"schema": schema} for kind, schema in route.body.items()}
         shown["requestBody"] = {"required": False, "content": content}
     return shown
 
@@ -111,12 +112,12 @@ def _names(path: str) -> list[str]:
     return [part[1:-1] for part in path.split("/") if part.startswith("{")]
 
 
-def _in_path(name: str, operation: Operation) -> dict[str, Any]:
+def _in_path(name: str, route: Route) -> dict[str, Any]:
     return {
         "name": name,
         "in": "path",
         "required": True,
-        "description": (_MEANINGS | operation.in_path)[name],
+        "description": (_MEANINGS | route.path_descriptions)[name],
         "schema": {"type": "string", "minLength": 1},
         "example": _EXAMPLES[name],
     }
@@ -147,27 +148,27 @@ def _in_header(name: str) -> dict[str, Any]:
     return {"name": name, "in": "header", "required": False, "description": meaning, "schema": schema}
 
 
-def _responses(operation: Operation, *, guarded: bool) -> dict[str, Any]:
-    found = {str(reply.status): _reply(reply) for reply in operation.replies}
-    for status in (*COMMON, *operation.refusals, *(GUARDED if guarded else ())):
-        found[str(status)] = _refusal(status, operation.error)
+def _responses(route: Route) -> dict[str, Any]:
+    found = {str(response.status): _success(response) for response in route.responses}
+    for status in (*COMMON, *route.errors, *(GUARDED if route.permission is not PUBLIC else ())):
+        found[str(status)] = _error(status, route.error_schema)
     return dict(sorted(found.items()))
 
 
-def _reply(reply: Reply) -> dict[str, Any]:
-    shown: dict[str, Any] = {"description": reply.meaning}
-    if reply.headers:
-        shown["headers"] = _sent(reply.headers)
-    if reply.content is not None:
-        others = {kind: {"schema": {"type": "string", "format": "binary"}} for kind in reply.others}
-        shown["content"] = {reply.type: {"schema": reply.content}, **others}
+def _success(response: Response) -> dict[str, Any]:
+    shown: dict[str, Any] = {"description": response.description}
+    if response.headers:
+        shown["headers"] = _sent(response.headers)
+    if response.content is not None:
+        others = {kind: {"schema": BYTES} for kind in response.others}
+        shown["content"] = {response.type: {"schema": response.content}, **others}
     return shown
 
 
-def _refusal(status: int, error: Schema) -> dict[str, Any]:
+def _error(status: int, error: Schema) -> dict[str, Any]:
     shown: dict[str, Any] = {
         "description": HTTPStatus(status).phrase,
-        "content": {JSON: {"schema": error}, PLAIN: {"schema": {"type": "string"}}},
+        "content": {JSON: {"schema": error}, PLAIN_TEXT: {"schema": {"type": "string"}}},
     }
     if status == HTTPStatus.SERVICE_UNAVAILABLE:
         shown["headers"] = _sent(("Retry-After",))

@@ -7,10 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from jobserver.api import contexts
 from jobserver.api.envelopes import JSON
-from jobserver.api.envelopes import TEXT as PLAIN_TEXT
-from jobserver.api.requests.names import NAMES
+from jobserver.api.requests.names import NAMES, OF_CONTEXTS
 from jobserver.api.requests.parameters import Parameter
 from jobserver.api.requests.statements import ARGS, BY_NAME, LIMIT, SQL
 from jobserver.api.requests.submissions import CHOICES, CONTEXT, FLAGS, MAIN_CLASS, NUMBERS
@@ -23,6 +21,8 @@ TEXT: Schema = {"type": "string"}
 NUMBER: Schema = {"type": "number"}
 WHOLE: Schema = {"type": "integer"}
 ANY: Schema = {}
+BYTES: Schema = {"type": "string", "format": "binary"}
+PLAIN_TEXT = "text/plain"
 
 
 def ref(name: str) -> Schema:
@@ -45,6 +45,7 @@ def nullable(schema: Schema) -> Schema:
     return {"anyOf": [schema, {"type": "null"}]}
 
 
+SUCCESS = ref("Success")
 _BINARY: dict[str, Schema] = {
     "binary-type": {"type": "string", "enum": [kind.value for kind in BinaryType]},
     "upload-time": {"type": "string", "format": "date-time"},
@@ -279,7 +280,7 @@ def posted(schema: Schema) -> dict[str, Schema]:
     """A request body, by content type: JSON, or the same in HOCON."""
     return {
         JSON: schema,
-        PLAIN_TEXT.partition(";")[0]: {"type": "string", "description": "The same content in HOCON format."},
+        PLAIN_TEXT: {"type": "string", "description": "The same content in HOCON format."},
     }
 
 
@@ -350,7 +351,7 @@ BODIES: dict[str, Schema] = {
         **{
             "context-settings": {
                 "description": "Settings for the context that the request creates, either explicitly or for a single job.",
-                **record({}, **contexts.SETTINGS),
+                **record({}, **dict.fromkeys(OF_CONTEXTS, NAMES)),
             }
         },
     ),

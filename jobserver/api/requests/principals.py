@@ -20,7 +20,6 @@ from typing import Protocol
 import yaml
 
 from jobserver.api.requests.rejections import not_allowed, not_authenticated, token_expired
-from jobserver.api.requests.routes import ANY_USER
 from jobserver.model.errors import SettingsRefused
 from jobserver.model.tokens import FORM
 from jobserver.model.users import NOBODY, PERMISSIONS, Caller, User, users_of
@@ -29,6 +28,10 @@ from jobserver.settings.yaml_files import TextLoader, fault_in
 
 log = logging.getLogger(__name__)
 
+PUBLIC: None = None
+"""The permission of a route that needs no authentication."""
+ANY_USER = ""
+"""The permission of a route that every authenticated user may call."""
 ANONYMOUS = Caller("anonymous", unrestricted=True, permissions=PERMISSIONS)
 LOOK_EVERY = 2.0
 """Seconds between two looks whether the users file has changed."""

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from jobserver.api.requests.calls import told_of
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.principals import Principals
-from jobserver.api.requests.routes import NEEDS, Route
 from jobserver.model.errors import BadRequest, NotFound, SessionEnded, SessionExists
 from jobserver.model.proxy_users import stored_name
 from jobserver.model.sessions import Dialect, Document, Session, TimeLimits
@@ -84,7 +83,7 @@ class Calls:
         self, method: Method, headers: Mapping[str, str], requests: AsyncIterator[bytes], send: Send
     ) -> None:
         """Answers a call. The names of `headers` are in title case. Raises GRPCError and our own errors."""
-        caller = await self._principals.admit(headers, NEEDS[Route.POST_JOB])
+        caller = await self._principals.admit(headers, "jobs:start")
         request = Message(await anext(requests, b""))
         client_id = checked_id(request.text(messages.SESSION_ID), "session")
         if method is messages.RELEASE and ReleaseExecuteRequest.RELEASE_ALL not in request:

@@ -10,13 +10,16 @@ import re
 import secrets
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from importlib import metadata
 
 from aiohttp import web
 
 from jobserver.api.envelopes import Answer
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import BYTES
 from jobserver.api.requests.calls import Call, told_of
+from jobserver.api.routing import Route
 from jobserver.model import JobState
 from jobserver.model.errors import BadRequest, JobServerError, NotFound, SessionEnded
 from jobserver.model.proxy_users import stored_name
@@ -50,10 +53,28 @@ _REQUIRED: dict[str, Struct] = {"OpenSession": {2: _V6}, "GetInfo": {2: {1: ""}}
 """Fields without which a client cannot even read an error."""
 _SQLALCHEMY_TABLES = re.compile(r"SHOW TABLES(?: IN `([^`]+)`)?")
 _SUPERSET_VIEWS = re.compile(r"SHOW VIEWS(?: IN `[^`]+`)?")
+_route = partial(
+    Route,
+    "POST",
+    permission="jobs:start",
+    responses=[Response(200, "The result or error of the call.", BYTES, THRIFT)],
+    tag="jobs",
+    body={THRIFT: BYTES, "application/octet-stream": BYTES},
+    errors=[408, 413],
+)
 
 
+@_route("/jdbc/{name}", name="jdbc")
+@_route(
+    "/cliservice",
+    name="jdbc_by_setting",
+    summary=f"Handles a call from a JDBC client that selects its context with the `{CONTEXT}` setting.",
+)
 async def post_call(call: Call) -> Answer:
-    """What goes wrong with a call is told in its answer: of an HTTP error, clients show only the number."""
+    """Handles a JDBC client's call to this context, using the HiveServer2 protocol.
+
+    Errors are reported in the Thrift response, because clients show only the status code of an HTTP error.
+    """
     message = thrift.read_call(await call.body())
     if message.name not in ("OpenSession", "CloseSession", *_CALLS):
         return Answer(200, thrift.unknown_method(message), THRIFT)

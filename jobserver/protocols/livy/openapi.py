@@ -1,16 +1,17 @@
-"""What Livy's routes do, read and answer. Pure data."""
+"""OpenAPI schemas of the Livy API, and the decorators that declare its routes."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
 from jobserver.api.envelopes import JSON
-from jobserver.api.openapi.replies import Operation, Reply
+from jobserver.api.openapi.responses import Response
 from jobserver.api.openapi.schemas import NUMBER, TEXT, WHOLE, Schema, array, nullable, record, ref
 from jobserver.api.requests.parameters import Parameter
-from jobserver.api.requests.routes import Route
+from jobserver.api.routing import Route
+from jobserver.protocols.livy import responses
 from jobserver.protocols.livy.bodies import COUNTS, SHARED, TEXTS
-from jobserver.protocols.livy.handlers import DO_AS, FIRST_LINE, FROM, LINES, ORDER, SIZE
+from jobserver.protocols.livy.calls import DO_AS
 from jobserver.protocols.livy.placement import FILES, JOIN
 
 _MEANINGS = {"name": "ID or name of the session or batch.", "item": "ID of the statement."}
@@ -59,93 +60,52 @@ SCHEMAS: dict[str, Schema] = {
         }
     ),
 }
-_MESSAGE, _SESSION, _BATCH, _LOG, _STATEMENT = map(ref, SCHEMAS)
+MESSAGE, SESSION, BATCH, LOG, STATEMENT = map(ref, SCHEMAS)
+SESSIONS, BATCHES = (
+    record({"from": WHOLE, "total": WHOLE, "sessions": array(each)}) for each in (SESSION, BATCH)
+)
+SESSION_STATE, BATCH_STATE = (record({"id": WHOLE, "state": each}) for each in (_SESSION_STATE, _BATCH_STATE))
+STATEMENTS = record({"total_statements": WHOLE, "statements": array(STATEMENT)})
+NEW_SESSION = record(
+    {}, kind=_KIND, heartbeatTimeoutInSecond=_COUNT, ttl=_DURATION, idleTimeout=_DURATION, **_POSTED
+)
+NEW_BATCH = record({"file": TEXT}, className=TEXT, args=array(TEXT), **_POSTED)
+NEW_STATEMENT = record({"code": TEXT}, kind={"enum": ["spark", "pyspark", "sql"]})
 
 
-def _asks(summary: str, answer: Schema, *parameters: Parameter) -> Operation:
-    replies = (Reply(200, "The request succeeded.", answer),)
-    return Operation(
-        "livy", summary, replies, parameters=(*parameters, DO_AS), error=_MESSAGE, in_path=_MEANINGS
+def livy_route(
+    method: str,
+    path: str,
+    permission: str,
+    result: Schema,
+    *parameters: Parameter,
+    name: str = "",
+    summary: str = "",
+) -> Route:
+    """Declares a route that accepts `doAs` and reports errors in Livy's format."""
+    return Route(
+        method,
+        path,
+        permission,
+        [Response(200, "The request succeeded.", result)],
+        name=name,
+        summary=summary,
+        tag="livy",
+        parameters=[*parameters, DO_AS],
+        path_descriptions=_MEANINGS,
+        on_error=responses.error,
+        error_schema=MESSAGE,
+        schemas=SCHEMAS,
     )
 
 
-def _posts(summary: str, answer: Schema, body: Schema) -> Operation:
+def creation_route(path: str, body: Schema, result: Schema, summary: str, name: str = "") -> Route:
+    """Declares a route that creates a session, batch or statement."""
     return replace(
-        _asks(f"{summary} A 5xx response means that the request was not accepted.", answer),
-        replies=(Reply(201, "The request was accepted.", answer, headers=("Location",)),),
-        refusals=(408, 409, 413, 422, 429),
-        headers=("Idempotency-Key",),
+        livy_route("POST", path, "jobs:start", result, name=name),
+        summary=f"{summary} A 5xx response means that the request was not accepted.",
+        responses=[Response(201, "The request was accepted.", result, headers=("Location",))],
+        headers=["Idempotency-Key"],
         body={JSON: {**body, "additionalProperties": False}},
+        errors=[408, 409, 413, 422, 429],
     )
-
-
-def _lists(what: str, each: Schema) -> Operation:
-    page = record({"from": WHOLE, "total": WHOLE, "sessions": array(each)})
-    return _asks(
-        f"Lists the current user's {what} that are active or have ended in the last ten minutes.",
-        page,
-        FROM,
-        SIZE,
-    )
-
-
-OPERATIONS: dict[Route, Operation] = {
-    Route.LIVY_VERSION: _asks(
-        "Returns the Livy version whose API the server implements.", record({"version": TEXT})
-    ),
-    Route.POST_SESSION: _posts(
-        "Creates a session.",
-        _SESSION,
-        record(
-            {}, kind=_KIND, heartbeatTimeoutInSecond=_COUNT, ttl=_DURATION, idleTimeout=_DURATION, **_POSTED
-        ),
-    ),
-    Route.LIST_SESSIONS: _lists("sessions", _SESSION),
-    Route.GET_SESSION: _asks(
-        "Returns a session. During a failover, the response is delayed by up to 50 s.", _SESSION
-    ),
-    Route.GET_SESSION_STATE: _asks(
-        "Returns the state of a session.", record({"id": WHOLE, "state": _SESSION_STATE})
-    ),
-    Route.GET_SESSION_LOG: _asks(
-        "Returns the stderr output of a session's statements, and the reason why the session ended.",
-        _LOG,
-        FIRST_LINE,
-        LINES,
-    ),
-    Route.DELETE_SESSION: _asks(
-        "Closes a session. If the session has its own context, that context is also stopped.", _MESSAGE
-    ),
-    Route.POST_STATEMENT: _posts(
-        "Submits a statement, which runs after the session's earlier statements.",
-        _STATEMENT,
-        record({"code": TEXT}, kind={"enum": ["spark", "pyspark", "sql"]}),
-    ),
-    Route.LIST_STATEMENTS: _asks(
-        "Lists the statements of a session.",
-        record({"total_statements": WHOLE, "statements": array(_STATEMENT)}),
-        FROM,
-        SIZE,
-        ORDER,
-    ),
-    Route.GET_STATEMENT: _asks("Returns a statement, including its output if it has ended.", _STATEMENT),
-    Route.CANCEL_STATEMENT: _asks(
-        "Cancels a statement. The session keeps its variables and definitions.", _MESSAGE
-    ),
-    Route.POST_BATCH: _posts(
-        "Submits a batch that runs a Python script or the main class of a jar.",
-        _BATCH,
-        record({"file": TEXT}, className=TEXT, args=array(TEXT), **_POSTED),
-    ),
-    Route.LIST_BATCHES: _lists("batches", _BATCH),
-    Route.GET_BATCH: _asks("Returns a batch. It is available for as long as its job is retained.", _BATCH),
-    Route.GET_BATCH_STATE: _asks(
-        "Returns the state of a batch.", record({"id": WHOLE, "state": _BATCH_STATE})
-    ),
-    Route.GET_BATCH_LOG: _asks(
-        "Returns the output of a batch, and the reason why it failed.", _LOG, FIRST_LINE, LINES
-    ),
-    Route.DELETE_BATCH: _asks(
-        "Kills a batch and responds when it has ended. The record of the batch is retained.", _MESSAGE
-    ),
-}

@@ -12,10 +12,9 @@ import pytest
 from checkpoint import layout
 from checkpoint.segments import put_segment
 from jobserver.api import ApiLimits
-from jobserver.api.requests.routes import target
+from jobserver.daemon.http_api import ALL_ROUTES
 from jobserver.model import AttemptRef, ErrorInfo, JobState, OutcomeKind
 from jobserver.protocols.livy import logs
-from jobserver.protocols.livy import openapi as described
 from tests.contract.conftest import served
 from tests.fakes.cluster import FakeCluster, until
 from tests.fakes.database import Link
@@ -30,8 +29,8 @@ IN_SHOP = {"spark.jobserver.context": "shop"}
 
 @cache
 def validator(route):
-    schema = described.OPERATIONS[route].replies[0].content
-    return jsonschema_rs.validator_for({**schema, "components": {"schemas": described.SCHEMAS}})
+    schema = route.responses[0].content
+    return jsonschema_rs.validator_for({**schema, "components": {"schemas": route.schemas}})
 
 
 class Client:
@@ -43,7 +42,8 @@ class Client:
         text = body if body is None or isinstance(body, str) else json.dumps(body)
         reply = await self.rest(method, path, text, {**self.headers, **(headers or {})})
         if reply.status < 400:
-            validator(target(method, path.partition("?")[0]).route).validate(reply.json)
+            endpoint, _, _ = ALL_ROUTES.match(method, path.partition("?")[0])
+            validator(endpoint.route).validate(reply.json)
         else:
             assert list(reply.json) == ["msg"]
         return reply
@@ -123,7 +123,8 @@ class Cluster(FakeCluster):
         self.settings = self.settings.model_copy(update={section: changed})
 
     async def client(self, server=None, principals=None, **limits):
-        api = served((server or self.second).service, ApiLimits(**limits), principals)
+        core = (server or self.second).core
+        api = served(core.service, ApiLimits(**limits), principals, core.livy)
         return Client(await self._stack.enter_async_context(api))
 
     async def round(self):

@@ -4,16 +4,14 @@ import json
 
 import pytest
 
-from jobserver.api.requests import routes
+from jobserver.daemon.http_api import ALL_ROUTES
 from jobserver.model import BinaryRef, BinaryType, ErrorInfo, JobRecord, JobSpec, JobState
 from jobserver.model.operations import ENDPOINTS
 from tests.contract.livy.test_access import LoggedIn
 
 SECRET = "hunter2"
-VIEWS = [
-    "/jobs/{id}?wait=1",
-    *(path for _, method, path in routes.listed() if method == "GET" and "{id}" in path),
-]
+READS = [endpoint.path for endpoint in ALL_ROUTES.endpoints if endpoint.route.method == "GET"]
+VIEWS = ["/jobs/{id}?wait=1", *(path for path in READS if "{id}" in path)]
 
 
 @pytest.fixture
@@ -53,7 +51,7 @@ async def test_no_route_shows_others_a_cell_or_a_batch(cluster, users, kind, err
     await cluster.finish(json.dumps({"text/plain": SECRET}), error=error, output=SECRET)
     await cluster.round()
     await check_readers(users, cluster.job, {"ann", "root"})
-    lists = [path for _, method, path in routes.listed() if method == "GET" and "{" not in path]
+    lists = [path for path in READS if "{" not in path]
     for path in [*lists, f"/contexts/{cluster.job.context_name}"]:
         assert SECRET not in (await users["bob"].rest("GET", path)).text, path
 

@@ -1,25 +1,45 @@
-"""What a caller may know of their own standing: who they are, and where their page may go on."""
+"""Routes that describe the current user and issue cross-origin tokens for the web UI."""
 
 from __future__ import annotations
 
 from jobserver.api import passes
 from jobserver.api.envelopes import Answer, json_answer
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import ref
 from jobserver.api.requests.calls import Call
-from jobserver.api.requests.principals import ANONYMOUS
+from jobserver.api.requests.principals import ANONYMOUS, ANY_USER
+from jobserver.api.routing import Route
 from jobserver.model.errors import BadRequest
 from jobserver.model.origins import origin_of
 
 _PRIVATE = {"Cache-Control": "no-store"}
 
 
+@Route(
+    "GET",
+    "/me",
+    ANY_USER,
+    [Response(200, "The current user. `name` is null if authentication is disabled.", ref("Me"))],
+    tag="server",
+)
 async def me(call: Call) -> Answer:
-    """GET /me: the name is null where nobody has to log in."""
+    """Returns the current user and their permissions."""
     name = None if call.caller is ANONYMOUS else call.caller.name
     return json_answer({"name": name, "permissions": sorted(call.caller.permissions)}, headers=_PRIVATE)
 
 
+@Route(
+    "POST",
+    "/pass",
+    ANY_USER,
+    [Response(200, "The token and the servers that the web UI can reach.", ref("Pass"))],
+    tag="server",
+)
 async def page_pass(call: Call) -> Answer:
-    """POST /pass: a pass and the servers that take it. It is a POST, so that foreign pages are refused."""
+    """Issues a cross-origin token, which the web UI sends to other servers in the `X-Page-Pass` header.
+
+    The method is POST so that pages of untrusted origins are rejected.
+    """
     request = call.request
     origin = origin_of(request.headers.get("Origin", ""))
     if origin is None:

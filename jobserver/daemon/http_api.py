@@ -1,0 +1,34 @@
+"""Builds a server's HTTP application: the REST API together with the Livy and JDBC protocols.
+
+Spark Connect listens on its own port; see `connect_port.py`.
+"""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from jobserver.api.app import REST_MODULES, make_app
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.principals import Principals
+from jobserver.api.routing import Router
+from jobserver.protocols.jdbc import handlers as jdbc_handlers
+from jobserver.protocols.jdbc.results import Results
+from jobserver.protocols.livy import handlers as livy_handlers
+from jobserver.protocols.livy.calls import LIVY
+from jobserver.protocols.livy.sessions import Livy
+from jobserver.service.service import Service
+
+ALL_ROUTES = Router(*REST_MODULES, jdbc_handlers, livy_handlers)
+
+
+def http_app(
+    service: Service,
+    livy: Livy,
+    limits: ApiLimits | None = None,
+    principals: Principals | None = None,
+) -> web.Application:
+    """Returns the application. Without `principals`, authentication is disabled."""
+    app = make_app(service, limits, principals, ALL_ROUTES)
+    app[jdbc_handlers.RESULTS] = Results()
+    app[LIVY] = livy
+    return app

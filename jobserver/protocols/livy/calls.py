@@ -1,0 +1,74 @@
+"""The common part of all Livy requests: origin and impersonation checks, and the lookup of the session or batch."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from aiohttp import web
+
+from jobserver.api import cors
+from jobserver.api.requests.calls import Call
+from jobserver.api.requests.parameters import Word
+from jobserver.api.requests.rejections import Rejected
+from jobserver.model.errors import BadRequest, NotFound
+from jobserver.model.launch_spec import PROXY_USER
+from jobserver.model.proxy_users import proxy_user
+from jobserver.model.sessions import Dialect, Session
+from jobserver.protocols.livy.retries import Hold
+from jobserver.protocols.livy.sessions import Asker, Livy
+from jobserver.protocols.livy.states import Seen
+
+LIVY = web.AppKey("livy", Livy)
+DO_AS = Word("doAs", "The user to impersonate. It takes precedence over `proxyUser`.")
+
+
+class LivyCall:
+    """One Livy request. Raises Rejected for a page of an untrusted origin, and for a `doAs` that is not allowed."""
+
+    def __init__(self, call: Call) -> None:
+        cors.check_read(call.request, call.limits.trusted_origins)
+        self._call = call
+        self.dialect = Dialect.BATCH if call.request.rel_url.raw_path.startswith("/batches") else Dialect.LIVY
+        self.service = call.request.app[LIVY]
+        self.hold = Hold(call.limits.hold)
+        do_as = DO_AS.read(call.query)
+        self.asker = Asker(call.caller, do_as and self.proxy_user(do_as))
+
+    async def session(self) -> Session:
+        """Returns the session or batch in the path. Raises NotFound."""
+        return await self.hold.until_done(
+            partial(self.service.find, self.asker, self.dialect, self._call.name)
+        )
+
+    async def seen(self, *, after_failover: bool) -> Seen:
+        """Returns its state, optionally waiting until a failover of its context is complete."""
+        hold = self.hold if after_failover else None
+        return await self.hold.until_done(partial(self.service.seen, await self.session(), hold))
+
+    @property
+    def statement_id(self) -> int:
+        """The statement ID in the path. Raises NotFound."""
+        text = self._call.item
+        if not (text.isascii() and text.isdigit() and len(text) < 10):
+            raise NotFound("Statement not found")
+        return int(text)
+
+    @property
+    def ui_url(self) -> str:
+        """The URL of the web UI as the client sees it."""
+        request = self._call.request
+        scheme = "https" if request.headers.get("X-Forwarded-Proto") == "https" else request.scheme
+        return f"{scheme}://{request.host}{self._call.address('/')}"
+
+    def proxy_user(self, asked: str | None) -> str | None:
+        """Returns the user that Spark runs as if the caller requests this one. Raises Rejected."""
+        try:
+            user = proxy_user(self._call.limits.proxy_users, self._call.caller, asked)
+        except BadRequest as error:
+            raise Rejected(403, error.message.replace(PROXY_USER, "proxyUser")) from error
+        if asked is not None and asked != user:
+            raise Rejected(
+                403,
+                f"proxyUser is {asked[:100]!r}, but Spark works for you, {user!r}: access.proxy_users is 'caller'",
+            )
+        return user
