@@ -98,9 +98,9 @@ def error_value(error: ErrorInfo) -> dict[str, str]:
     return {"message": error.message, "errorClass": error.error_class, "stack": error.stack}
 
 
-def validation_failed(message: str) -> Answer:
-    """The problems that `validate` of a job has found. JVM clients look for these very words."""
-    if not message.startswith(("One(", "Many(")):
+def validation_failed(message: str, *, is_sql: bool = False) -> Answer:
+    """Returns the response for an invalid job or query. For a job, Spark Job Server clients match the wrapper text."""
+    if not is_sql and not message.startswith(("One(", "Many(")):
         message = f"One(SparkJobInvalid({message}))"
     return exception(400, "VALIDATION FAILED", ErrorInfo(message, "java.lang.Throwable"))
 

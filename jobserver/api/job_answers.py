@@ -76,7 +76,7 @@ def submitted(outcome: Submitted, *, sync: bool, zone: tzinfo | None = None) -> 
     error = job.error or _NO_ERROR
     match outcome.outcome_kind:
         case OutcomeKind.INVALID:
-            return validation_failed(error.message)
+            return validation_failed(error.message, is_sql=job.spec.sql is not None)
         case OutcomeKind.NOT_FOUND:
             return _class_not_found(job.spec.main_class, error)
         case OutcomeKind.WRONG_TYPE:

@@ -17,7 +17,7 @@ from jobserver.api.requests.names import check_binary_name, check_context_name
 from jobserver.api.requests.parameters import flag, integer
 from jobserver.api.requests.rejections import Rejected
 from jobserver.api.requests.submissions import Asker, Waiting, request_digest, submission
-from jobserver.model import ErrorInfo, JobRecord, JobSpec, JobState, OutcomeKind
+from jobserver.model import ErrorInfo, JobRecord, JobSpec, JobState, OutcomeKind, SqlQuery
 from jobserver.model.errors import BadRequest
 from jobserver.service.jobs import Submitted
 
@@ -72,6 +72,12 @@ def test_an_accepted_async_job_is_started_whatever_became_of_it_meanwhile(state:
     job = replace(JOB, state=state, ended_at=AT if state.final else None)
     answer = submitted(Submitted(job), sync=False, zone=UTC)
     assert (answer.status, answer.body) == (202, json.dumps(STARTED, separators=(",", ":")).encode())
+
+
+def test_the_error_of_an_invalid_sql_query_is_the_message_of_spark() -> None:
+    query = replace(FAILED, spec=JobSpec("sql", (), sql=SqlQuery("slect 1", "{}", 10)))
+    answer = submitted(Submitted(query, OutcomeKind.INVALID.value), sync=True)
+    assert parsed(answer) == (400, {**VALID, "result": {**VALID["result"], "message": ERROR.message}})
 
 
 def test_a_sync_result_is_passed_on_byte_for_byte() -> None:
