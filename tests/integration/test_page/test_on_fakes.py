@@ -35,7 +35,7 @@ async def behind():
 
 @pytest.fixture
 async def rest(behind):
-    async with served(behind.service) as client:
+    async with served(behind.service, livy=behind.server.core.livy) as client:
         yield client
 
 
