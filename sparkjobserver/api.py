@@ -204,7 +204,7 @@ class JobEnvironment:
         that opens the file itself. Raises `FileNotFoundError` if the file does not exist.
         """
         if self._data_files is None:
-            raise RuntimeError("data files are found only by a job that runs on the server")
+            raise RuntimeError("data files are available only in a job that runs on the server")
         return self._data_files(path)
 
     def getDataFile(self, path: str) -> str:

@@ -45,8 +45,8 @@ def opened(code: str, data: bytes) -> Any:
     if code != _worker.code:
         if _worker.code and task == _worker.task:
             raise RuntimeError(
-                f"this query mixes Python functions of two versions of uploaded code, {_worker.code} and {code}: cache the "
-                "DataFrame of one of them first, or write it to a table"
+                f"this query mixes Python functions from two versions of uploaded code, {_worker.code} and "
+                f"{code}: cache the DataFrame of one of them first, or write it to a table"
             )
         forget_others(code)
     _worker.code, _worker.task = code, task

@@ -107,7 +107,7 @@ def main() -> None:
         fail(options.ready_fd, str(error))
     except Exception as error:
         # Spark's own failures have no common class; the server must hear of any of them
-        log.exception("the driver could not start")
+        log.exception("the driver failed to start")
         fail(options.ready_fd, f"{type(error).__name__}: {error}")
 
 
@@ -181,7 +181,7 @@ def run(
     stage_turns.begin(spark)
     maker = make_archive_beside(config, options.config)
     live(driver, listener, ending)
-    log.info("ending: %s", ending.reason)
+    log.info("shutting down: %s", ending.reason)
     driver.rehearsal.end()
     driver.logs.flush(LOGS_LIMIT)
     if ending.reason == MOVED:
@@ -222,7 +222,7 @@ def watch_markers(driver: Driver, ending: Ending) -> None:
                     ending.ask(reason)
         except Exception:
             # an error proves nothing, and the watch must go on
-            log.exception("the markers of other epochs could not be checked")
+            log.exception("failed to check the checkpoint store for newer epochs")
 
 
 def watch_spark(runs: Callable[[], bool], end: Callable[[str], None]) -> Callable[[], float]:
@@ -245,9 +245,9 @@ def watch_spark(runs: Callable[[], bool], end: Callable[[str], None]) -> Callabl
                 last[0], refusals = time.monotonic(), 0
             except (Py4JError, OSError) as error:
                 refusals += 1
-                log.warning("the JVM does not take a call: %s", error)
+                log.warning("a call to the JVM failed: %s", error)
             time.sleep(JVM_ASKED_EVERY)
-        end("the JVM takes no calls any more")
+        end("the JVM no longer accepts calls")
 
     threading.Thread(target=ask, name="jvm-asked", daemon=True).start()
     return lambda: max(time.monotonic() - last[0] - JVM_ASKED_EVERY, 0.0)
@@ -288,7 +288,7 @@ def tell_server(descriptor: int, message: dict[str, Any]) -> None:
 
 def fail(descriptor: int, why: str) -> None:
     """Tell the server that the driver cannot start, and end. The JVM ends with this process, as its stdin is closed."""
-    log.error("the driver could not start: %s", why)
+    log.error("the driver failed to start: %s", why)
     tell_server(descriptor, {"error": why})
     leave(1, "failed to start")
 
@@ -296,7 +296,7 @@ def fail(descriptor: int, why: str) -> None:
 def leave(code: int, reason: str) -> None:
     """End this process at once, without waiting for its threads."""
     try:
-        log.info("leaving with %d: %s", code, reason)
+        log.info("exiting with code %d: %s", code, reason)
         sys.stdout.flush()
         sys.stderr.flush()
     finally:  # the streams may fail, as jobs can do anything to them

@@ -52,27 +52,35 @@ class BindingRefused(Exception):
 def bind(binding: Binding, context: ContextRef) -> Binding:
     """Become a hot standby of a context. May be repeated for the same context. Raises BindingRefused."""
     if binding.role is Role.ACTIVE or (binding.context is not None and binding.context.id != context.id):
-        raise BindingRefused(Refused.BOUND, f"this driver is {binding.role} for another purpose")
+        raise BindingRefused(
+            Refused.BOUND,
+            f"this driver cannot become a standby of the context, because it is already {binding.role}",
+        )
     return Binding(Role.STANDBY, context)
 
 
 def activate(binding: Binding, context: ContextRef, epoch: int, token: str) -> Binding:
     """Become the context's driver. Raises BindingRefused."""
     if binding.role is Role.ACTIVE:
-        raise BindingRefused(Refused.BOUND, f"this driver is active already, with epoch {binding.epoch}")
+        raise BindingRefused(Refused.BOUND, f"this driver is already active with epoch {binding.epoch}")
     if binding.context is not None and binding.context.id != context.id:
         raise BindingRefused(Refused.BOUND, f"this driver is bound to context {binding.context.id}")
     if epoch < 1:
-        raise BindingRefused(Refused.STALE_EPOCH, f"epoch {epoch} was never granted")
+        raise BindingRefused(Refused.STALE_EPOCH, f"epoch {epoch} is invalid; epochs start at 1")
     return Binding(Role.ACTIVE, context, epoch, token)
 
 
 def adopt(binding: Binding, epoch: int, token: str, nonce: str, last_nonce: str) -> Binding:
     """Go on under a higher epoch. `last_nonce`: the one in the answer to the last `hello`. Raises BindingRefused."""
     if binding.role is not Role.ACTIVE:
-        raise BindingRefused(Refused.UNBOUND, f"this driver is {binding.role}: there is nothing to adopt")
+        raise BindingRefused(Refused.UNBOUND, f"this driver cannot be adopted, because it is {binding.role}")
     if not last_nonce or nonce != last_nonce:
-        raise BindingRefused(Refused.STALE_NONCE, "another hello came after the one this answers")
+        raise BindingRefused(
+            Refused.STALE_NONCE,
+            "the nonce is outdated, because the driver has received a newer hello request",
+        )
     if epoch <= binding.epoch:
-        raise BindingRefused(Refused.STALE_EPOCH, f"epoch {epoch} is not above {binding.epoch}")
+        raise BindingRefused(
+            Refused.STALE_EPOCH, f"epoch {epoch} is not newer than the driver's epoch {binding.epoch}"
+        )
     return replace(binding, epoch=epoch, token=token)

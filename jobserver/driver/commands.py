@@ -91,16 +91,18 @@ class Commands:
         handler = self._handlers.get(message["t"])
         try:
             if handler is None:
-                text = f"this driver knows no request {message['t']!r}"
+                text = f"unknown request type {message['t']!r}"
                 self._refuse(connection, message, Refused.UNKNOWN, text)
                 return
             answer = handler(connection, message)
         except (AttemptRefused, BindingRefused, EndpointRefused, ObjectOrderRefused) as refused:
             self._refuse(connection, message, refused.code, str(refused))
         except NotOwner:
-            self._refuse(connection, message, Refused.NOT_OWNER, "another connection is the owner's")
+            self._refuse(
+                connection, message, Refused.NOT_OWNER, "only the owner's connection may send this request"
+            )
         except (ProtocolError, KeyError, TypeError, ValueError) as error:
-            self._refuse(connection, message, Refused.FAILED, f"the request cannot be used: {error!r}")
+            self._refuse(connection, message, Refused.FAILED, f"invalid request: {error!r}")
         except Exception as error:
             # a bug, too, must be answered, or the owner would wait for ever; it is logged with its stack
             log.exception("request %s failed", message["t"])
@@ -276,7 +278,7 @@ class Commands:
         if active and self._driver.has_owner and not self._driver.is_owner(connection):
             raise NotOwner
         _reply(connection, message, {})
-        self._end(str(message.get("reason") or "asked to shut down"))
+        self._end(str(message.get("reason") or "shutdown was requested"))
         return None
 
 

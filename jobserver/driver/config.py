@@ -93,7 +93,7 @@ def parse(plain: Mapping[str, Any]) -> DriverConfig:
             java_options=tuple(java.get("options", ())),
         )
     except (TypeError, AttributeError, KeyError, ValueError) as error:
-        raise BrokenConfig(f"the driver's configuration is not as expected: {error}") from error
+        raise BrokenConfig(f"invalid driver configuration: {error}") from error
     memory_bytes(config.driver_memory)
     return config
 
@@ -102,7 +102,7 @@ def memory_bytes(text: str) -> int:
     """The bytes of a memory size in the form of the JVM and Spark, such as "512m". Raises BrokenConfig."""
     found = re.fullmatch(r"([0-9]+)([kmgt]?)b?", text.strip().lower())
     if not found or int(found[1]) == 0:
-        raise BrokenConfig(f"driver memory {text!r} is no size such as 1024k, 512m or 2g")
+        raise BrokenConfig(f"invalid driver memory {text!r}; expected a size such as 1024k, 512m or 2g")
     return int(found[1]) * _UNITS[found[2]]
 
 

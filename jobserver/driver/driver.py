@@ -95,7 +95,7 @@ class Driver:
         self._pool = SessionPool(spark, pool_size)
         self._jobs = JobFactory(config, spark, self._pool, self._sealers, self._stored_binary, self.data_file)
         self.processes = self._jobs.processes
-        self.processes.gone = lambda: self.end("the process that starts those of jobs has ended")
+        self.processes.gone = lambda: self.end("the fork server for job processes exited")
         self.endpoints, self.recall, self.names = self._jobs.endpoints, self._jobs.recall, self._jobs.names
         self.killer = Killer(Kills(spark, self.processes), config.kill_grace)
         self.runner = Runner(self.attempts, self.killer, self, config.driver_id)
@@ -151,7 +151,7 @@ class Driver:
                 self.journal.readopt(epoch, token)
             self.binding = new
             self._change_owner(connection, reply)
-        log.info("adopted: epoch %d", epoch)
+        log.info("adopted by the owner of epoch %d", epoch)
 
     def bind(self, context: ContextRef) -> None:
         """Become a hot standby: read the newest manifest, and prepare what an activation will need. Raises BindingRefused."""
@@ -171,7 +171,7 @@ class Driver:
                 warm_up_parquet(self.spark, self.config.dir)
         except Exception:
             # Spark's failures have no common class; without this, only the first restore takes longer
-            log.exception("the warm-up of reading Parquet failed")
+            log.exception("the Parquet warm-up failed")
         standby.look()
         with self._changing:
             if self._standby is None and self.binding.role is Role.STANDBY:
@@ -246,7 +246,7 @@ class Driver:
             QueryNotes(self.spark, journal.folder, lambda: self.binding.epoch, self._secret, code).begin(
                 self._jobs.repeats
             )
-        log.info("active for context %s with epoch %d from manifest %s", context.id, epoch, base)
+        log.info("activated for context %s with epoch %d from manifest %s", context.id, epoch, base)
 
     def _later_epoch_began(self) -> bool:
         with contextlib.suppress(CheckpointError):  # a store in trouble proves nothing
@@ -280,7 +280,7 @@ class Driver:
         """Read an uploaded binary from the checkpoint store. Raises CheckpointError."""
         files = self._files()
         if files is None:
-            raise Missing("this driver was given no checkpoint store to read from")
+            raise Missing("this driver has no checkpoint store")
         return binaries.read(files, digest)
 
     @property
@@ -305,7 +305,7 @@ class Driver:
             return True
         ended = spark_ended(self.spark)
         if ended:
-            self.end("Spark has ended under the jobs")
+            self.end("Spark stopped while jobs were running")
         return ended
 
     def begun(self, attempt: RunningAttempt) -> None:
@@ -412,7 +412,7 @@ class Driver:
             "jobs whose output is not stored yet": self.logs.unstored(),
         }
         sealed = self._jobs.served.registry.rest(limit)
-        unsealed = [] if sealed else ["updates of named objects that could not be sealed yet"]
+        unsealed = [] if sealed else ["named object updates that are not checkpointed yet"]
         return {"busy": unsaved.phrases(going_on) + unsealed, "unsaved": self._jobs.unsaved()}
 
     @property
@@ -428,12 +428,16 @@ class Driver:
             higher = self.journal.check()
             if higher is not None and self.streams:
                 # what a streaming query writes is checked by no fence
-                return f"epoch {higher} has begun, and streaming jobs run here"
+                return f"superseded by epoch {higher} while running streaming jobs"
             replaced = self.journal.replaced_by()
         except CheckpointError as error:  # a store in trouble proves nothing
-            log.warning("the markers cannot be read: %s", error)
+            log.warning("failed to read the epoch markers: %s", error)
             return None
-        return None if replaced is None else f"another driver has sealed in epoch {replaced}"
+        return (
+            None
+            if replaced is None
+            else f"superseded by a driver that has written a checkpoint in epoch {replaced}"
+        )
 
     def _progress(self, attempt: RunningAttempt, fraction: float | None, message: str) -> None:
         """Keep a job's report, and tell the owner, but at most every `PROGRESS_TOLD` seconds."""

@@ -218,7 +218,7 @@ class JobFactory:
             *unsaved.phrases({"named objects with strategy none": unkept}),
             *(() if shared is None else unsaved.in_session(self._spark, shared)),
             *unsaved.in_catalog(self._spark, self._config.dir, self.sessions.saved_catalog()),
-            *unsaved.phrases({"names of Livy sessions that are not saved": self.sessions.unsaved()}),
+            *unsaved.phrases({"unsaved variables of Livy sessions": self.sessions.unsaved()}),
             *unsaved.in_caches(self._spark, frames, rdds, self._jars.cached_datasets()),
         ]
 
@@ -227,7 +227,7 @@ class JobFactory:
         try:
             return self.uploads.provide(source, partial(self._stored, source.digest)).folder
         except Missing as error:
-            text = f"a stored object needs the code of binary {source.digest}, which is no longer stored"
+            text = f"a stored object requires the code of binary {source.digest}, which is no longer stored"
             raise RuntimeError(text) from error
 
     def _sql_job(self, attempt: RunningAttempt, order: RunOrder, query: SqlQuery) -> RunnableJob:

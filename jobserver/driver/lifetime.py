@@ -41,5 +41,7 @@ class Lifetime:
         limit = self.orphan_timeout if active else self.unbound_timeout
         if silence <= limit or now < self.thawing_until:
             return None
-        what = "its owner was not heard" if active else "it is unbound and no server was connected"
+        what = (
+            "no heartbeat from the owner" if active else "no context was assigned and no server was connected"
+        )
         return f"{what} for {silence:.1f} s (limit {limit:g} s)"

@@ -207,7 +207,7 @@ def listening_socket(host: str, ports: range | None) -> socket.socket:
             if error.errno != errno.EADDRINUSE:
                 raise
     raise OSError(
-        f"all of driver.ports {ports[0]}-{ports[-1]} are in use at {host}: allow three for each driver"
+        f"all ports of driver.ports {ports[0]}-{ports[-1]} are in use on {host}; each driver needs three"
     )
 
 

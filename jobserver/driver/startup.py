@@ -29,7 +29,7 @@ def read_config(path: Path) -> DriverConfig:
     except (OSError, ValueError) as error:
         raise BrokenConfig(f"the driver's configuration {path} cannot be read: {error}") from error
     if not isinstance(plain, dict):
-        raise BrokenConfig(f"the driver's configuration {path} holds no JSON object")
+        raise BrokenConfig(f"the driver's configuration {path} is not a JSON object")
     return parse(plain)
 
 

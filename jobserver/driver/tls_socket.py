@@ -55,7 +55,7 @@ class TlsSocket:
             finally:
                 self._plain.sendall(self._leaving.read())
             if not self._take_in():
-                raise ConnectionResetError("the peer left during the TLS handshake")
+                raise ConnectionResetError("the peer disconnected during the TLS handshake")
 
     def _take_in(self) -> bool:
         data = self._plain.recv(PIECE)

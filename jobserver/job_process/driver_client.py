@@ -48,7 +48,7 @@ class Driver:
 
     def _channel(self) -> Channel:
         if os.getpid() != self._process:
-            raise RuntimeError("a process that a job has forked cannot use the job's environment")
+            raise RuntimeError("the job's environment cannot be used in a process that the job has forked")
         known: Channel | None = getattr(self._here, "channel", None)
         if known is None:
             ours, theirs = socket.socketpair()

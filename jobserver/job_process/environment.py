@@ -164,5 +164,5 @@ def run_to_end(
                 since = clock()
             if clock() - since > patience:
                 raise
-            log.warning("another driver still writes the streaming state at %s: trying again", path)
+            log.warning("another driver is still writing the streaming state at %s; retrying", path)
             sleep(RETRY)

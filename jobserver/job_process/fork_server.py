@@ -102,7 +102,7 @@ class ForkServer:
             process.run(socket.socket(fileno=control), socket.socket(fileno=door))
             code = 0
         except BaseException:
-            logging.exception("the job process ends")
+            logging.exception("the job process failed")
         finally:
             os._exit(code)
 

@@ -105,7 +105,8 @@ def _columns(frame: Any, form: ResultFormat, most: int | None) -> Columns:
         from pyspark.sql.pandas.types import to_arrow_schema
     except ImportError as error:
         raise UnusableResult(
-            f"the result cannot be written as {form.value}: this driver's Python has no pyarrow ({error})"
+            f"the result cannot be written as {form.value}, because pyarrow is not installed in the driver's "
+            f"Python ({error})"
         ) from error
     zone = {"timezone": "UTC"} if "timezone" in inspect.signature(to_arrow_schema).parameters else {}
     try:

@@ -67,10 +67,12 @@ def load(wanted: MainClass, binary: str) -> Callable[..., Any]:
     target = getattr(_imported(wanted), wanted.name, None)
     if target is None or not callable(target):
         raise LoadRefused(
-            OutcomeKind.NOT_FOUND, f"there is no {wanted.name} in module {wanted.module} of {binary}"
+            OutcomeKind.NOT_FOUND, f"{wanted.name} was not found in module {wanted.module} of {binary}"
         )
     if not wanted.is_function and not hasattr(target, "run_job"):
-        raise LoadRefused(OutcomeKind.LOADING_FAILED, f"{wanted.text} has no method run_job: it is no job")
+        raise LoadRefused(
+            OutcomeKind.LOADING_FAILED, f"{wanted.text} is not a job, because it has no run_job method"
+        )
     return target  # type: ignore[no-any-return]
 
 
@@ -102,7 +104,7 @@ def _program(name: str) -> tuple[ModuleSpec, CodeType]:
     if spec is not None and spec.submodule_search_locations is not None:
         return _program(f"{name}.__main__")
     if spec is None:
-        raise ModuleNotFoundError(f"there is no module {name}", name=name)
+        raise ModuleNotFoundError(f"module {name} was not found", name=name)
     code = spec.loader.get_code(name) if isinstance(spec.loader, InspectLoader) else None
     if code is None:
         raise ImportError(f"{name} is compiled, so it cannot be run as a script")
@@ -119,7 +121,7 @@ def _of_author(wanted: MainClass, had: Callable[[], T]) -> T:
         return had()
     except ModuleNotFoundError as error:
         if error.name and f"{wanted.module}.".startswith(f"{error.name}."):
-            message = f"there is no module {wanted.module} for main class {wanted.text}"
+            message = f"module {wanted.module} was not found for main class {wanted.text}"
             raise LoadRefused(OutcomeKind.NOT_FOUND, message) from error
         raise _failed(wanted, error) from error
     except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
@@ -130,7 +132,7 @@ def _of_author(wanted: MainClass, had: Callable[[], T]) -> T:
 def _failed(wanted: MainClass, error: BaseException) -> LoadRefused:
     info = error_info(error)
     compiled = isinstance(error, ImportError) and str(error.path or "").endswith((".so", ".pyd"))
-    why = ", a compiled part of it is not for this machine and Python" if compiled else ""
+    why = ", because a compiled extension does not match this platform or Python version" if compiled else ""
     message = f"loading {wanted.text} failed{why}: {info.error_class}: {info.message}"
     return LoadRefused(OutcomeKind.LOADING_FAILED, message, info.error_class, info.stack)
 
@@ -147,7 +149,7 @@ def _message(error: BaseException) -> str:
         return str(error)
     except Exception as unprintable:  # noqa: BLE001
         # str() of the job's own exception may raise anything, and the job still needs an outcome
-        return f"{type(error).__name__} (its text cannot be had: {type(unprintable).__name__})"
+        return f"{type(error).__name__} (its message is unavailable, because str() raised {type(unprintable).__name__})"
 
 
 def _stack(error: BaseException) -> str:
@@ -155,7 +157,7 @@ def _stack(error: BaseException) -> str:
         return shortened("".join(traceback.format_exception(error)), STACK_LIMIT)
     except Exception as unprintable:  # noqa: BLE001
         # formatting reads attributes of the job's own exception and of its causes
-        return f"(the stack cannot be had: {type(unprintable).__name__})"
+        return f"(the stack trace is unavailable, because formatting it raised {type(unprintable).__name__})"
 
 
 def shortened(text: str, limit: int) -> str:
@@ -163,4 +165,4 @@ def shortened(text: str, limit: int) -> str:
     if len(text) <= limit:
         return text
     half = limit // 2
-    return f"{text[:half]}\n... {len(text) - 2 * half} characters left out ...\n{text[-half:]}"
+    return f"{text[:half]}\n... {len(text) - 2 * half} characters omitted ...\n{text[-half:]}"

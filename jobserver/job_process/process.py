@@ -244,10 +244,10 @@ def problems_in(data: Any) -> list[str]:
 def _error_of(error: BaseException) -> ErrorInfo:
     info = error_info(error)
     if isinstance(error, (SystemExit, KeyboardInterrupt)):
-        message = f"the job raised {info.error_class} ({info.message}): it ended itself instead of returning a result"
+        message = f"the job raised {info.error_class} ({info.message}) instead of returning a result"
         return ErrorInfo(message, info.error_class, info.stack)
     if isinstance(error, Killed):
-        return ErrorInfo("SIGTERM has ended the job", "JobProcessEnded")
+        return ErrorInfo("the job was terminated by SIGTERM", "JobProcessEnded")
     if isinstance(error, (UnusableResult, ScriptFailed)):
         return ErrorInfo(str(error), type(error).__name__)
     return info

@@ -81,7 +81,8 @@ def _check_keys(keys: list[str]) -> None:
 def _within(limit: int, text: str) -> str:
     if len(text) > limit:
         raise ResultTooLarge(
-            f"the result has {len(text)} bytes of JSON, the limit is {limit}: write it to a file and return its name"
+            f"the result has {len(text)} bytes of JSON, but the limit is {limit}: write it to a file and "
+            "return its name"
         )
     return text
 

@@ -110,8 +110,8 @@ def too_late(key: str) -> str:
 def refusal(key: str) -> str:
     """The error of a write that an ignored setting would have sent elsewhere."""
     return (
-        f"This write is refused: the job asked for another {key} than its context has, so the data would be stored "
-        f"in the wrong place. {_remedy(key)}, or remove the setting from the job"
+        f"This write is refused: the job requested a different {key} than its context uses, so the data "
+        f"would be stored in the wrong place. {_remedy(key)}, or remove the setting from the job"
     )
 
 

@@ -28,7 +28,7 @@ def test_a_file_may_be_added_again_and_others_beside_it(files: AddedFiles):
 @pytest.mark.parametrize("other", ["/two/x.txt", "hdfs://host/x.txt", "/two/x.txt/"])
 def test_another_file_of_that_name_is_refused_with_what_to_do(files: AddedFiles, other: str):
     with pytest.raises(
-        ValueError, match=r"x\.txt was added to this context before, from /one/x\.txt: .* another name"
+        ValueError, match=r"x\.txt was already added to this context from /one/x\.txt\. .* another name"
     ):
         files.check({"y.txt": "/two/y.txt", file_name(other): other})
 
@@ -41,7 +41,7 @@ def test_a_copy_with_the_same_content_is_welcome_and_another_is_not(
     other.write_text("one")
     files.check({"x.txt": f"{prefix}{other}"})
     other.write_text("two")
-    with pytest.raises(ValueError, match="before"):
+    with pytest.raises(ValueError, match="was already added"):
         files.check({"x.txt": f"{prefix}{tmp_path}/./x.txt"})
 
 

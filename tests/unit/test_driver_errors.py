@@ -20,7 +20,7 @@ class BrokenNotes(Exception):
 
 def test_an_exception_without_a_text_is_named_by_its_class() -> None:
     info = error_info(Unprintable())
-    assert info.message == "Unprintable (its text cannot be had: ValueError)"
+    assert info.message == "Unprintable (its message is unavailable, because str() raised ValueError)"
     assert info.error_class.endswith("Unprintable")
 
 
@@ -36,4 +36,4 @@ def test_a_message_of_any_length_keeps_its_start_and_end_and_is_bounded(length: 
     assert (info.message[0], info.message[-1]) == ("<", ">")
     assert len(info.message) <= MESSAGE_LIMIT + 100
     assert len(info.stack) <= STACK_LIMIT + 100
-    assert ("characters left out" in info.message) is (length > MESSAGE_LIMIT)
+    assert ("characters omitted" in info.message) is (length > MESSAGE_LIMIT)

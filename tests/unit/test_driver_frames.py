@@ -124,7 +124,7 @@ def test_too_many_bytes_of_rows_are_refused(tmp_path):
 
 
 def test_without_a_checkpoint_store_columns_are_refused():
-    with pytest.raises(ResultTooLarge, match="no checkpoint to keep it"):
+    with pytest.raises(ResultTooLarge, match="this context has no checkpoint"):
         keep_result(None, REF, rows_of(Frame([1]), ResultFormat.ARROW, 1000), 1000)
 
 

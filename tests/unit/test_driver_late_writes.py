@@ -171,7 +171,7 @@ def test_beyond_the_bound_no_more_is_taken_until_the_store_is_back(monkeypatch):
     store.now = 5.0
     store.late.admit()
     store.now = 5.1
-    with pytest.raises(StoreUnavailable, match="1 async objects wait"):
+    with pytest.raises(StoreUnavailable, match="1 async objects have been waiting"):
         store.late.admit()
     store.error = None
     assert store.late.flush(LIMIT)

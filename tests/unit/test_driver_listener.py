@@ -79,5 +79,5 @@ def test_nothing_is_written_to_a_peer_that_is_gone(ends):
 def test_a_driver_for_which_no_port_is_left_names_the_setting():
     with listening_socket("127.0.0.1", None) as other:
         port = other.getsockname()[1]
-        with pytest.raises(OSError, match=f"all of driver.ports {port}-{port} are in use"):
+        with pytest.raises(OSError, match=f"all ports of driver.ports {port}-{port} are in use"):
             listening_socket("127.0.0.1", range(port, port + 1))

@@ -39,9 +39,7 @@ def test_with_as_many_objects_as_the_settings_allow_none_is_added_and_all_can_be
     registry = Context(tmp_path, most=2).registry
     for name in ("a", "b"):
         registry.update(name, lambda: "1", SYNC, LIMIT)
-    with pytest.raises(
-        ValueError, match=r"has 2 named objects, and the setting contexts\.object_limit allows 2: destroy"
-    ):
+    with pytest.raises(ValueError, match=r"has 2 named objects, and contexts\.object_limit is 2: destroy"):
         registry.get_or_create("c", lambda: "1", UNKEPT, LIMIT)
     with pytest.raises(ValueError, match="object_limit"):
         registry.update_together({"a": lambda: "2", "c": lambda: "2"}, {})
@@ -56,12 +54,12 @@ def test_a_dataframe_whose_name_sql_cannot_tell_from_another_is_refused(context)
     registry.update("SALES", lambda: "a value", SYNC, LIMIT)
     context.shelf.kind = Kind.DATAFRAME
     registry.update("sales", lambda: "1", SYNC, LIMIT)
-    refused = "SQL cannot tell a DataFrame called 'Sales' from the one called 'sales'"
+    refused = "name 'Sales' conflicts with 'sales', because SQL ignores case"
     with pytest.raises(ValueError, match=refused):
         registry.get_or_create("Sales", lambda: "2", ASYNC, LIMIT)
-    with pytest.raises(ValueError, match="called 'SALES' from the one called 'sales'"):
+    with pytest.raises(ValueError, match="name 'SALES' conflicts with 'sales'"):
         registry.update("SALES", lambda: "2", SYNC, LIMIT)
-    with pytest.raises(ValueError, match="called 'new' from the one called 'New'"):
+    with pytest.raises(ValueError, match="name 'new' conflicts with 'New'"):
         registry.update_together({"new": lambda: "1", "New": lambda: "2"}, {})
     assert [registry.get(name, LIMIT) for name in ("SALES", "sales", "Sales")] == ["a value", "1", None]
     registry.remove("sales", free=True)
@@ -132,7 +130,7 @@ def test_who_waits_too_long_gets_a_timeout_and_the_build_goes_on(context):
         )
     )
     assert building.wait(LIMIT)
-    with pytest.raises(TimeoutError, match="its build goes on"):
+    with pytest.raises(TimeoutError, match="its build continues"):
         context.registry.get("a", 0.01)
     go.set()
     assert first() == "late"
@@ -317,15 +315,15 @@ def test_orders_from_outside_show_and_destroy_one_object_and_name_what_is_absent
     context.registry.update("a", lambda: "1", SYNC, LIMIT)
     shown = context.order(ObjectOrder("a"))
     assert (shown["kind"], shown["checkpointed"], shown["schema"]) == ("value", True, None)
-    with pytest.raises(ObjectOrderRefused, match="until a job updates it"):
+    with pytest.raises(ObjectOrderRefused, match="only a job can update it"):
         context.order(ObjectOrder("a", ObjectDeed.REFRESH))
     context.files.broken = True
-    with pytest.raises(ObjectOrderRefused, match="not known whether"):
+    with pytest.raises(ObjectOrderRefused, match="may or may not still exist"):
         context.order(ObjectOrder("a", ObjectDeed.DESTROY))
     context.files.broken = False
     assert context.order(ObjectOrder("a", ObjectDeed.DESTROY)) is None
     assert "a" not in context.journal.objects()
-    with pytest.raises(ObjectOrderRefused, match="no named object 'a'"):
+    with pytest.raises(ObjectOrderRefused, match="named object 'a' does not exist"):
         context.order(ObjectOrder("a"))
 
 

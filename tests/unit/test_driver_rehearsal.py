@@ -99,7 +99,7 @@ def test_an_end_gives_up_the_query_that_runs_and_begins_no_other(spark, asked):
     assert (len(asked.runs), made.done) == (1, False)
 
 
-@pytest.mark.parametrize(("ended", "told"), [(False, True), (True, False)], ids=["failed", "given up"])
+@pytest.mark.parametrize(("ended", "told"), [(False, True), (True, False)], ids=["failed", "was aborted"])
 def test_a_failure_is_told_unless_the_driver_had_work(spark, asked, caplog, ended, told):
     made = Rehearsal(spark, Path("/driver"), None)
 
@@ -111,7 +111,7 @@ def test_a_failure_is_told_unless_the_driver_had_work(spark, asked, caplog, ende
     spark.root.newSession.side_effect = fail
     made.begin().join(LIMIT)
     assert not made.done
-    assert ("given up: no space left" in caplog.text) == told
+    assert ("was aborted: no space left" in caplog.text) == told
 
 
 def test_of_two_drivers_on_a_machine_one_rehearses_at_a_time_and_an_end_waits_for_no_turn(
@@ -209,7 +209,7 @@ def test_a_context_whose_queries_cannot_be_looked_up_is_looked_at_again(spark, a
     made.go_on_with(more)
     wait_for(lambda: len(context.runs) == ROUNDS)
     made.end()
-    assert "the context's queries was given up: swept" in caplog.text
+    assert "the context's queries was aborted: swept" in caplog.text
 
 
 def test_a_slow_query_is_not_begun_again_and_an_end_comes_between_two(spark, asked):
@@ -271,7 +271,7 @@ def test_a_rehearsal_that_shows_signs_is_waited_for_and_a_frozen_one_is_passed_b
     made.begin().join(LIMIT)
     assert made.done
     assert next(looks) in range(103, 110)
-    assert caplog.text.count("begins nevertheless") == 1
+    assert caplog.text.count("starting this warm-up anyway") == 1
 
 
 @pytest.mark.parametrize("passes", [False, True], ids=["in its turn", "passing a frozen one by"])

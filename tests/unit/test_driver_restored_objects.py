@@ -219,7 +219,7 @@ def test_a_damaged_object_offers_older_versions_and_the_job_that_made_it(context
     assert (shown["state"], shown["recipe"]) == ("damaged", True)
     assert following.registry.get("b", LIMIT) == "good"
 
-    with pytest.raises(ObjectOrderRefused, match="not kept"):
+    with pytest.raises(ObjectOrderRefused, match="not available"):
         following.order(ObjectOrder("a", ObjectDeed.REVERT, version="never"))
     back = following.order(ObjectOrder("a", ObjectDeed.REVERT, version=older))
     assert (back["version"], back["state"]) == (older, "live")

@@ -170,7 +170,7 @@ def test_uploaded_code_may_have_names_that_this_process_uses_but_for_our_own_api
         ("x = 1", "job.None There", OutcomeKind.NOT_FOUND, "package.module.Class"),
         ("x = 1", "job.Gone", OutcomeKind.NOT_FOUND, "Gone"),
         ("x = 1", "job:x", OutcomeKind.NOT_FOUND, "x"),
-        ("", "other.module.Class", OutcomeKind.NOT_FOUND, "no module other.module"),
+        ("", "other.module.Class", OutcomeKind.NOT_FOUND, "module other.module was not found"),
         ("class A: pass", "job.A", OutcomeKind.LOADING_FAILED, "run_job"),
         ("import not_installed_anywhere", "job.A", OutcomeKind.LOADING_FAILED, "not_installed_anywhere"),
         ("1 +", "job.A", OutcomeKind.LOADING_FAILED, "SyntaxError"),

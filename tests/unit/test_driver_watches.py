@@ -45,7 +45,7 @@ def lived(check, orphan_timeout):
 
 def test_an_orphan_ends_although_the_store_hangs():
     hanging = threading.Event()
-    assert "its owner was not heard" in lived(lambda: hanging.wait(2 * LIMIT) and None, 0.2)
+    assert "no heartbeat from the owner" in lived(lambda: hanging.wait(2 * LIMIT) and None, 0.2)
     hanging.set()
 
 

@@ -294,14 +294,14 @@ def test_a_class_checks_its_input_first(driver):
     ("body", "error_class", "text"),
     [
         ("return 1 / 0", "ZeroDivisionError", "division by zero"),
-        ("sys.exit('enough')", "SystemExit", "it ended itself instead of returning a result"),
-        ("os._exit(3)", "JobProcessEnded", "ended itself with exit code 3"),
+        ("sys.exit('enough')", "SystemExit", "instead of returning a result"),
+        ("os._exit(3)", "JobProcessEnded", "ended with exit code 3"),
         (
             "os.kill(os.getpid(), signal.SIGKILL)",
             "JobProcessEnded",
-            "ended by SIGKILL: perhaps the machine ran out",
+            "terminated by SIGKILL, possibly because the machine ran out",
         ),
-        ("os.kill(os.getpid(), signal.SIGSEGV)", "JobProcessEnded", "ended by SIGSEGV"),
+        ("os.kill(os.getpid(), signal.SIGSEGV)", "JobProcessEnded", "terminated by SIGSEGV"),
         ("a = []\na.append(a)\nreturn a", "ResultTooDeep", "contains itself"),
     ],
 )
@@ -319,7 +319,7 @@ def test_what_the_driver_does_in_spark_for_a_job_ends_with_its_process(driver):
 
 
 def test_code_that_cannot_be_loaded_is_refused(driver):
-    with pytest.raises(LoadRefused, match="there is no run in module job") as refused:
+    with pytest.raises(LoadRefused, match="run was not found in module job") as refused:
         driver.run("x = 1")
     assert refused.value.kind is OutcomeKind.NOT_FOUND
 
@@ -398,7 +398,7 @@ def test_where_no_process_can_be_forked_the_others_go_on(driver):
     code = job("return os.getpid()")
     before, refused = driver.run(code), driver.place.folder / "no-forks"
     refused.touch()
-    with pytest.raises(JobFailed, match="no process could be started for the job"):
+    with pytest.raises(JobFailed, match="failed to start a process for the job"):
         deque(driver.run(job(f"return {number}")) for number in range(4))  # some may be ready
     assert driver.run(code).pid == before.pid
     refused.unlink()

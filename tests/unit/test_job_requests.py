@@ -159,7 +159,7 @@ def test_a_failed_build_raises_its_own_error_in_the_job_at_every_depth(begin):
     with pytest.raises(LookupError, match="no such column") as raised:
         objects.get_or_create("outer", lambda: objects.get_or_create("inner", failing))
     assert raised.traceback[-1].name == "failing", "its author sees where"
-    with pytest.raises(RuntimeError, match="asks for 'a' itself"):
+    with pytest.raises(RuntimeError, match="requests 'a' itself"):
         objects.get_or_create("a", lambda: objects.get_or_create("a", failing))
     assert objects.get_or_create("outer", lambda: "good") == "good", "the connection is good for more"
 
@@ -279,7 +279,7 @@ def test_a_file_of_another_content_is_refused_before_it_is_added(begin):
     driver = begin().driver
     driver.ask("adding", paths={"x.txt": "/one/x.txt"})
     driver.tell("added", paths={"x.txt": "/one/x.txt"})
-    with pytest.raises(ValueError, match="was added to this context before"):
+    with pytest.raises(ValueError, match="was already added to this context"):
         driver.ask("adding", paths={"x.txt": "/two/x.txt"})
 
 
@@ -297,4 +297,4 @@ def test_a_report_reaches_the_driver_short_and_with_a_fraction_that_json_has(beg
     fraction, message = told
     assert fraction is None
     assert len(message) < 100_000
-    assert "characters left out" in message
+    assert "characters omitted" in message

@@ -143,7 +143,7 @@ def test_a_driver_whose_spark_works_for_whom_it_should_starts(wanted: str | None
 
 def test_a_driver_whose_java_forgets_the_user_does_not_start() -> None:
     """As Java 25 does: threads that begin in the user's name go on in the service's."""
-    with pytest.raises(JvmFailed, match=r"Spark would work for service instead of joe: .*use Java 17 or 21"):
+    with pytest.raises(JvmFailed, match=r"Spark would run as service instead of joe, .*use Java 17 or 21"):
         check_user(spark_of("service"), "joe")
 
 

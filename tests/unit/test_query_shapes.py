@@ -127,7 +127,7 @@ def test_what_could_not_be_noted_is_noted_later(folder, monkeypatch, caplog):
 
     monkeypatch.setattr(folder.files, "write_new", fail)
     assert not notes._note([shape("a")])
-    assert "could not be noted for its standbys: safe mode" in caplog.text
+    assert "failed to record queries for the warm-up of standbys: safe mode" in caplog.text
     monkeypatch.setattr(folder.files, "write_new", write)
     assert notes._note([shape("a")])
     assert [each.id for each in noted(folder)] == ["a"]
@@ -227,7 +227,7 @@ def test_without_rows_there_is_nothing_to_rehearse_on_until_there_are(folder, jv
     rows, samples = held(), {}
     asked = made_of(folder, MagicMock(), {"rows": rows}, samples)
     queries.note(folder.files, "c", 1, 1, encode([shape("one")]), SECRET)
-    with pytest.raises(LookupError, match="rows has no file"):
+    with pytest.raises(LookupError, match="rows has no data file"):
         run(asked.fresh())
     samples[id(rows)] = MagicMock()
     run(asked.fresh())

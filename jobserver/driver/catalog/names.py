@@ -89,7 +89,10 @@ class Names:
         try:
             self._catalog.save()
         except CheckpointError as error:
-            text = f"The statement ran to its end, but the catalog could not be saved: {error}. The next write saves it."
+            text = (
+                f"The statement completed, but the catalog could not be saved: {error}. It will be saved with the "
+                "next write."
+            )
             raise JobFailed(ErrorInfo(text, "NotSaved")) from error
 
     @contextlib.contextmanager

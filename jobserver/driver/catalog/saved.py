@@ -142,7 +142,7 @@ class Catalog:
         strays, aside = list(java.strays(warehouse)), f"{warehouse}-left-{uuid.uuid4().hex[:8]}"
         # checked after the listing: else they could be the tables of a later driver
         for path in strays if self._journal.check() is None else ():
-            log.warning("%s belongs to no saved table, and is moved to %s", path, aside)
+            log.warning("%s does not belong to any saved table; moving it to %s", path, aside)
             java.move(f"{warehouse}/{path}", f"{aside}/{path}")
         if self._spark.root.conf.get("spark.sql.catalogImplementation") == "in-memory":
             java.moveDefault(warehouse)

@@ -64,7 +64,7 @@ Stored = Callable[[str], bytes]
 
 def nothing_stored(digest: str) -> bytes:
     """The `Stored` of a driver without a store: it can only use binaries that have a path."""
-    raise Missing(f"there is no store to read binary {digest} from")
+    raise Missing(f"binary {digest} cannot be read, because the driver has no checkpoint store")
 
 
 class Uploads:
@@ -113,7 +113,7 @@ def read_binary(binary: DriverBinary, stored: Stored) -> bytes:
         ) from error
     if hashlib.sha256(data).hexdigest() != binary.digest:
         raise LoadRefused(
-            OutcomeKind.LOADING_FAILED, f"the bytes of binary {binary.name} do not have its digest"
+            OutcomeKind.LOADING_FAILED, f"the content of binary {binary.name} does not match its digest"
         )
     return data
 
@@ -132,7 +132,7 @@ def _unpack(data: bytes, source: Source, folder: Path) -> None:
                 archive.extractall(folder)
                 _place_data(folder, archive.namelist())
     except (zipfile.BadZipFile, NotImplementedError, RuntimeError, EOFError, OSError) as error:
-        fault = f"the binary is no readable zip archive: {error}"
+        fault = f"the binary is not a valid zip archive: {error}"
     if fault is not None:
         shutil.rmtree(folder)
         raise LoadRefused(OutcomeKind.LOADING_FAILED, f"binary {source.digest[:12]}: {fault}")

@@ -33,8 +33,9 @@ public final class FixedArtifacts extends ArtifactManager implements Consumer {
     }
 
     public void addLocalArtifacts(scala.collection.immutable.Seq artifacts) {
-        throw new UnsupportedOperationException("a JVM job cannot add artifacts: jobs of the same jars share them. "
-                + "Name further jars in `cp` of the job, or in `cp` or `dependent-jar-uris` of the context");
+        throw new UnsupportedOperationException(
+                "a JVM job cannot add artifacts, because jobs with the same jars share them. "
+                        + "List additional jars in `cp` of the job, or in `cp` or `dependent-jar-uris` of the context");
     }
 
     public void close() {}

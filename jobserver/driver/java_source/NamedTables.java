@@ -194,7 +194,7 @@ public final class NamedTables {
             given[VIEW_TEXT] = Option.apply(text);
             return (CatalogTable) constructor.newInstance(given);
         } catch (ReflectiveOperationException error) {
-            throw new IllegalStateException("named DataFrames cannot be shown as tables with this release of Spark", error);
+            throw new IllegalStateException("this Spark version does not support named DataFrames as tables", error);
         }
     }
 

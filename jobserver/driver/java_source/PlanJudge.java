@@ -173,7 +173,7 @@ public final class PlanJudge {
                 // drivers of earlier releases show named DataFrames as temporary views
                 boolean local = view.desc().properties().contains("jobserver.named")
                     || view.isTempView() && view.desc().identifier().database().isEmpty();
-                require(this.named || local, "a view that is no named DataFrame");
+                require(this.named || local, "a view that is not a named DataFrame");
                 new Analyzed(this.judge, this.folder, true).walkAll(((Seq) ((LogicalPlan) view).children()).iterator());
                 return false;
             }
@@ -186,7 +186,7 @@ public final class PlanJudge {
             }
             this.judge.checkClass(node);
             if (node instanceof StaticInvoke) {
-                require(((StaticInvoke) node).staticObject().getName().startsWith(SPARK), "a function that is not Spark's");
+                require(((StaticInvoke) node).staticObject().getName().startsWith(SPARK), "a non-Spark function");
             }
             if (node instanceof Expression) {
                 require(((Expression) node).deterministic(), "an expression that is not deterministic");
@@ -211,7 +211,7 @@ public final class PlanJudge {
             if (node instanceof RuntimeReplaceable) {
                 this.walk(((RuntimeReplaceable) node).replacement());
             }
-            require(!readsClock(node), "a time from a text that may have no year");
+            require(!readsClock(node), "a time parsed from a string that may have no year");
             return node instanceof Expression;
         }
     }

@@ -154,7 +154,7 @@ public final class PlanReader {
                 for (Iterator i = list(parts[0]).iterator(); i.hasNext();) {
                     Path root = (Path) i.next();
                     if (!root.getFileSystem(settings).exists(root)) { // Spark would take it for empty
-                        throw new IOException(root + " is gone");
+                        throw new IOException(root + " no longer exists");
                     }
                 }
                 Object[] given = {this.plans.session, parts[0], parts[1], parts[2], NoopCache$.MODULE$, Option.empty(), Option.empty()};

@@ -130,7 +130,7 @@ public final class PlanWriter {
             } else if (value instanceof Broadcast && ((Broadcast) value).value() instanceof SerializableConfiguration) {
                 return new StandIn("broadcast", new Object[] {((Broadcast) value).value()});
             } else if (value instanceof RDD && ((RDD) value).checkpointData().isDefined()) {
-                throw new IOException("it is a checkpoint of Spark");
+                throw new IOException("it is based on a Spark checkpoint");
             } else if (MADE.containsKey(name)) {
                 return made(value.getClass(), fields(value, (String) MADE.get(name)));
             } else if (name.equals("JDBCRelation")) {

@@ -62,7 +62,7 @@ public final class PooledSession {
                 return all[i];
             }
         }
-        throw new IllegalStateException("this Spark has no setActiveSession");
+        throw new IllegalStateException("this Spark version has no setActiveSession");
     }
 
     /** Says what the job has changed. If nothing, the session is ready for the next job. */
@@ -91,7 +91,7 @@ public final class PooledSession {
         }
         if (!this.state.experimentalMethods().extraStrategies().isEmpty()
                 || !this.state.experimentalMethods().extraOptimizations().isEmpty()) {
-            return "rules of its own";
+            return "custom optimizer rules";
         }
         SessionRelease.recycle(this.session);
         return "";

@@ -360,7 +360,7 @@ public final class QueryShapes extends SparkListener {
             output.$plus$eq(own);
         }
         if (found != known.length) {
-            throw new IllegalArgumentException("the object has other columns now");
+            throw new IllegalArgumentException("the columns of the object have changed");
         }
         Object[] parts = new Object[relation.productArity()];
         for (int i = 0; i < parts.length; i++) {
@@ -373,7 +373,7 @@ public final class QueryShapes extends SparkListener {
                 return (LogicalPlan) all[i].invoke(relation, parts);
             }
         }
-        throw new IllegalStateException("this Spark's relations cannot be copied");
+        throw new IllegalStateException("relations cannot be copied in this Spark version");
     }
 
     private static final class Shape {

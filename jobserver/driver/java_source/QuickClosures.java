@@ -31,7 +31,7 @@ public final class QuickClosures {
         Finder finder = new Finder(changed);
         plain.accept(finder, 0);
         if (!finder.fields.equals(TARGET + OPTION)) {
-            throw new IllegalStateException(FINDER + " has other fields in this Spark: " + finder.fields);
+            throw new IllegalStateException(FINDER + " has unexpected fields: " + finder.fields);
         }
         MethodHandles.privateLookupIn(Utils.class, MethodHandles.lookup()).defineClass(changed.toByteArray());
         cacheClassFiles();

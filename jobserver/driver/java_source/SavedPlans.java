@@ -71,7 +71,7 @@ public final class SavedPlans {
                 return all[i];
             }
         }
-        throw new NoSuchFieldException(target.getClass().getName() + " of this Spark has no " + name);
+        throw new NoSuchFieldException(target.getClass().getName() + " has no field " + name);
     }
 
     /** The elements of a Scala collection or iterator. */

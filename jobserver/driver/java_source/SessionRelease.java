@@ -172,7 +172,7 @@ public final class SessionRelease {
             try {
                 connections(catalog).close();
             } catch (Exception error) {
-                LOG.warn("a catalog of an ended session could not be closed", error);
+                LOG.warn("failed to close a catalog of a closed session", error);
             }
         }
     }

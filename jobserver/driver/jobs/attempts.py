@@ -34,10 +34,10 @@ class Attempts:
         with self._lock:
             seen = self._highest.get(attempt.job_id, 0)
             if attempt.attempt == seen:
-                text = f"attempt {seen} of job {attempt.job_id} has begun before"
+                text = f"attempt {seen} of job {attempt.job_id} has already started"
                 raise AttemptRefused(Refused.DUPLICATE, text)
             if attempt.attempt < seen:
-                text = f"attempt {seen} of job {attempt.job_id} has begun, {attempt.attempt} is over"
+                text = f"attempt {seen} of job {attempt.job_id} has already started, so attempt {attempt.attempt} is outdated"
                 raise AttemptRefused(Refused.STALE_ATTEMPT, text)
             self._highest[attempt.job_id] = attempt.attempt
             self._highest.move_to_end(attempt.job_id)

@@ -24,14 +24,14 @@ class DataFiles:
         name = shown.rpartition("/")[2]
         files = self._open_files()
         if files is None or not name or name in (".", ".."):
-            raise FileNotFoundError(f"there is no data file {shown!r}")
+            raise FileNotFoundError(f"data file {shown!r} does not exist")
         path = layout.data_path(name)
         url = files.url(path)
         if url.startswith("file://"):
             found = Path(url.removeprefix("file://"))
             if found.is_file():
                 return str(found)
-            raise FileNotFoundError(f"there is no data file {shown!r}")
+            raise FileNotFoundError(f"data file {shown!r} does not exist")
         return self._copied(files, path, name)
 
     def _copied(self, files: FileStore, path: str, name: str) -> str:
@@ -41,7 +41,7 @@ class DataFiles:
         try:
             data = persist(lambda: files.read(path))
         except Missing as error:
-            raise FileNotFoundError(f"there is no data file {name!r}") from error
+            raise FileNotFoundError(f"data file {name!r} does not exist") from error
         self._folder.mkdir(parents=True, exist_ok=True)
         unfinished = self._folder / f".{uuid.uuid4().hex}"
         unfinished.write_bytes(data)

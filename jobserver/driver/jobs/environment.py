@@ -92,5 +92,5 @@ def sealer(
 def checked_name(name: str) -> str:
     """The name of a named object. Raises TypeError if it is not valid."""
     if not isinstance(name, str) or not name:
-        raise TypeError(f"a named object's name is a text that is not empty, not {name!r}")
+        raise TypeError(f"the name of a named object must be a non-empty string, not {name!r}")
     return name

@@ -217,10 +217,10 @@ class JobLogs:
                 try:
                     self._write(job_log)
                 except AlreadyExists as error:
-                    log.error("the rest of the output of job %s is lost: %s", job_log.ref.job_id, error)
+                    log.error("discarding the remaining output of job %s: %s", job_log.ref.job_id, error)
                     self._open.pop(job_log.ref, None)
                 except CheckpointError as error:
-                    log.warning("the output of job %s cannot be stored: %s", job_log.ref.job_id, error)
+                    log.warning("failed to store the output of job %s: %s", job_log.ref.job_id, error)
                     time.sleep(TICK)
             self._backlog.counted(sum(known.held() for known in list(self._open.values())))
 

@@ -70,7 +70,7 @@ def run_order(message: Message) -> RunOrder:
             "in_turn" in message,
         )
     except (KeyError, TypeError, ValueError) as error:
-        raise ProtocolError(f"a run request lacks or misnames a field: {error!r}") from error
+        raise ProtocolError(f"a run request has a missing or invalid field: {error!r}") from error
 
 
 @lru_cache(maxsize=1024)
@@ -83,5 +83,5 @@ def attempt_ref(message: Message) -> AttemptRef:
     """The attempt that a request names. Raises ProtocolError."""
     job_id, number = message.get("job_id"), message.get("attempt")
     if not isinstance(job_id, str) or not isinstance(number, int) or number < 1:
-        raise ProtocolError("a request names no job_id and attempt")
+        raise ProtocolError("the request has no job_id or attempt")
     return AttemptRef(job_id, number)

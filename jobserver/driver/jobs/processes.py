@@ -128,9 +128,7 @@ class JobProcess:
                 if attempt is not None and attempt.log is not None:
                     attempt.log.write(data)
                 else:
-                    log.warning(
-                        "a job process without a job says: %s", data.decode(errors="replace").rstrip()
-                    )
+                    log.warning("output of an idle job process: %s", data.decode(errors="replace").rstrip())
             return True
 
     def close_output(self) -> None:
@@ -144,13 +142,13 @@ class JobProcess:
     def end_told(self) -> ErrorInfo:
         """How it ended, for those who waited for its job."""
         if self.status >= 0:
-            how = f"ended itself with exit code {self.status} instead of returning a result"
+            how = f"ended with exit code {self.status} instead of returning a result"
         else:
             number = -self.status
             name = signal.Signals(number).name if number in set(signal.Signals) else f"signal {number}"
-            how = f"was ended by {name}"
+            how = f"was terminated by {name}"
             if number == signal.SIGKILL:
-                how += ": perhaps the machine ran out of memory"
+                how += ", possibly because the machine ran out of memory"
         return ErrorInfo(f"the job's process {how}", "JobProcessEnded")
 
 
@@ -292,7 +290,7 @@ class JobProcesses:
         self._selector.register(inside, selectors.EVENT_READ, lambda: self._open_door(process))
         with control, door, self._lock:
             if self.lost:
-                raise Ended("the process that forks the job processes is gone")
+                raise Ended("the fork server for job processes has exited")
             self._ordered.append(process)
             self._order({"fork": 1}, (control.fileno(), door.fileno(), writing))
         os.close(writing)
@@ -323,7 +321,7 @@ class JobProcesses:
                 process.control.receive()
                 self._keep(process)
         except (Ended, OSError, Py4JError) as error:
-            log.warning("no job process is ready ahead of its use: %s", error)
+            log.warning("failed to start a spare job process: %s", error)
         finally:
             self._refilling = False
 
@@ -337,7 +335,7 @@ class JobProcesses:
                     key.data()
                 except Exception:
                     # without this thread no job would end any more
-                    log.exception("a job process could not be attended to")
+                    log.exception("failed to handle an event of a job process")
             if (now := time.monotonic()) - looked >= TICK:
                 looked = now
                 self._end_unused(now)
@@ -390,7 +388,7 @@ class JobProcesses:
             self._living[process.pid] = process
             process.forked.set()
         elif "refused" in event:
-            log.error("no process can be forked for a job: %s", event["refused"])
+            log.error("failed to fork a job process: %s", event["refused"])
             process = self._ordered.pop(0)
             process.forked.set()
             self._ended(process, 1)
@@ -432,7 +430,7 @@ class JobProcesses:
             handles.gateway(self._spark.context).detach(process.place)
         except Exception as error:  # noqa: BLE001
             # Spark's failures have no common class; whoever waits must go on
-            log.warning("what a job process has left in the JVM could not be freed: %s", error)
+            log.warning("failed to release the JVM resources of a job process: %s", error)
         finally:
             process.closed.set_result(left)
 

@@ -92,7 +92,7 @@ class PythonJobs:
         try:
             return self._processes.take(code)
         except Ended:
-            text = "no process could be started for the job: the driver's log may say why"
+            text = "failed to start a process for the job; see the driver's log for the cause"
             raise JobFailed(ErrorInfo(text, "JobProcessEnded")) from None
 
     def _told_context(self) -> Message:

@@ -78,7 +78,7 @@ class Rebuilds:
             self._make(registry, record)
         except BaseException as failure:  # noqa: BLE001
             # the author's code may raise anything; all who wait for the object get it as an error
-            log.warning("named object %r could not be made again: %r", record.name, failure)
+            log.warning("failed to rebuild named object %r: %r", record.name, failure)
             error = failure if isinstance(failure, Exception) else RecipeFailed(repr(failure))
         finally:
             registry.rebuild_ended(record.name, build_lock, error)
@@ -90,7 +90,7 @@ class Rebuilds:
             return
         recipe = origin.recipe
         if recipe is None:
-            raise RecipeFailed(f"it is not known how named object {record.name!r} was made")
+            raise RecipeFailed(f"named object {record.name!r} cannot be rebuilt, because it has no recipe")
         others = self._others(registry, recipe)
         self._rebuilder.run(
             record.name,
@@ -99,7 +99,7 @@ class Rebuilds:
             lambda build, options: registry.rebuild(record, build, options, recipe),
         )
         log.info(
-            "named object %r was made again by its recipe: its data may differ from what was lost",
+            "named object %r was rebuilt from its recipe; its data may differ from the lost version",
             record.name,
         )
 
@@ -155,7 +155,7 @@ class ProcessRebuilder:
             )
             running = self._jobs.begin(order, attempt, env)
             if problems := running.validate():
-                raise RecipeFailed(f"{recipe.main_class} refuses its configuration: {'; '.join(problems)}")
+                raise RecipeFailed(f"{recipe.main_class} rejected its configuration: {'; '.join(problems)}")
             running.run()
 
         try:

@@ -53,8 +53,8 @@ def _stored(
 ) -> StoredResult:
     if files is None:
         raise ResultTooLarge(
-            f"the result has more than {INLINE_LIMIT} bytes of JSON or is {what}, "
-            "and this context has no checkpoint to keep it"
+            f"the result must be stored in the checkpoint because it has more than {INLINE_LIMIT} bytes or is not "
+            f"JSON (format: {what}), but this context has no checkpoint"
         )
     folder = layout.result_folder(ref.job_id, ref.attempt)
     digest, size, pending = hashlib.sha256(), 0, bytearray()
@@ -63,8 +63,8 @@ def _stored(
         pending += piece
         if size + len(pending) > limit:
             raise ResultTooLarge(
-                f"the result has more than {limit} bytes of {what}: ask for fewer rows, raise contexts.result_limit, "
-                "or let a job write a file and return its name"
+                f"the result has more than {limit} bytes of {what}: request fewer rows, raise contexts.result_limit, or "
+                "write the data to a file and return its name"
             )
         while len(pending) >= SEGMENT:
             _put(files, folder, size, bytes(pending[:SEGMENT]))

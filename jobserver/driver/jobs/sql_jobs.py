@@ -117,5 +117,5 @@ def memory_for_answers(settings: Mapping[str, Any]) -> int:
     try:
         return reuse_memory(dict(flatten(settings)))
     except BadRequest as error:  # a server of an older release has made the context, and took any value
-        log.warning("no answers are reused: %s", error.message)
+        log.warning("the result cache is disabled: %s", error.message)
         return 0

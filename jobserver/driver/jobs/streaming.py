@@ -21,7 +21,7 @@ class StreamingJobs:
     def checkpoint(self, attempt: RunningAttempt, folder: ContextFolder | None, name: str) -> str:
         """The URL at which the context's query `name` keeps its state. The attempt is a streaming job until it ends."""
         if folder is None:
-            raise RuntimeError("streaming state cannot be kept: this context has no checkpoint")
+            raise RuntimeError("streaming state cannot be stored, because this context has no checkpoint")
         if id(attempt) not in self._attempts:
             attempt.streams = True
             self._attempts.add(id(attempt))

@@ -85,7 +85,7 @@ def find_java(config: DriverConfig) -> Java:
     """Find the Java and the Spark to use. Raises BrokenConfig."""
     found = shutil.which(config.java_executable)
     if found is None:
-        raise BrokenConfig(f"there is no Java at {config.java_executable!r}")
+        raise BrokenConfig(f"Java executable {config.java_executable!r} was not found")
     spec = importlib.util.find_spec("pyspark")
     if spec is None or spec.origin is None:
         raise BrokenConfig("pyspark is not installed")

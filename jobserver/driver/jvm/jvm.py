@@ -54,11 +54,13 @@ class Jvm:
                 self.optimizer.look()
                 look = time.monotonic() + _LOOK
             if self.process.poll() is not None:
-                raise JvmFailed(f"the JVM ended with {self.process.returncode}: {_end_of(self.log)}")
+                raise JvmFailed(f"the JVM exited with code {self.process.returncode}: {_end_of(self.log)}")
             if os.getppid() == _PARENT:
                 limit = time.monotonic() + ORPHAN_LIMIT
             elif time.monotonic() > limit:
-                raise JvmFailed(f"the JVM opened no gateway within {ORPHAN_LIMIT:g} s: {_end_of(self.log)}")
+                raise JvmFailed(
+                    f"the JVM did not open its Py4J gateway within {ORPHAN_LIMIT:g} s: {_end_of(self.log)}"
+                )
             time.sleep(_POLL)
         data = self.info_file.read_bytes()  # SparkSubmit moves it here when it is complete
         self.info_file.unlink()
@@ -86,12 +88,10 @@ class Jvm:
 def cause_of(code: int, memory: str) -> str:
     """Say why a JVM has ended by itself, for the users whose jobs it ran. `memory`: the size of its heap."""
     if code == HEAP_FULL:
-        return f"its JVM ran out of memory: launcher.spark.driver.memory of its context gives it more than {memory}"
+        return f"its JVM ran out of memory; raise the context's launcher.spark.driver.memory above {memory}"
     if code == -signal.SIGKILL:
-        return (
-            "its JVM was ended by SIGKILL, which is what the kernel does when the machine runs out of memory"
-        )
-    return f"its JVM ended with {code}"
+        return "its JVM was terminated by SIGKILL, possibly because the machine ran out of memory"
+    return f"its JVM exited with code {code}"
 
 
 def start_jvm(command: Sequence[str], env: dict[str, str], folder: Path, *, optimizer_yields: bool) -> Jvm:

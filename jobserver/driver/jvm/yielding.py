@@ -187,7 +187,7 @@ class Optimizer:
             for ident in self._threads():
                 os.setpriority(os.PRIO_PROCESS, ident, usual)
         except OSError as error:  # not allowed, or the JVM has ended
-            log.info("the JVM's optimizing compiler goes on yielding to other drivers: %s", error)
+            log.info("failed to restore the priority of the JVM's optimizing compiler: %s", error)
 
     def _threads(self) -> list[int]:
         found = []

@@ -131,8 +131,8 @@ class Builds:
             new, count = sum(not self._versions.known(name) for name in names), self._versions.count()
         if new and count + new > self._most:
             raise ValueError(
-                f"the context has {count} named objects, and the setting contexts.object_limit allows {self._most}: destroy "
-                "those that nobody needs any more, or keep many small values as the rows of one DataFrame"
+                f"the context has {count} named objects, and contexts.object_limit is {self._most}: destroy "
+                "unused objects, or store many small values as the rows of one DataFrame"
             )
 
     def _made(
@@ -151,7 +151,7 @@ class Builds:
             value = build()
             if value is None:
                 raise ValueError(
-                    f"the build of named object {name!r} returned None, which means that there is none"
+                    f"the build function of named object {name!r} returned None, which cannot be stored"
                 )
             held = self._shelf.make(Making(name, value, options, version, write, recipe, rebuilt))
             self._note_reads(held)

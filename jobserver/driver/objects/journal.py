@@ -57,7 +57,7 @@ class ContextFolder:
         """Copy a stored file into an empty one of this machine. Raises Missing, Corrupt, StoreUnavailable."""
         self.files.read_into(self.path(relative), file)
         if digest_of(file) != sha256:
-            raise Corrupt("its bytes have changed")
+            raise Corrupt("its checksum does not match")
 
     def check(self) -> None:
         """Write a few bytes as a test: a full or read-only store still lists its files. Raises CheckpointError."""
@@ -186,10 +186,12 @@ class Journal:
         removed = self._writer.sweep(in_use)
         self._swept_commits = commits
         if removed:
-            log.info("swept %d paths of context %s", len(removed), self.folder.context_id)
+            log.info("removed %d unused checkpoint paths of context %s", len(removed), self.folder.context_id)
 
     def _hold(self, epoch: int, seen: int) -> None:
-        log.warning("epoch %d has begun: commits wait until this driver is adopted or ends", epoch)
+        log.warning(
+            "superseded by epoch %d; commits are blocked until this driver is adopted or exits", epoch
+        )
         self._superseded(epoch)
         with self._changed:
             while self._adoptions == seen:

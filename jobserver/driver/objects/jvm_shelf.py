@@ -161,7 +161,7 @@ class JvmShelf:
         try:
             self.runtime.warm(held.name, held.value, run=run and held.kind == Kind.RDD)
         except LoadRefused as refused:
-            log.info("named object %r is not cached in advance: %s", held.name, refused)
+            log.info("named object %r was not cached in advance: %s", held.name, refused)
 
     def hand_out(self, held: Held) -> Any:
         """See `held.Shelf`. This is for Python jobs. Raises TypeError for an object of the JVM."""

@@ -104,8 +104,8 @@ class LateWrites:
             seconds = max((self._clock() - late.queued for late in waiting), default=0.0)
         if seconds > self._limits.max_lag:
             raise StoreUnavailable(
-                f"{len(waiting)} async objects wait for the checkpoint store for {seconds:.0f} s"
-                f" (limit {self._limits.max_lag:g} s): no more are taken before they are sealed"
+                f"{len(waiting)} async objects have been waiting for the checkpoint store for {seconds:.0f} s "
+                f"(limit {self._limits.max_lag:g} s); further async updates are rejected until they are written"
             )
 
     def add(self, held: Held) -> None:
@@ -232,7 +232,7 @@ class LateWrites:
 
     def _give_up(self, late: _Late, error: Exception) -> None:
         if late.trouble is None:
-            text = "named object %r cannot be checkpointed and is in memory only; tried again every %g s"
+            text = "named object %r cannot be checkpointed and exists only in memory; retrying every %g s"
             log.error(text, late.held.name, GIVEN_UP_RETRY, exc_info=error)
         with self._lock:
             late.trouble = f"it cannot be written: {error}"[:500]

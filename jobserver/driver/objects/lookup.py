@@ -93,7 +93,9 @@ class Lookup:
         """Start to build an object by its recipe, or to read its files again. The build lock is released when that ends."""
         try:
             if self._rebuild is None:
-                raise RuntimeError(f"named object {name!r} has a recipe, which cannot be run here")
+                raise RuntimeError(
+                    f"named object {name!r} must be rebuilt from its recipe, which this driver cannot run"
+                )
             self._rebuild(name, record, build_lock)
         except BaseException:
             self._versions.unlock_build(name)

@@ -274,7 +274,7 @@ class Registry:
             # a job may have made a new version since the caller looked: its older record is not the one to make again
             if self._waits_for_seal(name):
                 self._versions.build_locks.end(name)
-                raise TimeoutError(f"a newer version of named object {name!r} waits to be sealed")
+                raise TimeoutError(f"a newer version of named object {name!r} has not been checkpointed yet")
         self._lookup.begin_rebuild(name, record, build_lock)
         return build_lock
 
@@ -414,4 +414,4 @@ class Registry:
             if self._journal and self._journal.needs_sweep():
                 self._journal.sweep(in_use)
         except CheckpointError as error:
-            log.warning("the sweep of old checkpoints was put off: %s", error)
+            log.warning("the cleanup of old checkpoints was postponed: %s", error)

@@ -35,11 +35,15 @@ class ObjectOptions:
 
     def __post_init__(self) -> None:
         if self.storage_level not in _LEVELS:
-            raise ValueError(f"storage_level {self.storage_level!r} is none of {', '.join(_LEVELS)}")
+            raise ValueError(
+                f"invalid storage_level {self.storage_level!r}; expected one of {', '.join(_LEVELS)}"
+            )
         if self.durability not in ("sync", "async"):
-            raise ValueError(f"durability {self.durability!r} is neither 'sync' nor 'async'")
+            raise ValueError(f"invalid durability {self.durability!r}; expected 'sync' or 'async'")
         if self.strategy not in STRATEGIES:
-            raise ValueError(f"strategy {self.strategy!r} is none of {', '.join(map(repr, STRATEGIES))}")
+            raise ValueError(
+                f"invalid strategy {self.strategy!r}; expected one of {', '.join(map(repr, STRATEGIES))}"
+            )
         if self.force_computation and self.storage_level == "NONE":
             raise ValueError("force_computation implies a storage_level other than NONE")
 
@@ -56,7 +60,7 @@ def choose(strategy: str, source: Source | None) -> str:
     """
     if strategy == "source" and source is None:
         raise ValueError(
-            "strategy 'source' needs a plain read of files (parquet, orc, json, csv, text) without any change to what"
-            " was read; use 'materialize' or 'recipe' for others"
+            "strategy 'source' requires a plain read of files (parquet, orc, json, csv, text) without "
+            "any transformation; use 'materialize' or 'recipe' instead"
         )
     return "materialize" if strategy == "auto" else strategy

@@ -28,7 +28,7 @@ class ObjectOrderRefused(Exception):
 
 def absent(name: str) -> ObjectOrderRefused:
     """The error for a name without an object."""
-    return ObjectOrderRefused(Refused.NO_OBJECT, f"there is no named object {name!r} in this context")
+    return ObjectOrderRefused(Refused.NO_OBJECT, f"named object {name!r} does not exist in this context")
 
 
 def carry_out(registry: Registry, order: ObjectOrder, older: OlderVersions) -> dict[str, Any] | None:
@@ -62,15 +62,13 @@ def _offers(registry: Registry, name: str, older: OlderVersions) -> dict[str, An
 
 def _refresh(registry: Registry, order: ObjectOrder, shown: dict[str, Any]) -> dict[str, Any]:
     if not registry.is_sealed(order.name, order.seconds):
-        text = (
-            f"the newest version of named object {order.name!r} is not in the checkpoint yet: ask again later"
-        )
+        text = f"the newest version of named object {order.name!r} has not been checkpointed yet; retry later"
         raise ObjectOrderRefused(Refused.CANNOT, text)
     _check_refreshable(registry, order.name, shown)
     try:
         build_lock = registry.refresh(order.name)
     except TimeoutError as error:
-        text = f"named object {order.name!r} is being built at this moment: ask again later"
+        text = f"named object {order.name!r} is being built; retry later"
         raise ObjectOrderRefused(Refused.CANNOT, text) from error
     if build_lock is None:
         raise absent(order.name)
@@ -86,18 +84,19 @@ def _check_refreshable(registry: Registry, name: str, shown: dict[str, Any]) -> 
     record = registry.record(name)
     if record is None:
         raise ObjectOrderRefused(
-            Refused.CANNOT, f"named object {name!r} is in memory only: nothing tells how it was made"
+            Refused.CANNOT,
+            f"named object {name!r} cannot be refreshed, because it exists only in memory and has no recipe or source",
         )
     if record.strategy in ("recipe", "source") or origin_of(record.origin).source is not None:
         return
     if shown["state"] != "damaged":
         text = (
-            f"named object {name!r} has strategy {record.strategy!r}: what was written stays until a job updates it;"
-            " strategies 'recipe' and 'source' can be refreshed"
+            f"named object {name!r} has strategy {record.strategy!r}, so only a job can update it; only "
+            "objects with strategy 'recipe' or 'source' can be refreshed"
         )
         raise ObjectOrderRefused(Refused.CANNOT, text)
     if origin_of(record.origin).recipe is None:
-        text = f"the data of named object {name!r} is damaged, and it is not known how it was made"
+        text = f"the data of named object {name!r} is damaged, and it has no recipe to rebuild it from"
         raise ObjectOrderRefused(Refused.CANNOT, text)
 
 
@@ -106,12 +105,15 @@ def _revert(registry: Registry, order: ObjectOrder, older: OlderVersions) -> dic
     record = found.get(order.version)
     if record is None:
         kept = ", ".join(found) or "none"
-        text = f"version {order.version!r} of named object {order.name!r} is not kept; older ones that are: {kept}"
+        text = (
+            f"version {order.version!r} of named object {order.name!r} is not available; available older "
+            f"versions: {kept}"
+        )
         raise ObjectOrderRefused(Refused.CANNOT, text)
     try:
         registry.put_back(record)
     except (ObjectDamaged, SourceChanged, CheckpointError, TimeoutError) as error:
-        text = f"named object {order.name!r} was not set back to version {order.version}: {error}"
+        text = f"named object {order.name!r} could not be rolled back to version {order.version}: {error}"
         raise ObjectOrderRefused(Refused.CANNOT, text) from error
     return registry.show(order.name)
 
@@ -120,7 +122,7 @@ def _older(older: OlderVersions, name: str) -> list[NamedObject]:
     try:
         return older(name)
     except CheckpointError as error:
-        text = f"the older versions of named object {name!r} cannot be read now: {error}"
+        text = f"failed to read the older versions of named object {name!r}: {error}"
         raise ObjectOrderRefused(Refused.CANNOT, text) from error
 
 
@@ -128,5 +130,5 @@ def _destroy(registry: Registry, name: str) -> None:
     try:
         registry.remove(name, free=True)
     except (TimeoutError, CheckpointError) as error:
-        text = f"named object {name!r} was not destroyed, or it is not known whether it was: {error}"
+        text = f"failed to destroy named object {name!r}, and it may or may not still exist: {error}"
         raise ObjectOrderRefused(Refused.CANNOT, text) from error

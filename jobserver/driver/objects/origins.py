@@ -112,12 +112,14 @@ def origin_for(strategy: str, recipe: Recipe | None, source: Source | None, rebu
         shared = source if source is not None and not source.local else None  # so that it can be refreshed
         return Origin(recipe if short and strategy == "materialize" else None, shared, rebuilt)
     if recipe is None:
-        raise ValueError("strategy 'recipe' needs an object that a job of uploaded Python code makes")
+        raise ValueError(
+            "strategy 'recipe' is available only for objects that an uploaded Python job creates"
+        )
     size = len(Origin(recipe).text() or "")
     if size > RECIPE_LIMIT:
         raise ValueError(
-            f"strategy 'recipe' remembers the job's configuration, which may have {RECIPE_LIMIT} characters at most,"
-            f" not {size}; use 'materialize'"
+            f"strategy 'recipe' stores the job's configuration, which is limited to {RECIPE_LIMIT} characters "
+            f"but has {size}; use 'materialize' instead"
         )
     return Origin(recipe, rebuilt=rebuilt)
 

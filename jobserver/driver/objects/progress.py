@@ -162,5 +162,5 @@ class JobProgress(Progress):
 
     def _needed_journal(self) -> Journal:
         if self._journal is None:
-            raise RuntimeError("progress cannot be saved: this context has no checkpoint")
+            raise RuntimeError("progress cannot be saved, because this context has no checkpoint")
         return self._journal

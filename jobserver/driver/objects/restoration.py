@@ -54,7 +54,9 @@ class Restoration:
         Raises ObjectDamaged.
         """
         if record.strategy == "recipe":
-            raise RuntimeError(f"ask for {name!r} before its update: it must be built by its recipe first")
+            raise RuntimeError(
+                f"named object {name!r} must first be rebuilt from its recipe: get it before you update it"
+            )
         return self._brought_in(name, record, used=True)
 
     def _brought_in(self, name: str, record: NamedObject, *, used: bool) -> Held:
@@ -75,7 +77,7 @@ class Restoration:
         try:
             return self._shelf.restore(record)
         except SourceChanged as change:
-            log.warning("%s; they are read as a new version", change)
+            log.warning("%s; loading them as a new version", change)
             return self._versions.renew_source(record)
 
     def warm_later(self, held: Held) -> None:
@@ -106,7 +108,7 @@ class Restoration:
                 return  # reported by _brought_in
             except Exception:
                 # Spark's failures have no common class; a job that asks for the object gets the error
-                log.exception("named object %r could not be restored ahead of its use", name)
+                log.exception("failed to preload named object %r", name)
                 return
         if held is not None:
             self._warm(held)

@@ -92,7 +92,7 @@ class Seals:
                     versions.keep(noted)
         except CheckpointError as error:
             log.warning(
-                "the manifest does not say how often named object %r (one of %d) was used: %s",
+                "failed to record the usage of named object %r (one of %d) in the manifest: %s",
                 noted[0][0].name,
                 len(noted),
                 error,
@@ -156,7 +156,7 @@ class Seals:
 def refuse_if_killed(what: str) -> None:
     """Raises RuntimeError if the calling thread's job is being killed: its code may have caught that, and gone on."""
     if being_killed():
-        raise RuntimeError(f"the job was killed before {what} could be sealed")
+        raise RuntimeError(f"the job was killed before {what} could be checkpointed")
 
 
 def _no_store() -> None:

@@ -132,7 +132,7 @@ class SparkShelf:
         source, java_frame = self._source(record)
         if sources.listing_of(java_frame) != source.listing:
             raise SourceChanged(
-                f"the files of named object {record.name!r} have changed since version {record.version} was made"
+                f"the files of named object {record.name!r} have changed since version {record.version} was created"
             )
         frames.hold(self.spark, held, java_frame, source.settings)
         if frames.is_eager(held):
@@ -157,13 +157,13 @@ class SparkShelf:
         """The read that made an object, and a Java DataFrame of the files as they are now. Raises ObjectDamaged."""
         source = origin_of(record.origin).source
         if source is None:
-            raise damaged(record, "its manifest does not say which files it was read from")
+            raise damaged(record, "its manifest does not list its source files")
         try:
             return source, sources.read(self.spark, source, record.schema or "", record.version)
         except AnalysisException as error:
             if not sources.files_gone(error):
                 raise
-            raise damaged(record, f"its files are gone: {', '.join(source.paths)}") from error
+            raise damaged(record, f"its source files are missing: {', '.join(source.paths)}") from error
 
     def try_out(self, held: Held) -> None:
         """See `held.Shelf`. Spark reads the row from the first file that is not empty."""
@@ -308,7 +308,7 @@ class SparkShelf:
             try:
                 size = folder.files.size(folder.path(f"{path}/{entry.name}"))
             except Missing:
-                return f"its file {entry.name} is gone"
+                return f"its file {entry.name} is missing"
             if size != entry.size:
                 return f"its file {entry.name} has {size} bytes instead of {entry.size}"
         return None
@@ -349,7 +349,7 @@ class SparkShelf:
     def needed_folder(self) -> ContextFolder:
         """The context's folder. Raises RuntimeError if there is none."""
         if self.folder is None:
-            raise RuntimeError("this driver was given no checkpoint to write to")
+            raise RuntimeError("this driver has no checkpoint to write to")
         return self.folder
 
     def in_background(self) -> None:

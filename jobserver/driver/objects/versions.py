@@ -83,7 +83,8 @@ class Versions:
         others += self.build_locks.making_frames(name.lower())
         if other := next((each for each in others if each != name), None):
             raise ValueError(
-                f"SQL cannot tell a DataFrame called {name!r} from the one called {other!r}: choose another name, or use that one"
+                f"the DataFrame name {name!r} conflicts with {other!r}, because SQL ignores case: choose another "
+                "name, or use the existing one"
             )
 
     def frame_spelt(self, lower_name: str) -> str | None:
@@ -283,7 +284,7 @@ class BuildLocks:
         """Whether nobody builds the name. Raises RuntimeError if the caller itself builds it."""
         build_lock = self._taken.get(name)
         if build_lock is not None and build_lock.mine:
-            raise RuntimeError(f"the build of {name!r} asks for {name!r} itself")
+            raise RuntimeError(f"the build function of {name!r} requests {name!r} itself")
         return build_lock is None
 
     def begin(self, name: str, *, updating: bool = False) -> BuildLock:
@@ -302,7 +303,7 @@ class BuildLocks:
         """Wait for any change, at most until `end`, a time of `time.monotonic`. Raises TimeoutError when it has passed."""
         left = end - time.monotonic()
         if left <= 0:
-            raise TimeoutError(f"named object {name!r} was not ready in time; its build goes on")
+            raise TimeoutError(f"timed out waiting for named object {name!r}; its build continues")
         self._changed.wait(min(left, threading.TIMEOUT_MAX))
 
     def end(self, name: str, build_lock: BuildLock | None = None) -> None:

@@ -38,8 +38,8 @@ class EligibilityCheck:
             objection = self.load().objection(text, plans, folder)
         except Exception as error:
             # Spark's failures have no common class; the query itself must not suffer
-            objection = f"a plan that cannot be judged ({type(error).__name__})"
-            log.debug("the plan of a query cannot be judged", exc_info=error)
+            objection = f"a plan that cannot be analyzed ({type(error).__name__})"
+            log.debug("failed to check whether a query is eligible for the result cache", exc_info=error)
         if objection:
             _log_once(objection)
         return not objection
@@ -53,4 +53,4 @@ def java_judge(context: Any) -> Any:
 
 @lru_cache(maxsize=256)
 def _log_once(objection: str) -> None:
-    log.info("answers of queries with %s are not reused", objection)
+    log.info("the result cache does not store queries with %s", objection)

@@ -31,12 +31,13 @@ class AddedFiles:
                 continue
             if first == path:
                 raise ValueError(
-                    f"{path} has changed since a job of this context added it, and Spark would go on with the older file: add it "
-                    "under another name, or use another context"
+                    f"{path} has changed since a job of this context added it, and Spark would continue to use the "
+                    "older file: add it under another name, or use another context"
                 )
             raise ValueError(
-                f"a file named {name} was added to this context before, from {first}: Spark gives every task of every job all "
-                f"added files in one folder, so {path} would replace it. Add it under another name, or use another context."
+                f"a file named {name} was already added to this context from {first}. All jobs share one "
+                f"directory of added files, so {path} would replace it. Add it under another name, or use another "
+                "context."
             )
 
     def note(self, paths: Mapping[str, str]) -> None:

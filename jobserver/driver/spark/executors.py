@@ -92,7 +92,7 @@ class ClusterExecutors(Executors):
         return True
 
     def _decline(self) -> None:
-        log.warning("%s has no executors for this waiting driver: it is not warmed up", self._master)
+        log.warning("skipping the warm-up, because %s has no executors for this standby driver", self._master)
         with self._asking:
             if standalone_masters(self._master) and not self._claimed:
                 self._declined = True
@@ -121,7 +121,7 @@ class ClusterExecutors(Executors):
             anywhere = self._jvm.PythonUtils.toScalaMap({})
             return bool(self._scala.requestTotalExecutors(executors, 0, anywhere))
         except Py4JError as error:
-            log.warning("%s does not take a request for executors: %s", self._master, error)
+            log.warning("%s rejected a request for executors: %s", self._master, error)
             return False
 
     def _end(self, application: str, host: str, port: int) -> None:
@@ -133,17 +133,24 @@ class ClusterExecutors(Executors):
             calls = self._scala.schedulerBackend().rpcEnv()
             calls.setupEndpointRef(address, "Master").send(goodbye(application))
         except Py4JError as error:
-            log.warning("the master at %s:%d was not told to end %s: %s", host, port, application, error)
+            log.warning(
+                "failed to ask the Spark master at %s:%d to remove application %s: %s",
+                host,
+                port,
+                application,
+                error,
+            )
         else:
-            log.info("the master at %s:%d was told to end %s", host, port, application)
+            log.info("asked the Spark master at %s:%d to remove application %s", host, port, application)
 
     def missed(self) -> str | None:
         since = self._missed_since
         if since is None or self._clock() - since < PATIENCE:
             return None
         return (
-            f"{self._master} gives it none, so its tasks wait. Free cores or memory there (other contexts and waiting drivers "
-            "hold some), or lower num-cpu-cores or memory-per-node; and check that workers can reach driver.ports"
+            f"{self._master} has not allocated any, so its tasks are waiting. Free cores or memory on the "
+            "cluster (other contexts and standby drivers use some), or lower num-cpu-cores or "
+            "memory-per-node. Also check that workers can reach driver.ports"
         )
 
 

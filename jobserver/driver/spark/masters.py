@@ -31,7 +31,7 @@ def wait_for_master(url: str, patience: float = PATIENCE) -> None:
                 faults.append(f"{host}:{port} ({error.strerror or error})")
         if time.monotonic() >= end:
             raise OSError(
-                f"Spark's master cannot be reached at {' or '.join(faults)}: start it, or correct driver.master or the "
-                "context's launcher.spark.master"
+                f"the Spark master is unreachable at {' or '.join(faults)}: start it, or correct driver.master or "
+                "the context's launcher.spark.master"
             )
         time.sleep(1.0)

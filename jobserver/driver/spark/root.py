@@ -166,7 +166,10 @@ def quicken_closures(spark: Spark) -> None:
     try:
         java_classes.new(spark.context, java_classes.compiled(spark.context, "QuickClosures"))
     except Py4JError as error:
-        log.warning("each query takes some milliseconds longer than it could: %s", error)
+        log.warning(
+            "failed to patch Spark's closure cleaner, so each query takes a few milliseconds longer: %s",
+            error,
+        )
 
 
 def share_artifacts(java_session: Any) -> None:
@@ -192,8 +195,8 @@ def check_user(spark: Spark, wanted: str | None) -> None:
     )
     if found != wanted:
         raise JvmFailed(
-            f"Spark would work for {found} instead of {wanted}: this Java does not hand a proxy user on to other threads; use "
-            f"Java 17 or 21"
+            f"Spark would run as {found} instead of {wanted}, because this Java version does not pass the "
+            "proxy user to new threads; use Java 17 or 21"
         )
 
 

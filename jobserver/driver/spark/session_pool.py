@@ -98,7 +98,9 @@ class SessionPool:
                     self._ready.put(self._made_to_stay() if self._reuse else self._made())
             except (Py4JError, OSError):
                 # Spark is ending or in trouble: jobs will make their own sessions, and report what fails
-                log.exception("no more sessions are made ahead of jobs")
+                log.exception(
+                    "failed to create a session in advance; jobs will create their sessions on demand"
+                )
                 return
 
     def _replace_ready(self) -> None:
@@ -122,7 +124,7 @@ class SessionPool:
             return False
         left = reusable.left()
         if left:
-            log.debug("a job left %s in its session: it is not used again", left)
+            log.debug("not reusing a session in which a job left %s", left)
         return not left
 
     def _made(self) -> PooledSession:

@@ -45,4 +45,4 @@ def release(spark: Spark, java_session: Any, *, frames: bool = False) -> None:
     try:
         getattr(handles.jvm(spark.context), "jobserver.SessionRelease").release(java_session, frames)
     except Py4JJavaError:
-        log.exception("an ended session could not be released")
+        log.exception("failed to release a closed session")

@@ -53,7 +53,8 @@ def tell_of_many_versions(count: int) -> None:
     """Log a warning after each `MANY_VERSIONS` versions sent to executors: Spark cannot remove them there."""
     if count and count % MANY_VERSIONS == 0:
         log.warning(
-            "executors were sent %d versions of code since this driver began, and keep what they have loaded of them, and the "
-            "files: `jobserver switchover CONTEXT` gives the context a new driver with new executors, and loses nothing",
+            "executors have received %d code versions since this driver started, and they retain the files "
+            "and loaded modules of all of them; run `jobserver switchover CONTEXT` to get a new driver and "
+            "new executors without losing data",
             count,
         )

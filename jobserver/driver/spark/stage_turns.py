@@ -35,4 +35,7 @@ def _take_turns(spark: Spark) -> None:
             pool = scheduler.rootPool().getSchedulableByName(name.value)
             java_classes.new(spark.context, java_class, scheduler, pool)
     except (Py4JError, OSError) as error:  # Spark is ending, or has a scheduler of another kind
-        log.warning("long jobs may keep quick ones of their pool waiting: %s", error)
+        log.warning(
+            "failed to install the stage scheduler, so long jobs may delay short jobs in the same pool: %s",
+            error,
+        )

@@ -61,11 +61,11 @@ class Standby:
                 base = self._newest(self._known)
             except CheckpointError as error:
                 # the manifest is being sealed or swept right now, or the store is in trouble: look again later
-                log.warning("the newest manifest cannot be followed: %s", error)
+                log.warning("failed to load the newest manifest: %s", error)
                 return
             except Exception:
                 # an activation also works without prepared objects
-                log.exception("the newest manifest cannot be followed")
+                log.exception("failed to load the newest manifest")
                 return
             began = time.monotonic()
             if base is not self._known:
@@ -146,10 +146,10 @@ class Standby:
                 self._shelf.try_out(held)
         except (CheckpointError, ObjectDamaged) as error:
             # a job that asks for the object gets the error, too
-            log.warning("named object %r cannot be prepared: %s", name, error)
+            log.warning("failed to preload named object %r: %s", name, error)
         except Exception:
             # Spark's failures have no common class
-            log.exception("named object %r cannot be prepared", name)
+            log.exception("failed to preload named object %r", name)
 
     def _follow(self) -> None:
         while not self._ended.wait(FOLLOW_EVERY):

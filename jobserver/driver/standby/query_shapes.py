@@ -149,7 +149,7 @@ class QueryNotes:
                 seconds = NOTED_EVERY if good else min(2 * seconds, NOTED_SELDOM)
         except Py4JError as error:
             # other code deals with a JVM that has died
-            log.warning("the context's queries are not noted for its standbys: %s", error)
+            log.warning("queries will not be recorded for the warm-up of standbys: %s", error)
 
     def _last_code(self) -> Code:
         return dict(list(self._code.items())[-MOST:])
@@ -173,7 +173,7 @@ class QueryNotes:
                 self._written += 1
                 self._noted |= new
         except CheckpointError as error:
-            log.warning("the context's queries could not be noted for its standbys: %s", error)
+            log.warning("failed to record queries for the warm-up of standbys: %s", error)
             return False
         return True
 
@@ -237,9 +237,7 @@ class NotedQueries:
                 self._provide(source)
             except Exception as error:  # noqa: BLE001
                 # Spark's failures have no common class; the first job that needs the code tries again, and gets the error
-                log.info(
-                    "the code of binary %s could not be loaded ahead of its use: %s", source.digest, error
-                )
+                log.info("failed to preload the code of binary %s: %s", source.digest, error)
 
     @contextmanager
     def _over_files(self, shape: QueryShape, over: Mapping[str, Held]) -> Iterator[Callable[[], None]]:
@@ -264,7 +262,7 @@ class NotedQueries:
         """Some rows of each object. Raises LookupError if an object has none, or Spark's error if a file was swept."""
         samples = {name: frame for name, held in over.items() if (frame := self._sample(held)) is not None}
         for name in over.keys() - samples.keys():
-            raise LookupError(f"named object {name} has no file of rows that is small enough")
+            raise LookupError(f"named object {name} has no data file that is small enough for the warm-up")
         return samples
 
     def _query(self, shape: QueryShape, samples: Mapping[str, DataFrame]) -> Callable[[], None]:
@@ -292,7 +290,7 @@ def note_in(folder: ContextFolder, name: str | None, secret: bytes) -> bytes | N
     try:
         return None if name is None else queries.read(folder.files, folder.context_id, name, secret)
     except (Missing, Corrupt, Damaged) as error:
-        log.warning("the context's queries cannot be read: %s", error)
+        log.warning("failed to read the context's recorded queries: %s", error)
         return None
 
 

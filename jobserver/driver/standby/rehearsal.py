@@ -189,7 +189,7 @@ class Rehearsal:
         except Exception as error:  # noqa: BLE001
             # Spark's failures have no common class; without a rehearsal, only the first answers take longer
             if not self._ending.is_set():
-                log.warning("the rehearsal of queries was given up: %s", error)
+                log.warning("the query warm-up was aborted: %s", error)
         finally:
             self._going_on = False
 
@@ -207,7 +207,7 @@ class Rehearsal:
             except Exception as error:  # noqa: BLE001
                 # as in _run; later queries may still work
                 if not self._ending.is_set():
-                    log.warning("the rehearsal of the context's queries was given up: %s", error)
+                    log.warning("the warm-up with the context's queries was aborted: %s", error)
             self._repeating = False
             self._caught_up.set()
             self._ending.wait(LOOK_FOR_MORE)
@@ -231,7 +231,7 @@ class Rehearsal:
             except Exception as error:  # noqa: BLE001
                 # as in _run
                 if not self._ending.is_set():
-                    log.info("a query of the context was not rehearsed: %s", error)
+                    log.info("skipped one of the context's queries in the warm-up: %s", error)
 
     def _warm_up(self) -> None:
         steps = (warm_up_sql, warm_up_python, lambda spark: warm_up_parquet(spark, self._folder))
@@ -259,7 +259,7 @@ class Rehearsal:
         """Let this thread's Spark jobs yield to those of clients, and make them cancellable."""
         context = self._spark.java.scala_context
         context.setLocalProperty("spark.scheduler.pool", "background")
-        context.setJobGroup(GROUP, "queries that make the first answers quick", interrupt)
+        context.setJobGroup(GROUP, "warm-up queries", interrupt)
 
     @contextlib.contextmanager
     def _machine_lock(self) -> Iterator[Sign]:
@@ -287,7 +287,7 @@ class Rehearsal:
                 seen, since = sign, now
             elif now - since > SILENT:
                 log.warning(
-                    "another driver's rehearsal has shown no sign of life for %g s: this one begins nevertheless",
+                    "another driver's warm-up has made no progress for %g s; starting this warm-up anyway",
                     SILENT,
                 )
                 return

@@ -151,7 +151,7 @@ def test_a_file_whose_name_another_job_has_taken_is_refused_and_harms_nobody(
         file.write_text(content)
         event = running.run(ADD, path=str(file), how=how)
         assert event["kind"] == ("finished" if content == "one" else "failed")
-    assert "was added to this context before" in event["error"]["message"]
+    assert "was already added to this context" in event["error"]["message"]
     assert running.value(ADD, path="", how="") == 2
 
 
@@ -178,7 +178,7 @@ def run(spark, env, config):
 @pytest.mark.parametrize(
     ("source", "main", "kind", "text"),
     [
-        ("x = 1", "job.Missing", "not_found", "there is no Missing"),
+        ("x = 1", "job.Missing", "not_found", "Missing was not found"),
         ("import nowhere_to_be_found", "job.Any", "loading_failed", "nowhere_to_be_found"),
         ("class A:\n def __init__(self): 1/0\n def run_job(self, c, r, d): pass", "job.A", "loading_failed", "ZeroDivisionError"),
         ("def run(s, e, c): raise SystemExit(3)", "job:run", "failed", "SystemExit"),

@@ -182,4 +182,4 @@ def test_a_module_of_a_package_runs_as_with_python_m(running: Running) -> None:
     assert printed(running, running.run(package, "shop:__main__"), "2") == ["2"]
     missing = running.run(package, "shop.night:__main__")
     assert missing["kind"] == "not_found"
-    assert missing["error"]["message"] == "there is no module shop.night for main class shop.night:__main__"
+    assert missing["error"]["message"] == "module shop.night was not found for main class shop.night:__main__"

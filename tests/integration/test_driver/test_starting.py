@@ -11,7 +11,7 @@ from driver_client import DriverProcess
 
 def test_a_driver_that_cannot_start_says_why(tmp_path: Path) -> None:
     process = DriverProcess(tmp_path, java={"executable": "/nowhere/java"})
-    assert process.facts == {"error": "there is no Java at '/nowhere/java'"}
+    assert process.facts == {"error": "Java executable '/nowhere/java' was not found"}
     assert process.process.wait(10) == 1
 
 

@@ -11,7 +11,7 @@ from jobserver.driver.result_cache import functions
 SPARK_4 = not pyspark.__version__.startswith("3.")
 EXAMPLES = 99 if os.environ.get("REUSE_QUERIES") else 1
 """How many of Spark's examples of each function are judged."""
-TIME = "a time from a text that may have no year"
+TIME = "a time parsed from a string that may have no year"
 KEPT = [
     "select *, user, t.id, a[0], named_struct('x', id).x, map(1, s)[1], array(struct(id)).id from t",
     "select distinct s from t where id between 1 and 2 or s like any ('a%', 'b') or s is null order by 1 limit 2 offset 1",
