@@ -84,7 +84,7 @@ def host_of(driver):
 def test_a_context_whose_master_is_away_is_refused_with_the_reason(cluster):
     status, answer = cluster.ask("h2", "POST", "/contexts/lost?launcher.spark.master=spark://h1:7077")
     assert status >= 400
-    assert "Spark's master cannot be reached at h1:7077 (Connection refused)" in str(answer)
+    assert "the Spark master is unreachable at h1:7077 (Connection refused)" in str(answer)
 
 
 def test_a_driver_that_is_killed_under_queries_is_replaced_and_its_caches_are_filled_beside_them(cluster):
@@ -109,7 +109,7 @@ def test_a_driver_that_is_killed_under_queries_is_replaced_and_its_caches_are_fi
 def test_a_context_that_gets_no_executors_says_what_to_free(full):
     full.post("h2", f"/contexts/second?{ELSEWHERE}")
     told = until(lambda: full.get("h2", "/contexts/second").get("trouble"), "it says so")
-    assert told.startswith("context second has no executors: spark://h4:7077 gives it none")
+    assert told.startswith("context second has no executors: spark://h4:7077 has not allocated any")
     full.wait_until_told(told, full.context("second")["owner"])
     assert told in full.command("h2", "status")
     assert full.context("far")["trouble"] is None

@@ -184,7 +184,7 @@ def test_a_dataframe_keeps_the_version_of_named_data_that_it_read(sessions):
 
 
 def test_what_cannot_come_back_fails_one_statement_by_its_name(sessions):
-    assert "gone.csv is gone" in sessions.error("gone.count()")
+    assert "gone.csv no longer exists" in sessions.error("gone.count()")
     assert sessions.error("pinned").startswith("`pinned` was lost")
     assert sessions.error("spark.table('sales')").startswith("The view `sales` was lost")
     assert sessions.answer("spark.table('sales').count()") == "5"
@@ -194,7 +194,7 @@ def test_what_cannot_come_back_fails_one_statement_by_its_name(sessions):
 
 def test_what_is_not_saved_keeps_the_context_awake_and_saved_tables_do_not(sessions):
     kinds = dict(phrase.split(": ") for phrase in sessions.unsaved_before)
-    assert kinds["names of Livy sessions that are not saved"] == "pinned, sales"
+    assert kinds["unsaved variables of Livy sessions"] == "pinned, sales"
     assert kinds.keys().isdisjoint({"tables", "databases", "global views"})
 
 

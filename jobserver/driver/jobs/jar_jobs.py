@@ -21,6 +21,7 @@ from jobserver.jars.scala_api import scala_version
 from jobserver.job_process.loading import SCRIPT, LoadRefused
 from jobserver.model import BinaryType, OutcomeKind
 from jobserver.model.jar_contents import EntryKind, missing_class, version_problem
+from jobserver.pyspark_compat import handles
 
 _WARM_UP_JOB = "spark.jobserver.runtime.WarmUpJob"
 _WARM_UP_ROUNDS = 5
@@ -81,7 +82,7 @@ class JarJobs:
         binaries = [DriverBinary(one.name, BinaryType.JAR, one.digest, None) for one in value.origin.jars]
         scope = self.scopes.scope(self.scopes.files(binaries), with_api=True)
         if run:
-            self.scopes.api.warm(name, value.key, value.url, scope, self._spark.root._jsparkSession)
+            self.scopes.api.warm(name, value.key, value.url, scope, handles.java_session(self._spark.root))
 
     def rehearse(self) -> None:
         """See `jvm_shelf.Runtime`."""

@@ -31,6 +31,7 @@ from jobserver.driver.objects.shelf import key_of
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
 from jobserver.job_process.channel import Channel, Ended, Message
+from jobserver.pyspark_compat import handles
 
 LOGIN_TIMEOUT = 10.0
 """Seconds that a new connection has to send the secret."""
@@ -163,7 +164,9 @@ class _Requests(Conversation):
         if self._attempt is None:
             spark.java.scala_context.setLocalProperties(spark.java.properties())
         else:
-            prepare_thread(spark, self._attempt, threading.get_ident(), spark.root._jsparkSession, None)
+            prepare_thread(
+                spark, self._attempt, threading.get_ident(), handles.java_session(spark.root), None
+            )
         spark.java.scala_context.setLocalProperty("jobserver.scope", self._scope)
 
     def _handed(self, held: Held) -> Message:

@@ -28,6 +28,7 @@ from jobserver.job_process.loading import LoadRefused
 from jobserver.model import BinaryType, OutcomeKind
 from jobserver.model.errors import LocalPartFailed
 from jobserver.model.jar_contents import Entry, entry_of
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -150,7 +151,7 @@ class JarScopes:
         artifacts = None
         if MAJOR >= 4:
             artifacts = java_classes.new(context, classes["FixedArtifacts"], self._spark.new_session())
-        root = self._spark.root._jsparkSession
+        root = handles.java_session(self._spark.root)
         return java_classes.new(context, classes["JvmJobs"], root, artifacts, str(self._folder))
 
     def _unload(self, scope: Any) -> None:

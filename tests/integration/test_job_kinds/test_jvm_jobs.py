@@ -161,7 +161,7 @@ def test_a_jvm_job_cannot_add_artifacts_to_those_that_it_shares(
     more = tmp_path / "more.jar"
     more.write_bytes(b"PK")
     reply = live.submit(jvm, "demo.Job", context, {"what": "adds", "path": more.as_uri()})
-    assert "Name further jars in `cp` of the job" in reply.json["result"]["message"], str(reply)
+    assert "List additional jars in `cp` of the job" in reply.json["result"]["message"], str(reply)
 
 
 def test_tasks_of_a_session_that_a_jvm_job_makes_by_itself_find_its_own_jars(
