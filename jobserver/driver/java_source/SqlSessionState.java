@@ -1,0 +1,291 @@
+/*
+ * Captures and restores the SQL state of a Spark session for Livy, JDBC and Spark Connect: settings, the current
+ * catalog and schema, variables, temporary views and functions. Compiled by Janino: no lambdas, no generics.
+ *
+ * The state is the set of changes since this object was created. Each change has a kind, a key and a value, which is
+ * null for a removal. jobserver/driver/sessions/state.py describes the JSON form.
+ */
+package jobserver;
+
+import com.fasterxml.jackson.databind.ObjectMapper;
+import java.lang.reflect.Constructor;
+import java.util.*;
+import org.apache.commons.lang3.reflect.ConstructorUtils;
+import org.apache.commons.lang3.reflect.MethodUtils;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.catalyst.FunctionIdentifier;
+import org.apache.spark.sql.catalyst.TableIdentifier;
+import org.apache.spark.sql.catalyst.catalog.*;
+import org.apache.spark.sql.catalyst.expressions.*;
+import org.apache.spark.sql.connector.catalog.Identifier;
+import org.apache.spark.sql.internal.SessionState;
+import org.apache.spark.sql.types.DataType;
+import org.apache.spark.sql.types.StructType;
+import scala.Option;
+import scala.collection.JavaConverters;
+
+public final class SqlSessionState {
+    /** The kind of the current catalog (its key) and schema (its value). Kinds are part of Livy's stored format. */
+    public static final String SCHEMA = "current database";
+
+    private static final String[] REGISTERED = {"function", "table function", "variable", "view"};
+    /** A view's default collation is stored among its properties, because version 0.1.0 accepts no further field. */
+    private static final String COLLATION = "jobserver.collation";
+    /** Positions among the constructor parameters of CatalogTable. */
+    private static final int PROPERTIES = 11, VIEW_TEXT = 13;
+
+    private static final List DEFAULT_CATALOG = Arrays.asList(new Object[] {"setting", "spark.sql.defaultCatalog"});
+    private static final ObjectMapper JSON = new ObjectMapper();
+
+    private final SparkSession session;
+    private final SessionState state;
+    private final Map baseline;
+
+    public SqlSessionState(Object session) throws Exception {
+        this.session = (SparkSession) session;
+        this.state = (SessionState) call(session, "sessionState");
+        this.baseline = this.read();
+    }
+
+    /** The changed values by [kind, key], in an order in which they can be restored. */
+    public Map changes() throws Exception {
+        Map current = this.read();
+        Map changes = new LinkedHashMap();
+        for (Object id : this.baseline.keySet()) {
+            if (!current.containsKey(id) && !((List) id).get(0).equals(SCHEMA)) {
+                changes.put(id, null);
+            }
+        }
+        for (Object id : current.keySet()) {
+            // with another default catalog, even an unchanged schema must be selected again
+            boolean pinned = ((List) id).get(0).equals(SCHEMA) && changes.containsKey(DEFAULT_CATALOG);
+            if (pinned || !current.get(id).equals(this.baseline.get(id))) {
+                changes.put(id, current.get(id));
+            }
+        }
+        return changes;
+    }
+
+    /** Applies one of the changes. */
+    public void put(String kind, Object key, Object value) throws Exception {
+        if (kind.equals(SCHEMA)) {
+            List parts = new ArrayList((List) value);
+            parts.add(0, key);
+            this.use(parts);
+        } else if (kind.equals("setting") && value == null) {
+            this.state.conf().unsetConf((String) key);
+        } else if (kind.equals("setting")) {
+            this.state.conf().setConfString((String) key, (String) value);
+        } else {
+            synchronized (this.registry(kind)) {
+                if (value == null) {
+                    this.entries(kind).remove(key);
+                } else {
+                    this.entries(kind).put(key, value);
+                }
+            }
+        }
+    }
+
+    /** Gives a setting its baseline value. */
+    public void reset(String setting) throws Exception {
+        this.put("setting", setting, this.baseline.get(Arrays.asList(new Object[] {"setting", setting})));
+    }
+
+    /** The changes as a JSON list of [kind, name, value]. A value that JSON cannot express is its identity hash. */
+    public String capture() throws Exception {
+        Map changes = this.changes();
+        List captured = new ArrayList();
+        for (Object id : changes.keySet()) {
+            String kind = (String) ((List) id).get(0);
+            Object key = ((List) id).get(1), value = changes.get(id);
+            if (kind.equals(SCHEMA)) {
+                captured.add(new Object[] {"schema", key, value});
+            } else if (!(key instanceof FunctionIdentifier)) {
+                captured.add(new Object[] {kind, key, encode(value)});
+            } else if (isTemporary((FunctionIdentifier) key)) {
+                captured.add(new Object[] {"function", ((FunctionIdentifier) key).funcName(), identity(value)});
+            }
+        }
+        return JSON.writeValueAsString(captured);
+    }
+
+    /** Applies a change in JSON form. Spark analyzes a view only when it is read, so views can come in any order. */
+    public void restore(String kind, String name, String json) throws Exception {
+        Object value = JSON.readValue(json, Object.class);
+        if (kind.equals("view") && this.state.catalog().getRawTempView(name).isDefined()) {
+            this.session.catalog().dropTempView(name); // releases its cache
+        }
+        if (value == null) {
+            this.put(kind, name, null);
+        } else if (kind.equals("setting")) { // unlike `put`, this rejects settings that clients may not change
+            this.session.conf().set(name, (String) value);
+        } else if (kind.equals("schema")) {
+            this.use((List) value);
+        } else {
+            List parts = (List) value;
+            this.put(kind, name, kind.equals("view") ? decodeView(name, parts) : decodeVariable(name, parts));
+        }
+    }
+
+    /** The current catalog, followed by the parts of the current schema. Empty if the catalog cannot be loaded. */
+    public List schema() {
+        Option active = SparkSession.getActiveSession();
+        SparkSession.setActiveSession(this.session); // the catalog manager reads the active session's settings
+        try {
+            List parts = new ArrayList(Arrays.asList(this.state.catalogManager().currentNamespace()));
+            parts.add(0, this.state.catalogManager().currentCatalog().name());
+            return parts;
+        } catch (Exception undefined) { // the default catalog may be named before a later statement defines it
+            return new ArrayList();
+        } finally {
+            SparkSession.setActiveSession((SparkSession) SessionParts.orNull(active));
+        }
+    }
+
+    /** The metadata of a view. `properties` alternates keys and values. */
+    public static CatalogTable view(String schema, String name, StructType columns, String text, String[] properties) {
+        try {
+            Constructor constructor = CatalogTable.class.getConstructors()[0];
+            Object[] given = new Object[constructor.getParameterCount()];
+            given[0] = new TableIdentifier(name, Option.apply(schema));
+            given[1] = CatalogTableType.VIEW();
+            given[2] = CatalogStorageFormat.empty();
+            given[3] = columns;
+            for (int i = 4; i < given.length; i++) {
+                given[i] =
+                        CatalogTable.class.getMethod("apply$default$" + (i + 1)).invoke(null);
+            }
+            for (int i = 0; i < properties.length; i += 2) {
+                given[PROPERTIES] =
+                        ((scala.collection.immutable.Map) given[PROPERTIES]).updated(properties[i], properties[i + 1]);
+            }
+            given[VIEW_TEXT] = Option.apply(text);
+            return (CatalogTable) constructor.newInstance(given);
+        } catch (ReflectiveOperationException error) {
+            throw new IllegalStateException("cannot create view metadata on this Spark version", error);
+        }
+    }
+
+    private Map read() throws Exception {
+        Map found = new LinkedHashMap();
+        addAll("setting", JavaConverters.mapAsJavaMap(this.state.conf().getAllConfs()), found);
+        for (String kind : REGISTERED) {
+            if (!kind.equals("variable") || !this.session.version().startsWith("3.")) {
+                synchronized (this.registry(kind)) {
+                    addAll(kind, this.entries(kind), found);
+                }
+            }
+        }
+        List schema = this.schema();
+        if (!schema.isEmpty()) {
+            Object catalog = schema.remove(0);
+            addAll(SCHEMA, Collections.singletonMap(catalog, schema), found);
+        }
+        return found;
+    }
+
+    private void use(List parts) {
+        if (!parts.equals(this.schema())) {
+            StringJoiner name = new StringJoiner("`.`", "USE `", "`");
+            for (Object part : parts) {
+                name.add(((String) part).replace("`", "``"));
+            }
+            this.session.sql(name.toString());
+        }
+    }
+
+    /** The Spark object that holds the entries of a kind, and whose lock guards them. */
+    private Object registry(String kind) throws Exception {
+        if (kind.equals("variable")) {
+            return call(this.state.catalogManager(), "tempVariableManager");
+        } else if (kind.equals("view")) {
+            return this.state.catalog();
+        }
+        return call(this.state, kind.equals("function") ? "functionRegistry" : "tableFunctionRegistry");
+    }
+
+    private Map entries(String kind) throws Exception {
+        String field = kind.equals("view") ? "tempViews" : kind.equals("variable") ? "variables" : "functionBuilders";
+        Object entries = SessionParts.get(this.registry(kind), field);
+        return JavaConverters.mutableMapAsJavaMap((scala.collection.mutable.Map) entries);
+    }
+
+    private static void addAll(String kind, Map values, Map found) {
+        for (Object key : values.keySet()) {
+            found.put(Arrays.asList(new Object[] {kind, key}), values.get(key));
+        }
+    }
+
+    /** The registry also caches the permanent functions that the session has used. */
+    private static boolean isTemporary(FunctionIdentifier function) {
+        return function.database().isEmpty() || "system".equals(SessionParts.orNull(function.catalog()));
+    }
+
+    private static Object encode(Object value) throws Exception {
+        if (value == null || value instanceof String) {
+            return value;
+        } else if (!(value instanceof TemporaryViewRelation)) {
+            return encodeVariable(value);
+        } else if (((TemporaryViewRelation) value).plan().isDefined()) {
+            return identity(((TemporaryViewRelation) value).plan().get());
+        }
+        CatalogTable view = ((TemporaryViewRelation) value).tableMeta();
+        Map properties = new HashMap(JavaConverters.mapAsJavaMap(view.properties()));
+        if (hasCollations() && ((Option) call(view, "collation")).isDefined()) {
+            properties.put(COLLATION, ((Option) call(view, "collation")).get());
+        }
+        return new Object[] {view.schema().json(), view.viewText().get(), properties};
+    }
+
+    private static Object decodeView(String name, List parts) throws Exception {
+        Map properties = (Map) parts.get(2);
+        Object collation = properties.remove(COLLATION);
+        List pairs = new ArrayList();
+        for (Object key : properties.keySet()) {
+            pairs.add(key);
+            pairs.add(properties.get(key));
+        }
+        StructType columns = (StructType) DataType.fromJson((String) parts.get(0));
+        CatalogTable view = view(null, name, columns, (String) parts.get(1), (String[]) pairs.toArray(new String[0]));
+        if (collation != null) {
+            SessionParts.field(view, "collation").set(view, Option.apply(collation));
+        }
+        return new TemporaryViewRelation(view, Option.empty());
+    }
+
+    /** The value is stored as bytes: the SQL of a timestamp lacks its offset, and some structs have no SQL at all. */
+    private static Object encodeVariable(Object variable) throws Exception {
+        Literal value = (Literal) call(variable, "currentValue");
+        StructType type = new StructType().add("value", value.dataType());
+        UnsafeRow row =
+                (UnsafeRow) UnsafeProjection.create(type).apply(new GenericInternalRow(new Object[] {value.value()}));
+        String bytes = java.util.Base64.getEncoder().encodeToString(row.getBytes());
+        return new Object[] {call(variable, "defaultValueSQL"), type.json(), bytes};
+    }
+
+    /** The default expression is not evaluated, because what it reads may no longer exist. */
+    private static Object decodeVariable(String name, List parts) throws Exception {
+        DataType type = ((StructType) DataType.fromJson((String) parts.get(1))).fields()[0].dataType();
+        byte[] bytes = java.util.Base64.getDecoder().decode((String) parts.get(2));
+        UnsafeRow row = new UnsafeRow(1);
+        row.pointTo(bytes, bytes.length);
+        Object[] path = {new String[] {"session"}, name};
+        Object identifier = MethodUtils.invokeExactStaticMethod(Identifier.class, "of", path);
+        Object[] given = {identifier, (String) parts.get(0), new Literal(row.get(0, type), type)};
+        Class definition = Class.forName("org.apache.spark.sql.catalyst.catalog.VariableDefinition");
+        return ConstructorUtils.invokeConstructor(definition, given);
+    }
+
+    private static boolean hasCollations() {
+        return MethodUtils.getAccessibleMethod(CatalogTable.class, "collation", new Class[0]) != null;
+    }
+
+    private static Object identity(Object value) {
+        return Integer.valueOf(System.identityHashCode(value));
+    }
+
+    private static Object call(Object target, String method) throws Exception {
+        return SessionParts.call(target, method, new Object[0]);
+    }
+}
