@@ -200,7 +200,7 @@ async def _stream(answer: Streamed, request: web.Request) -> web.StreamResponse:
     except ConnectionError:  # the client has gone
         return response
     except JobServerError as error:
-        log.warning("the stream of %s ended early: %s", request.raw_path, error.message)
+        log.warning("the response stream for %s ended early: %s", request.raw_path, error.message)
         if request.transport is not None:
             request.transport.abort()
         return response

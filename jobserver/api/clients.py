@@ -63,7 +63,7 @@ async def delete_client(call: Call) -> Answer:
 async def _named(call: Call) -> Session:
     label = _LABEL.fullmatch(call.name)
     if label is None:
-        raise NotFound("no such session: GET /clients lists their ids, which look like livy-7")
+        raise NotFound("session not found; session IDs look like livy-7 and are listed by GET /clients")
     # an open page must not keep the session of a closed notebook alive
     return await call.service.sessions.find(call.caller, Dialect(label[1]), int(label[2]), heartbeat=False)
 

@@ -28,7 +28,7 @@ _REFUSAL = (
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain; charset=UTF-8\r\nRetry-After: 1\r\n"
     b"Connection: close\r\nContent-Length: %d\r\n\r\n%s" % (len(_BODY), _BODY)
 )
-_ADVICE = b"This server speaks TLS only: let its address begin with https://"
+_ADVICE = b"This server requires TLS. Use a URL that starts with https://"
 _NOT_PLAIN = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=UTF-8\r\n"
     b"Connection: close\r\nContent-Length: %d\r\n\r\n%s" % (len(_ADVICE), _ADVICE)
@@ -50,7 +50,10 @@ class BoundedConnections:
         if len(self._server.connections) < self._most:
             return self._server()
         if self.refused == 0:
-            log.warning("%d clients are connected: more are refused (api.max_connections)", self._most)
+            log.warning(
+                "the limit of %d connections (api.max_connections) is reached; new connections are rejected",
+                self._most,
+            )
         self.refused += 1
         return _Refusal()
 
@@ -110,7 +113,7 @@ def allow_files(needed: int) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
     if allowed < needed:
         log.warning(
-            "only %d files may be open, %d are needed for api.max_connections: raise the limit (ulimit -n)",
+            "the open file limit is %d, but api.max_connections requires %d; raise the limit with ulimit -n",
             allowed,
             needed,
         )

@@ -154,7 +154,7 @@ def merged_settings(query: Mapping[str, str], config: Mapping[str, Any]) -> dict
     block = config.get("spark.context-settings")  # a JSON body may hold the dotted key as it is
     spark = config.get("spark")
     if block is None and isinstance(spark, dict):
-        check_spelling("block of spark", spark, ("context-settings",))
+        check_spelling("spark section", spark, ("context-settings",))
         block = spark.get("context-settings")
     # clients may post a job's configuration for its context, too: the code that stands at its root is the job's
     posted = {key: value for key, value in _flat(config, "").items() if key not in OF_CONTEXTS}

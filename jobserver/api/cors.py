@@ -48,7 +48,8 @@ def check_read(asked: Request, trusted: Collection[str]) -> None:
     if "Origin" in asked.headers and _by_foreign_page(asked, trusted):
         raise Rejected(
             403,
-            "Pages of other origins may not use this route, unless access.origins of the settings names them",
+            "Cross-origin requests to this endpoint are not allowed unless the "
+            "origin is listed in the access.origins setting",
         )
 
 

@@ -43,7 +43,7 @@ async def page_pass(call: Call) -> Answer:
     request = call.request
     origin = origin_of(request.headers.get("Origin", ""))
     if origin is None:
-        raise BadRequest("a pass is for web pages: the header Origin must name an http or https origin")
+        raise BadRequest("a cross-origin token requires an Origin header with an http or https origin")
     urls = [server.url for _, server in sorted(call.service.coordination.servers.items())]
     # a page that shows a pass has come from another server, which may be gone
     direct = passes.HEADER in request.headers or passes.reaches_directly(origin, urls)

@@ -100,7 +100,7 @@ async def post_fault(call: Call) -> Answer:
     asked = SECONDS.read(call.query)
     seconds = breaker.outage if asked is None else asked
     if not 0 < seconds <= LONGEST_OUTAGE:
-        raise BadRequest(f"seconds must be above 0 and at most {LONGEST_OUTAGE:g}, not {seconds:g}")
+        raise BadRequest(f"seconds must be greater than 0 and at most {LONGEST_OUTAGE:g}, not {seconds:g}")
     await breaker.order(fault, CONTEXT.read(call.query), seconds, call.principal)
     return json_answer({"server": call.name, "fault": fault}, 202)
 
@@ -108,7 +108,7 @@ async def post_fault(call: Call) -> Answer:
 def _enabled(call: Call) -> Faults:
     if call.service.faults is None:
         raise FaultRefused(
-            "this server allows no drills: set `drills.enabled` on all servers, or use `jobserver up --drills`"
+            "drills are disabled on this server; set `drills.enabled` on all servers, or use `jobserver up --drills`"
         )
     return call.service.faults
 
@@ -118,6 +118,7 @@ def _own(call: Call) -> Faults:
     faults = _enabled(call)
     if call.name != faults.breaker.me.id:
         raise FaultRefused(
-            f"this is server {faults.breaker.me.id}; ask {call.name} at its own address, which GET /cluster shows"
+            f"this is server {faults.breaker.me.id}; send the request directly to "
+            f"{call.name}, whose URL is listed by GET /cluster"
         )
     return faults

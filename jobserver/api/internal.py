@@ -46,7 +46,7 @@ async def _answer(answers: Answers, kind: type[Question[Any]], request: web.Requ
     try:
         question = question_of(kind, {**request.query, **request.match_info})
     except ValueError as error:
-        return web.json_response({"message": f"the question cannot be read: {error!r}"}, status=400)
+        return web.json_response({"message": f"invalid internal request: {error!r}"}, status=400)
     try:
         return web.json_response(answer_fields(kind, await answers(question)))
     except NotUnderstood as error:  # by the server to which it was passed on
@@ -61,7 +61,7 @@ def _guard(secret: bytes) -> Middleware:
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
         given = request.headers.get(SECRET_HEADER, "").encode(errors="replace")
         if not hmac.compare_digest(given, secret):
-            return web.json_response({"message": "the cluster's secret is missing or wrong"}, status=401)
+            return web.json_response({"message": "the cluster secret is missing or incorrect"}, status=401)
         return await handler(request)
 
     return guard

@@ -73,7 +73,7 @@ async def get_events(call: Call) -> Streamed:
     text = call.request.headers.get("Last-Event-ID") or LAST_EVENT_ID.read(call.query)
     last = EventId.parse(text) if text else None
     if text and last is None:
-        raise malformed("lastEventId", f"'{text[:200]}' is no id of an event")
+        raise malformed("lastEventId", f"'{text[:200]}' is not a valid event ID")
     await check_open(call)
     events = call.service.watch.events(call.name, last)
     first = await anext(events, None)  # an unknown job must be a 404, not a stream that breaks
@@ -161,12 +161,12 @@ async def get_result(call: Call) -> Answer | Streamed:
 def _not_kept(job: JobRecord, kept: ResultFormat, accept: str) -> NotAcceptable:
     asked = next((form for form in FORMATS if preferred(accept, (form,))), None)
     how = (
-        f": POST /jobs with Accept: {asked.media_type} keeps the rows of a DataFrame so"
+        f"; to get a DataFrame in that format, submit the job with Accept: {asked.media_type}"
         if asked is not None and job.spec.result_format is ResultFormat.JSON
         else ""
     )
     return NotAcceptable(
-        f"the result of job {job.id} is kept as {kept.media_type}, not as {accept[:200]}{how}", job.id
+        f"the result of job {job.id} is stored as {kept.media_type}, not as {accept[:200]}{how}", job.id
     )
 
 
@@ -181,8 +181,8 @@ async def valued(call: Call, answer: Answer, job: JobRecord) -> Answer | Streame
         if preferred(accept, (ResultFormat.JSON,)):
             return await filled(call, answer, job)
         raise NotAcceptable(
-            f"job {job.id} has finished, but its result is no DataFrame, or was submitted for another format: "
-            f"GET /jobs/{job.id}/result has it",
+            f"job {job.id} has finished, but its result is not a DataFrame or was requested "
+            f"in another format; fetch it with GET /jobs/{job.id}/result",
             job.id,
         )
     output = await call.service.watch.result(job)
@@ -268,10 +268,10 @@ def wanted_range(header: str | None, size: int) -> tuple[int, int] | None:
         return None
     found = _RANGE.fullmatch(header)
     if found is None or not (found[1] or found[2]):
-        raise BadRequest(f"the Range {header[:100]!r} is not of the form bytes=<first>-<last>")
+        raise BadRequest(f"the Range header {header[:100]!r} is not of the form bytes=<first>-<last>")
     if not found[1]:
         return max(size - int(found[2]), 0), size
     start, end = int(found[1]), int(found[2]) + 1 if found[2] else size
     if end <= start and found[2]:
-        raise BadRequest(f"the Range {header[:100]!r} ends before it begins")
+        raise BadRequest(f"the Range header {header[:100]!r} ends before it begins")
     return start, min(end, size)

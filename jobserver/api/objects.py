@@ -78,7 +78,8 @@ async def post_object(call: Call) -> Answer:
     wanted = [key for key in (REFRESH.name, REVERT.name) if key in call.query]
     if len(wanted) != 1:
         raise BadRequest(
-            "say what to do with the object: ?refresh builds it anew, ?revert=<version> goes back to an older version"
+            "specify exactly one action: ?refresh rebuilds the object, and "
+            "?revert=<version> restores an earlier version"
         )
     if wanted == ["revert"]:
         order = ObjectOrder(call.item, ObjectDeed.REVERT, version=call.query[REVERT.name])

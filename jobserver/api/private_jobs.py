@@ -17,7 +17,7 @@ from jobserver.model.operations import ENDPOINTS
 from jobserver.model.users import Caller
 
 PRIVATE = ErrorInfo(
-    "This job of a session or batch is shown only to its user, and to those with the permission *."
+    "This job belongs to a session or batch. Only its user and users with the * permission can view it."
 )
 
 

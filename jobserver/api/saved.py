@@ -148,10 +148,10 @@ async def put_query(call: Call) -> Answer:
     """Saves a query for use with `POST /jobs?query=<name>`. The body contains `sql`, and optionally `args` and `context`."""
     name = check_config_name(call.name)
     body = await configuration(await call.body(), call.charset, call.limits, call.content_type)
-    check_spelling("key of a saved query", body, ("sql", "args", "context"))
+    check_spelling("saved query key", body, ("sql", "args", "context"))
     text, args, context = sql_text(body.get("sql"), call.limits), body.get("args", {}), body.get("context")
     if not isinstance(args, dict):
-        refuse("args of a saved query must be an object: values by name")
+        refuse("args of a saved query must be an object that maps names to values")
     arguments(args)
     if context is not None and not isinstance(context, str):
         refuse("context must be the name of a context")

@@ -77,7 +77,7 @@ def _user(call: Call) -> Caller:
     if not call.caller.by_password:
         raise Rejected(
             403,
-            "Tokens are made, listed and withdrawn by users of access.users_file who log in with their password",
+            "To create, list or revoke tokens, log in with the password of a user in access.users_file",
         )
     return call.caller
 
@@ -88,7 +88,9 @@ def _lifetime(text: str) -> float:
     except ValueError:
         seconds = 0
     if not 1 <= seconds <= seconds_of(LONGEST):
-        raise BadRequest(f"expires must be a time from 1s to {LONGEST}, like 12h or 90d, not '{text[:100]}'")
+        raise BadRequest(
+            f"expires must be a duration from 1s to {LONGEST}, such as 12h or 90d, not '{text[:100]}'"
+        )
     return seconds
 
 

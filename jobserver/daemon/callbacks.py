@@ -89,9 +89,9 @@ class CallbackDelivery:
                     try:
                         await self.deliver()
                     except JobServerError as error:
-                        log.warning("due callbacks could not be read: %s", error.message)
+                        log.warning("could not read pending callbacks: %s", error.message)
                     except Exception:  # one bad row must not end all callbacks: the next search comes
-                        log.exception("the search for due callbacks ended by an unforeseen error")
+                        log.exception("unexpected error while reading pending callbacks")
         finally:
             await self.close()
 
@@ -110,11 +110,9 @@ class CallbackDelivery:
         made = await asyncio.gather(*(self._try(callback) for callback in due), return_exceptions=True)
         for callback, end in zip(due, made, strict=True):
             if isinstance(end, JobServerError):
-                log.warning("the callback of job %s is tried again later: %s", callback.job_id, end.message)
+                log.warning("the callback for job %s will be retried: %s", callback.job_id, end.message)
             elif isinstance(end, BaseException):
-                log.error(
-                    "the callback of job %s ended by an unforeseen error", callback.job_id, exc_info=end
-                )
+                log.error("unexpected error in the callback for job %s", callback.job_id, exc_info=end)
         return sum(end is True for end in made)
 
     async def _try(self, callback: Callback) -> bool:
@@ -129,7 +127,7 @@ class CallbackDelivery:
         if trouble is None:
             await self._rows.delivered(job.id, number, self._now())
         elif number >= self._settings.tries:
-            log.error("the callback of job %s is given up after %d tries: %s", job.id, number, trouble)
+            log.error("giving up on the callback for job %s after %d attempts: %s", job.id, number, trouble)
             await self._rows.given_up(job.id, number, trouble, self._now())
         else:
             next_at = self._now() + timedelta(seconds=delay_after(number))
@@ -153,7 +151,9 @@ class CallbackDelivery:
             return f"{type(error).__name__}: {error.__cause__ or error}"[:500]
         if status < 300:
             return None
-        return f"the other side answers {status}" + (": redirects are not followed" if status < 400 else "")
+        return f"the callback URL returned status {status}" + (
+            ": redirects are not followed" if status < 400 else ""
+        )
 
     def _client(self) -> aiohttp.ClientSession:
         if self._session is None:

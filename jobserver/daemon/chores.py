@@ -54,7 +54,7 @@ async def retain(
                 await work()
             except Exception:
                 # one bad file or row must not end retention: the next pass comes
-                log.exception("retention ended by an unforeseen error; it is tried again")
+                log.exception("unexpected error during retention cleanup; it will be retried")
 
 
 async def clear_disk(folders: Path, interval: float) -> None:
@@ -62,9 +62,9 @@ async def clear_disk(folders: Path, interval: float) -> None:
     while True:
         try:
             for name in await asyncio.to_thread(remove_local_files, folders):
-                log.info("removed the files that Spark had left for driver %s", name)
+                log.info("removed the temporary Spark files of driver %s", name)
         except OSError as error:
-            log.warning("files of ended drivers could not be removed: %s", error)
+            log.warning("could not remove the files of stopped drivers: %s", error)
         await asyncio.sleep(interval)
 
 
@@ -72,7 +72,7 @@ async def _prune_folders(folders: Path, limits: FolderLimits) -> None:
     now = time.time()  # noqa: TID251 - files of this machine
     gone = await asyncio.to_thread(remove_ended, folders, now, age=limits.age, most=limits.most)
     if gone:
-        log.info("retention removed %d folders of ended drivers", gone)
+        log.info("retention removed %d directories of stopped drivers", gone)
 
 
 async def _prune(pruner: Pruner, leads: Callable[[], bool]) -> None:
@@ -82,7 +82,7 @@ async def _prune(pruner: Pruner, leads: Callable[[], bool]) -> None:
     if removed.total:
         log.info("retention removed %s", removed)
     for left in removed.unfinished:
-        log.warning("retention did not finish %s", left)
+        log.warning("retention cleanup is incomplete for %s", left)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +101,7 @@ async def remove_ended_checkpoints(core: Core) -> None:
             try:
                 await core.kept.remove_ended()
             except JobServerError as error:
-                log.warning("checkpoints of ended contexts could not be removed: %s", error.message)
+                log.warning("could not remove the checkpoints of stopped contexts: %s", error.message)
 
 
 async def _rebalance(core: Core, rebalancer: Rebalancer, interval: float) -> None:
@@ -126,10 +126,10 @@ async def _look_around(core: Core, interval: float, unowned_after: float) -> Non
                 core.service.contexts.predefined.start()
                 await core.service.contexts.claim_unowned(older_than=unowned_after)
         except JobServerError as error:
-            log.warning("the sweep was not finished: %s", error.message)
+            log.warning("the periodic sweep failed: %s", error.message)
         except Exception:
             # the sweep must go on: nothing else finds what a lost message has left undone
-            log.exception("the sweep was not finished")
+            log.exception("unexpected error during the periodic sweep")
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(interval):
                 await core.registry.leader_changed()
@@ -146,4 +146,4 @@ async def tend_always(standbys: HotStandbys, registry: ContextRegistry, interval
         try:
             await standbys.tend()
         except JobServerError as error:
-            log.warning("the standbys could not be looked after: %s", error.message)
+            log.warning("standby maintenance failed: %s", error.message)

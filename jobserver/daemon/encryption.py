@@ -39,12 +39,15 @@ def encryption_of(settings: Settings) -> Encryption:
             return Encryption(connecting=tls.connecting(server.tls_ca) if server.tls_ca else None)
         accepting, connecting = tls.accepting(server.tls_cert, server.tls_key), tls.connecting(server.tls_ca)
     except tls.BadCertificates as error:
-        raise SettingsRefused(f"The certificates of section server cannot be used: {error}.") from error
+        raise SettingsRefused(
+            f"The TLS certificates in the server settings cannot be used: {error}."
+        ) from error
     for host, who in ((server.advertised_host, "this server"), (driver_hosts(settings)[1], "its drivers")):
         if why := tls.refusal(accepting, connecting, host):
             raise SettingsRefused(
-                f"server.tls_cert {server.tls_cert} would be refused at {host}, where servers reach {who}: {why}. It must"
-                " be valid now, name that host, and come from an authority in server.tls_ca."
+                f"server.tls_cert {server.tls_cert} would be rejected for {host}, the address at which "
+                f"servers connect to {who}: {why}. The certificate must be currently valid, include "
+                "that host name, and be signed by a CA in server.tls_ca."
             )
     return Encryption(accepting, connecting, server.tls_required)
 
@@ -54,7 +57,9 @@ def zookeeper_access(chosen: ZooKeeperSettings) -> Access:
     try:
         context = tls.connecting(chosen.tls_ca, chosen.tls_cert, chosen.tls_key) if chosen.tls else None
     except tls.BadCertificates as error:
-        raise SettingsRefused(f"The certificates of section zookeeper cannot be used: {error}.") from error
+        raise SettingsRefused(
+            f"The TLS certificates in the zookeeper settings cannot be used: {error}."
+        ) from error
     return Access(context, zookeeper_password(chosen), chosen.password_required)
 
 
@@ -62,7 +67,7 @@ def ending_certificates(settings: Settings, now: datetime) -> list[str]:
     """A sentence for each of this server's own certificates that is about to end, or has ended."""
     files = {"server.tls_cert": settings.server.tls_cert, "zookeeper.tls_cert": settings.zookeeper.tls_cert}
     return [
-        f"the certificate in {setting} is valid only until {end:%Y-%m-%d %H:%M} UTC: renew it"
+        f"the certificate in {setting} is valid only until {end:%Y-%m-%d %H:%M} UTC; renew it"
         for setting, file in files.items()
         if file is not None and (end := _near_end(file, now))
     ]
@@ -85,6 +90,6 @@ def plain_warning(server: ServerSettings) -> str | None:
         return None
     cure = "server.tls_required to true" if server.tls_cert else "server.tls_cert and server.tls_key"
     return (
-        f"other machines can reach this server without TLS at {server.host}:{server.port}: passwords, tokens, the cluster's"
-        f" secret and all data can be read on the network. Set {cure}"
+        f"this server accepts unencrypted connections from other hosts at {server.host}:{server.port}, so "
+        f"passwords, tokens, the cluster secret and all data can be read on the network. Set {cure}"
     )

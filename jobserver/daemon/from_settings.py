@@ -174,8 +174,9 @@ def check_context(settings: Settings, chosen: Mapping[str, Any]) -> None:
     usual = spec(settings, chosen) == spec(settings, settings.contexts.defaults)
     if sleep_settings(flat, None).from_start and not usual:
         raise BadRequest(
-            f"context setting {START_ASLEEP} needs the Spark settings, heap and Python of contexts.defaults: with others, a "
-            f"driver has to show that it can start. Leave it out, and set a short idle-timeout"
+            f"context setting {START_ASLEEP} requires the same Spark settings, heap size and "
+            "Python as contexts.defaults, because other settings must be verified by starting a "
+            "driver. Remove it and set a short idle-timeout instead"
         )
     reuse_memory(flat)
     max_jobs(settings, chosen)

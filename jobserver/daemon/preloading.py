@@ -39,7 +39,7 @@ async def check_code(name: str, path: Path, limits: ApiLimits, copy: IO[bytes]) 
     kind = next((kind for kind in BinaryType if kind.extension == path.suffix.lower()), None)
     if kind is None:
         known = ", ".join(kind.extension for kind in BinaryType)
-        raise SettingsRefused(f"{where} is no kind of code; the endings are {known}")
+        raise SettingsRefused(f"{where} has an unsupported file type; expected one of {known}")
     try:
         check_binary_name(name)
         with path.open("rb") as file:

@@ -85,7 +85,8 @@ class Removed:
     def __str__(self) -> str:
         return (
             f"{self.jobs} jobs, {self.results} results, {self.logs} logs, {self.contexts} contexts, "
-            f"{self.versions} replaced uploads, {self.binaries} binaries' bytes, {self.operations} audited operations"
+            f"{self.versions} old binary versions, {self.binaries} binary files, {self.operations} audit log "
+            "entries"
         ) + (f", {self.sessions} sessions" if self.sessions else "")
 
 
@@ -157,9 +158,9 @@ class Pruner:
             ("sessions", self._prune_sessions),  # while the jobs that are too many still tell their time
             ("jobs", self._prune_jobs),
             ("contexts", self._prune_contexts),
-            ("replaced uploads", self._prune_versions),
-            ("binaries' bytes", self._prune_bytes),
-            ("audited operations", self._prune_operations),
+            ("old binary versions", self._prune_versions),
+            ("binary files", self._prune_bytes),
+            ("audit log entries", self._prune_operations),
         ):
             if not goes_on():
                 break
@@ -248,7 +249,7 @@ class Pruner:
             if not await mark(digest, since, self._now()):
                 continue
             if self._clock() - began > PROMPT:
-                log.warning("the removal of binary %s took too long: a later pass goes on with it", digest)
+                log.warning("removing binary %s timed out; a later cleanup will continue", digest)
                 continue
             await self._remove_files([layout.binary_path(digest)])
             await self._store.end_removal(digest)

@@ -71,11 +71,11 @@ async def _run(settings: Settings, parent_pipe: int | None) -> None:
         if settings.server.on_stop == "drain":
             within, grace = settings.server.stop_grace, settings.contexts.move_grace
             await parts.core.drainer.empty(within=within, longest_grace=grace)
-        log.info("server %s leaves", settings.server.id)
+        log.info("server %s is shutting down", settings.server.id)
 
 
 def _parent_ended(pipe: int, stop: asyncio.Event) -> None:
-    log.warning("the process that keeps this server has ended, so it ends, too")
+    log.warning("the parent process has exited; shutting down")
     asyncio.get_running_loop().remove_reader(pipe)
     stop.set()
 
@@ -106,7 +106,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         for name in await preload(
             core.service.binaries, settings.binaries.preload, ApiLimits(uploads=settings.server.dir)
         ):
-            log.info("binary %s was uploaded from the settings", name)
+            log.info("uploaded binary %s from binaries.preload", name)
         runner = http_runner(parts.app, LEAVE_TIMEOUT)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
@@ -146,7 +146,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         core.pool.refill()
         gc.freeze()  # what exists now stays: the garbage collector need not look at it again
         gc.set_threshold(YOUNG_OBJECTS)
-        log.info("server %s serves at %s", core.ports.me.id, core.ports.me.url)
+        log.info("server %s is listening at %s", core.ports.me.id, core.ports.me.url)
         yield parts
 
 
@@ -156,9 +156,9 @@ async def add_tables(store: Metadata) -> None:
         try:
             await store.upgrade()
         except (StoreUnavailable, OutcomeUnknown) as error:  # the check that follows says what to do
-            log.warning("the tables of this release could not be added: %s", error.message)
+            log.warning("could not add this release's tables to the database: %s", error.message)
         else:
-            log.info("the tables of schema %s were added to the database", schema.newest_revision())
+            log.info("added the tables of schema %s to the database", schema.newest_revision())
 
 
 def http_runner(app: web.Application, leave_timeout: float) -> web.AppRunner:
@@ -204,7 +204,9 @@ def _task(work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
 def _tell_end(task: asyncio.Task[None]) -> None:
     if not task.cancelled() and (error := task.exception()) is not None:
         log.error(
-            "%s ended by an unforeseen error; the server goes on without it", task.get_name(), exc_info=error
+            "background task %s failed with an unexpected error; the server continues without it",
+            task.get_name(),
+            exc_info=error,
         )
 
 

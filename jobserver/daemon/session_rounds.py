@@ -45,10 +45,10 @@ class SessionRounds:
                 try:
                     await self.round()
                 except JobServerError as error:
-                    log.warning("the sessions of clients could not be looked after: %s", error.message)
+                    log.warning("session maintenance failed: %s", error.message)
                 except Exception:
                     # nothing else ends sessions, so the rounds must go on
-                    log.exception("the sessions of clients could not be looked after")
+                    log.exception("unexpected error during session maintenance")
         finally:
             for task in self.under_way.values():
                 task.cancel()
@@ -73,10 +73,10 @@ class SessionRounds:
             async with self._places[session.ended]:
                 await hook(session)
         except JobServerError as error:
-            log.warning("session %s could not be looked after: %s", session.label, error.message)
+            log.warning("maintenance of session %s failed: %s", session.label, error.message)
         except Exception:
             # the boundary of a task; the next round tries again
-            log.exception("session %s could not be looked after", session.label)
+            log.exception("unexpected error during maintenance of session %s", session.label)
         finally:
             del self.under_way[session.id]
 
@@ -110,4 +110,4 @@ class SessionRounds:
         if await self._store.sessions.end(
             session, ending, reason, self._store.now(), unless_used=unless_used
         ):
-            log.info("session %s of %s has ended: %s", session.label, session.user, reason)
+            log.info("session %s of user %s has ended: %s", session.label, session.user, reason)

@@ -88,9 +88,13 @@ async def keep(command: Sequence[str], environ: Mapping[str, str]) -> int:
         server = _started([*command, "--parent-pipe", str(theirs)], environ, theirs)
         await _end_of(server)
         ends.append(loop.time())
-        log.info("the server has ended")
+        log.info("the server process has exited")
     if step is Next.GIVE_UP:
-        log.error("the server has ended %d times within %g s and is given up: its log says why", ENDS, PERIOD)
+        log.error(
+            "the server exited %d times within %g s and will not be restarted; see its log for the cause",
+            ENDS,
+            PERIOD,
+        )
     return int(step is Next.GIVE_UP)
 
 

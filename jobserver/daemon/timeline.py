@@ -48,7 +48,7 @@ class TimelineWriter:
             try:
                 await self.write()
             except JobServerError as error:
-                log.warning("the timeline will be written later: %s", error.message)
+                log.warning("could not write the timeline, and will retry: %s", error.message)
                 await asyncio.sleep(AFTER_ERROR)
 
     async def write(self) -> None:
@@ -65,7 +65,9 @@ class TimelineWriter:
         try:
             await asyncio.wait_for(self._write_waiting(), LAST_WORD)
         except (JobServerError, TimeoutError):
-            log.warning("the database does not answer: the timeline will show this server as lost")
+            log.warning(
+                "the database is not responding, so the timeline will show this server as lost instead of stopped"
+            )
 
     async def _write_waiting(self) -> None:
         while self._waiting:

@@ -47,7 +47,7 @@ class Watchdog:
             late = time.monotonic() - self._turned > self._timeout
             if late and doubted:
                 sys.stderr.write(
-                    f"the event loop has hung for {self._timeout:g} s: this server ends itself\n"
+                    f"the event loop has been blocked for {self._timeout:g} s; terminating the server\n"
                 )
                 sys.stderr.flush()
                 os._exit(EXIT_CODE)

@@ -168,7 +168,7 @@ def test_after_the_death_of_both_a_query_runs_again_and_a_write_does_not(live, s
     kill_owner(live, front)
     (tmp_path / "go").touch()
     assert python.run("query.result()") == [[7]]
-    with pytest.raises(ClientError, match="is not run again: look at its target"):
+    with pytest.raises(ClientError, match=r"is not retried automatically\. Check its target"):
         python.run("write.result()")
     assert python.run("state()") == WHOLE
     assert [(tmp_path / name).read_text() for name in ("query", "write")] == ["xx", "x"]
@@ -187,7 +187,7 @@ def test_what_dies_with_the_driver_is_told_once(live, shop, python):
         len(next(rows))
     """)
     live.kill_driver(shop)
-    with pytest.raises(ClientError, match="after a part of this result was read"):
+    with pytest.raises(ClientError, match="after part of this result had been read"):
         python.run("sum(1 for _ in rows)")
     with pytest.raises(
         ClientError, match=r"without view gone \(.PATH_NOT.*, checkpointed DataFrame .*, streaming query"

@@ -202,7 +202,7 @@ def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
     jdbc("drop schema reports cascade")
     assert jdbc("with north") == "[[500]]"
     assert python.run("impyla.fetchall()") == [[4, "null"]]
-    with pytest.raises(ClientError, match="not run again"):
+    with pytest.raises(ClientError, match="not retried automatically"):
         python.run("pyhive.fetchall()")
     assert not list(tmp_path.glob("out/*.json"))
     assert (

@@ -69,7 +69,9 @@ COUNT = '{"input": {"string": "a b a"}}'
 FAILED = {"jobId": ANY, "status": "ERROR", "result": EXCEPTION}
 MALFORMED = "The query parameter '%s' was malformed:\n'%s' is not a valid %s"
 
-FOREIGN = re.compile("A page of the origin 'http://elsewhere' may not change anything on this server: .*")
+FOREIGN = re.compile(
+    "A page from the origin 'http://elsewhere' is not allowed to make changes on this server; .*"
+)
 
 ROWS = (
     # 1.5 and 1.6: answers of the framework, and the method in the query

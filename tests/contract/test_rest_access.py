@@ -174,7 +174,7 @@ def test_a_server_does_not_start_with_a_users_file_that_it_cannot_use(tmp_path: 
     with pytest.raises(SettingsRefused, match="cannot be read"):
         UsersFile(tmp_path / "absent.yaml")
     (tmp_path / "odd.yaml").write_text("{")
-    with pytest.raises(SettingsRefused, match="is no YAML"):
+    with pytest.raises(SettingsRefused, match="is not valid YAML"):
         UsersFile(tmp_path / "odd.yaml")
 
 

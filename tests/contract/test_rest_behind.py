@@ -375,7 +375,7 @@ async def test_an_error_nobody_foresaw_is_counted_and_shows_nothing(
         reply = await client.get("/healthz")
         assert (reply.status, await reply.text()) == (500, "There was an internal server error.")
     assert app[COUNTERS].internal_errors == 1
-    assert "an error nobody foresaw: GET /healthz" in caplog.text
+    assert "unexpected error while handling GET /healthz" in caplog.text
 
 
 async def test_routes_added_to_the_application_come_before_the_dialect(behind: OneServer) -> None:

@@ -52,16 +52,16 @@ async def test_a_single_python_file_can_be_uploaded(rest: Rest, content_type: st
     [
         (b"def run(a):\n    rows = [1]\n    print rows\n", "line 3: Missing parentheses in call to 'print'"),
         (b"def f(:\n", "line 1: invalid syntax"),
-        ("def f(): pass".encode("utf-16"), "it is UTF-16: save it as UTF-8"),
+        ("def f(): pass".encode("utf-16"), "the file is encoded in UTF-16; save it as UTF-8"),
         (b"def f():\n    pass\nreturn 1\n", "line 3: 'return' outside function"),
         (b"x = '\xff'\n", "line 1: (unicode error) 'utf-8' codec can't decode byte 0xff"),
         (b"# coding: klingon\nx = 1\n", "unknown encoding: klingon"),
         (b"x = 1\0\n", "null bytes"),
-        (b"", "it defines nothing"),
-        (b"# nothing\n", "it defines nothing"),
+        (b"", "the file defines nothing"),
+        (b"# nothing\n", "the file defines nothing"),
         (b"(" * 5000, "too many nested parentheses"),
-        (b"-" * 40000 + b"1", "it is nested too deep"),
-        (b"# Counts words in many texts" + JOBS.replace(b"\n", b""), "`--data-binary @FILE` keeps them"),
+        (b"-" * 40000 + b"1", "the code is nested too deeply"),
+        (b"# Counts words in many texts" + JOBS.replace(b"\n", b""), "use `--data-binary @FILE` instead"),
     ],
 )
 async def test_a_python_file_that_does_not_compile_is_refused_with_line_and_reason(
@@ -85,7 +85,7 @@ async def test_a_python_file_may_be_in_any_encoding_that_it_declares(rest: Rest,
 async def test_a_name_that_cp_could_not_name_is_refused(rest: Rest, name: str) -> None:
     reply = await rest("POST", f"/binaries/{name}", ZIP, JAR)
     assert reply.status == 400
-    assert "the parameter cp could not name it" in reply.json["result"]
+    assert "the cp parameter could not refer to it" in reply.json["result"]
 
 
 async def test_the_list_of_binaries_is_an_object_by_name(rest: Rest) -> None:

@@ -177,7 +177,7 @@ async def test_a_refused_callback_is_tried_again_later(
     receiver.answers = [answer]
     await cluster.server().deliver()
     assert (cluster.row.state, cluster.row.tries) == (CallbackState.PENDING, 1)
-    assert f"the other side answers {answer}" in (cluster.row.last_error or "")
+    assert f"the callback URL returned status {answer}" in (cluster.row.last_error or "")
     assert await cluster.server().deliver() == 0
     cluster.now += timedelta(seconds=10)
     assert await cluster.server().deliver() == 1

@@ -72,4 +72,4 @@ async def test_a_form_around_a_file_is_refused_and_the_remedy_is_told(rest: Rest
     form = b'--X\r\nContent-Disposition: form-data; name="file"\r\n\r\nid\r\n--X--\r\n'
     reply = await rest("POST", path, form, {"Content-Type": "multipart/form-data; boundary=X"})
     assert reply.status == 415
-    assert "send the file alone, `curl --data-binary @FILE` does" in reply.json["result"]
+    assert "as the request body, for example with `curl --data-binary @FILE`" in reply.json["result"]

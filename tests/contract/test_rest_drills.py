@@ -76,7 +76,7 @@ async def test_a_fault_that_the_audit_cannot_note_does_not_happen(enabled, behin
         ("/cluster/s2/faults?fault=kill-server", 409, "this is server s1"),
         (f"{FAULTS}?fault=fire", 400, "kill-server"),
         (f"{FAULTS}?fault=freeze-server&seconds=1h", 400, "at most 300"),
-        (f"{FAULTS}?fault=freeze-server&seconds=0", 400, "above 0"),
+        (f"{FAULTS}?fault=freeze-server&seconds=0", 400, "greater than 0"),
         (f"{FAULTS}?fault=kill-zookeeper", 409, "jobserver up"),
         (f"{FAULTS}?fault=kill-both", 409, "requires the `context` parameter"),
     ],

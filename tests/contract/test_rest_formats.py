@@ -56,7 +56,7 @@ async def test_rows_that_are_kept_in_another_format_are_a_406_with_a_sentence(
     assert (reply.status, reply.json["status"], reply.json["jobId"]) == (406, "ERROR", "j1")
     assert (
         reply.json["result"]
-        == f"the result of job j1 is kept as {ARROW.media_type}, not as {PARQUET.media_type}"
+        == f"the result of job j1 is stored as {ARROW.media_type}, not as {PARQUET.media_type}"
     )
 
 
@@ -64,9 +64,7 @@ async def test_a_result_in_json_says_how_its_rows_can_be_had_otherwise(rest: Res
     finished(behind, ResultFormat.JSON, '{"a":1}')
     reply = await rest("GET", "/jobs/j1/result", headers={"Accept": ARROW.media_type})
     assert reply.status == 406
-    assert (
-        f"POST /jobs with Accept: {ARROW.media_type} keeps the rows of a DataFrame so" in reply.json["result"]
-    )
+    assert f"submit the job with Accept: {ARROW.media_type}" in reply.json["result"]
     assert (await rest("GET", "/jobs/j1/result", headers={"Accept": "text/html"})).status == 406
 
 
@@ -146,7 +144,7 @@ async def test_a_sync_job_without_rows_is_a_406_that_names_it_unless_json_will_d
     body = '{"input": {"string": "a"}}'
     refused = await rest("POST", path, body, {"Accept": ARROW.media_type})
     assert (refused.status, refused.json["status"]) == (406, "ERROR")
-    assert f"GET /jobs/{refused.json['jobId']}/result has it" in refused.json["result"]
+    assert f"fetch it with GET /jobs/{refused.json['jobId']}/result" in refused.json["result"]
     both = await rest("POST", path, body, {"Accept": f"{ARROW.media_type}, application/json;q=0.1"})
     assert (both.status, both.json["result"]) == (200, {"a": 1})
 

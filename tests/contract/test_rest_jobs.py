@@ -51,7 +51,7 @@ async def test_a_module_is_run_as_a_script_with_texts_as_arguments(rest: Rest) -
     assert (reply.status, reply.json["result"]) == (200, None)
     for wrong in ("arguments = --day 2026-01-01", "arguments.day = 2026-01-01", "arguments = [[1]]"):
         reply = await rest("POST", path, wrong)
-        sentence = 'arguments must be a list of texts, such as ["--day", "2026-01-01"]'
+        sentence = 'arguments must be a list of strings, such as ["--day", "2026-01-01"]'
         assert (reply.status, reply.json["result"]) == (400, f"Cannot parse config: {sentence}")
 
 

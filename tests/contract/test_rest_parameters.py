@@ -11,19 +11,19 @@ from tests.fakes.one_server import OneServer
 @pytest.mark.parametrize(
     ("request_", "body", "sentence"),
     [
-        ("POST /jobs?contex=shop&sql=select+1", "", "there is no parameter contex; did you mean context?"),
+        ("POST /jobs?contex=shop&sql=select+1", "", "unknown parameter contex; did you mean context?"),
         ("POST /jobs?max-attempts=1&sql=select+1", "", "did you mean maxAttempts?"),
         ("POST /jobs?Sync=true&sql=select+1", "", "did you mean sync?"),
-        ("POST /jobs", 'sql = "select 1", limt = 5', "there is no key of a query limt; did you mean limit?"),
+        ("POST /jobs", 'sql = "select 1", limt = 5', "unknown query key limt; did you mean limit?"),
         ("GET /jobs?stats=RUNNING", "", "did you mean status?"),
         ("DELETE /contexts/shop?keep_checkpoint=true", "", "did you mean keep-checkpoint?"),
-        ("POST /jobs?sql=select+1", "jobserver.priorty = 5", "there is no setting of a job priorty;"),
+        ("POST /jobs?sql=select+1", "jobserver.priorty = 5", "unknown job setting priorty;"),
         ("POST /jobs?sql=select+1", "spark.context-settings.max-job = 1", "did you mean max-jobs?"),
-        ("POST /contexts/{new}?maxJobs=3", "", "there is no context setting maxJobs; did you mean max-jobs?"),
+        ("POST /contexts/{new}?maxJobs=3", "", "unknown context setting maxJobs; did you mean max-jobs?"),
         (
             "POST /contexts/{new}?python.fresh-process=true",
             "",
-            "there is no context setting python.fresh-process; did you mean python.fresh-processes?",
+            "unknown context setting python.fresh-process; did you mean python.fresh-processes?",
         ),
         ("POST /contexts/{new}?idle_timeout=5m", "", "did you mean idle-timeout?"),
         ("POST /contexts/{new}", "max-job = 3", "did you mean max-jobs?"),
@@ -88,7 +88,7 @@ async def test_a_list_that_is_given_in_parts_is_the_whole_list(rest: Rest, behin
 async def test_a_parameter_with_two_values_is_refused(rest: Rest, path: str) -> None:
     reply = await rest("POST", path)
     assert reply.status == 400
-    assert "stands in the query twice, as '" in reply.json["result"]
+    assert "is specified twice, as '" in reply.json["result"]
 
 
 async def test_a_parameter_that_is_only_repeated_is_taken(rest: Rest) -> None:
@@ -99,4 +99,4 @@ async def test_a_parameter_that_is_only_repeated_is_taken(rest: Rest) -> None:
 async def test_a_query_in_another_encoding_than_utf_8_is_refused(rest: Rest, text: str) -> None:
     for method, path in (("POST", f"/jobs?sql=select+'{text}'"), ("GET", f"/jobs?context={text}")):
         reply = await rest(method, path)
-        assert (reply.status, reply.json["result"]) == (400, "the query is not percent-encoded UTF-8")
+        assert (reply.status, reply.json["result"]) == (400, "the query string is not percent-encoded UTF-8")

@@ -122,7 +122,7 @@ async def test_a_job_in_a_context_has_the_user_of_the_context(served: Served, be
         await rest("POST", "/contexts/c1?spark.proxy.user=joe")
         reply = await rest("POST", f"{JOB}&context=c1&spark.proxy.user=ann")
         assert reply.status == 400
-        assert "c1 has the user it was made with" in reply.json["result"]
+        assert "c1 runs as the user that it was created with" in reply.json["result"]
         assert (await rest("POST", f"{JOB}&context=c1", IN_BODIES[0])).status == 202
     assert [submission.proxy_user for submission in behind.submissions] == [None]
 

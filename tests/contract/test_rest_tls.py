@@ -73,7 +73,7 @@ async def test_a_client_speaks_only_to_servers_that_it_trusts(read, serve, files
 
 @both_clients
 async def test_plain_http_is_told_what_to_do_unless_it_is_allowed(read, serve, files):
-    with pytest.raises(Refused, match="begin with https://"):
+    with pytest.raises(Refused, match="starts with https://"):
         await read(f"http://{await serve(files)}")
     both = await serve(files, tls_required=False)
     assert await read(f"http://{both}") == await read(f"https://{both}", ca=files.ca) == []

@@ -97,7 +97,9 @@ async def test_after_both_deaths_state_and_rows_are_there_a_query_runs_again_and
     driver.kill()
     client.url = cluster.urls[1]
     assert begun + await client.rest(half) == await client.rest(query) == ROWS
-    assert "not run again: look what it has written" in (await final_status(client, write)).text(5)
+    assert "not retried automatically, so check what it has written" in (
+        await final_status(client, write)
+    ).text(5)
     assert len(cluster.driver().started) == 1
     assert cluster.driver().state["by"] == "set a=1"
 
@@ -132,7 +134,7 @@ async def test_a_call_that_broke_off_after_its_job_was_accepted_does_not_write_t
         raise StoreUnavailable("the database is unavailable")
 
     monkeypatch.setattr(cluster.first.service.sessions, "append", unavailable)
-    with pytest.raises(HiveError, match="cannot be followed"):
+    with pytest.raises(HiveError, match="its status is unavailable"):
         await client.start("insert")
     client.url = cluster.urls[1]
     assert await client.rest((await client.repeat())[2]) == ROWS
@@ -212,12 +214,12 @@ async def test_refusals_are_sentences(cluster, client):
     unnamed = HiveClient(client.url.replace("jdbc/ctx", "cliservice/"))
     cluster.driver().of_older_release = True
     refused = {
-        "name the context": unnamed.open(),
+        "no context was specified": unnamed.open(),
         "context none not found": unnamed.open({"spark.jobserver.context": "none"}),
-        "proxy.user is not possible": client.open({"hive.server2.proxy.user": "eve"}),
+        "proxy.user is not supported": client.open({"hive.server2.proxy.user": "eve"}),
         "too old": client.call("OpenSession", {1: 2}),
-        "no call GetDelegationToken": client.call("GetDelegationToken", {}),
-        "needs a handle": client.call("FetchResults", {}),
+        "unsupported method GetDelegationToken": client.call("GetDelegationToken", {}),
+        "requires a handle": client.call("FetchResults", {}),
         "is empty": client.start(" "),
         "UTF-8": client.start(b"\xff"),
         "wrong type": client.start(7),

@@ -88,7 +88,7 @@ async def test_a_file_without_its_line_ends_is_noticed_and_the_remedy_is_told(
     file: str, content_type: str
 ) -> None:
     assert await read(file, content_type)
-    with pytest.raises(BadConfig, match="`--data-binary @FILE` keeps them"):
+    with pytest.raises(BadConfig, match="use `--data-binary @FILE` instead"):
         await read(file.replace("\n", ""), content_type)
 
 
@@ -120,5 +120,5 @@ async def test_one_limit_of_depth_holds_for_every_form_of_a_body(open_: str, clo
         return '{"a":' + open_ * (levels - 1) + "1" + close * (levels - 1) + "}"
 
     assert await read(nested(MAX_NESTING))
-    with pytest.raises(BadConfig, match=r"more than 64 levels are nested$"):
+    with pytest.raises(BadConfig, match=r"nested more than 64 levels deep$"):
         await read(nested(MAX_NESTING + 1))

@@ -125,7 +125,7 @@ def test_a_reference_to_nothing_or_in_a_circle_is_refused(text: str) -> None:
 def test_the_environment_of_the_server_is_never_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SECRET", "s3cr3t")
     assert read("a = ${?SECRET}\nSECRET = ${?SECRET}") == {}
-    with pytest.raises(HoconError, match="environment is not read"):
+    with pytest.raises(HoconError, match="environment variables are not substituted"):
         read("a = ${SECRET}")
 
 
@@ -135,8 +135,8 @@ def test_the_environment_of_the_server_is_never_read(monkeypatch: pytest.MonkeyP
         ("[1]", "root must be an object"),
         ("a = {", "a { is not closed"),
         ("a = [1", "a [ is not closed"),
-        ("a = 1 }", "this } closes nothing"),
-        ("{a = 1}} b = 2", "this } closes nothing"),
+        ("a = 1 }", "unmatched closing brace"),
+        ("{a = 1}} b = 2", "unmatched closing brace"),
         ("{a = 1} b", "a value is missing"),
         ("a", "a value is missing"),
         ("a =", "a value is missing"),
@@ -144,18 +144,18 @@ def test_the_environment_of_the_server_is_never_read(monkeypatch: pytest.MonkeyP
         ("= 1", "a key is missing"),
         ("a..b = 1", "two adjacent periods"),
         ("a = b = c", "put the value in quotes"),
-        ("a = x b = y", "or a comma before its key"),
-        ('{"a": true "b": false}', "or a comma before its key"),
+        ("a = x b = y", "or add a comma before the next key"),
+        ('{"a": true "b": false}', "or add a comma before the next key"),
         ("x\na = http://h", "line 2: a key has no value"),
-        ("a = 1\nb = http://h", "line 2: ':' stands within a value"),
+        ("a = 1\nb = http://h", "line 2: ':' appears inside a value"),
         ("a = $b", "unexpected character"),
         ('a = "x', "not closed"),
         ('a = """x', "not closed"),
         ('a = "\\q"', "escape"),
-        ("{'a': 'b'}", "line 1: the key 'a' needs straight double quotes, or none"),
-        ("a = 1\n“b” = 2", "line 2: the key “b” needs"),
-        ("a = {x = 1} [2]", "side by side"),
-        ("a = [1] x", "side by side"),
+        ("{'a': 'b'}", "line 1: the key 'a' must be unquoted or in straight double quotes"),
+        ("a = 1\n“b” = 2", "line 2: the key “b” must be unquoted"),
+        ("a = {x = 1} [2]", "cannot be concatenated"),
+        ("a = [1] x", "cannot be concatenated"),
         ("a = 1e999", "out of range"),
         ("a = " + "9" * 5000, "out of range"),
         ('include "x.conf"', "`include` is not allowed"),

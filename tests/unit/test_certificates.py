@@ -89,9 +89,13 @@ def test_a_server_does_not_start_with_a_certificate_that_the_others_would_refuse
         (
             {"advertise": "https://a2.example:8090"},
             {},
-            "at a2.example, where servers reach this server.*mismatch",
+            "for a2.example, the address at which servers connect to this server.*mismatch",
         ),
-        ({}, {"host": "10.0.0.7"}, "at 10.0.0.7, where servers reach its drivers.*mismatch"),
+        (
+            {},
+            {"host": "10.0.0.7"},
+            "for 10.0.0.7, the address at which servers connect to its drivers.*mismatch",
+        ),
         ({"tls_ca": str(others.ca)}, {}, "unable to get local issuer"),
         ({"tls_key": str(others.key)}, {}, "must match its certificate"),
         ({"tls_ca": str(tmp_path / "absent")}, {}, "absent must be readable"),
@@ -110,7 +114,7 @@ def test_a_server_does_not_start_with_a_certificate_that_the_others_would_refuse
             "Use an https:// URL",
         ),
         ({"zookeeper": {"tls_ca": "c"}}, "zookeeper.tls is false"),
-        ({"zookeeper": {"tls": True, "tls_ca": "absent"}}, "section zookeeper cannot be used"),
+        ({"zookeeper": {"tls": True, "tls_ca": "absent"}}, "the zookeeper settings cannot be used"),
         ({"zookeeper": {"password_file": "absent"}}, "zookeeper.password_file cannot be read"),
     ],
 )

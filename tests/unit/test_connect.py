@@ -158,7 +158,7 @@ async def test_a_damaged_artifact_is_a_loss_and_never_reaches_spark(shop):
     [file] = [one for one in shop.cluster.folder.rglob("*") if one.is_file() and b"xxx" in one.read_bytes()]
     file.write_bytes(file.read_bytes().replace(b"xxx", b"yyy"))
     driver = await shop.next_driver()
-    await refused(shop.client.run("select 1"), Status.DATA_LOSS, "artifact pyfiles/a.py (its file")
+    await refused(shop.client.run("select 1"), Status.DATA_LOSS, "artifact pyfiles/a.py (the stored request")
     assert driver.all_ran == []
 
 
@@ -185,7 +185,7 @@ async def test_a_half_read_result_goes_on_at_another_server(shop):
 async def test_a_half_read_result_is_never_completed_by_another_driver(shop):
     call = await begun(shop, "select late", answers=2)
     driver = await shop.next_driver()
-    await refused(call, Status.ABORTED, "after a part of this result was read")
+    await refused(call, Status.ABORTED, "after part of this result had been read")
     assert (driver.all_ran, shop.states()) == ([], ["ERROR"])
     assert await shop.client.run("select 1") == "ab"
 
@@ -207,15 +207,15 @@ async def test_a_write_that_is_sent_again_to_another_server_runs_once_and_is_ans
         await shop.client.run("insert early", OPERATION)
     assert (shop.driver.all_ran, shop.states()) == (["insert early"], ["FINISHED"])
     driver = await shop.next_driver()
-    await refused(shop.client.run("insert early", OPERATION), Status.ABORTED, "has done this")
+    await refused(shop.client.run("insert early", OPERATION), Status.ABORTED, "completed this operation")
     assert driver.all_ran == []
 
 
 async def test_a_write_whose_driver_died_is_told_and_not_run_again_at_any_server(shop):
     call = await begun(shop, "insert early")
     driver, shop.client.port = await shop.next_driver(), await shop.listen()
-    await refused(call, Status.ABORTED, "look at its target")
-    await refused(shop.client.run("insert early", OPERATION), Status.ABORTED, "look at its target")
+    await refused(call, Status.ABORTED, "Check its target")
+    await refused(shop.client.run("insert early", OPERATION), Status.ABORTED, "Check its target")
     assert (driver.all_ran, shop.states()) == ([], ["ERROR"])
 
 
@@ -257,7 +257,7 @@ async def test_a_closed_session_is_closed_in_its_driver_and_never_comes_back_emp
     assert shop.driver.asked.count("close") == 1
     await refused(shop.client.run("select 1"), Status.FAILED_PRECONDITION, "Start a new session")
     shop.client.id = str(uuid.uuid4())  # as if its record had been removed
-    await refused(shop.client.run("select 1"), Status.FAILED_PRECONDITION, "has no session")
+    await refused(shop.client.run("select 1"), Status.FAILED_PRECONDITION, "no longer exists")
 
 
 async def test_a_session_belongs_to_the_user_who_has_logged_in(shop, tmp_path):
@@ -284,7 +284,7 @@ async def test_what_cannot_work_is_refused_with_a_sentence_and_a_status_that_cli
     shop.driver.refusal = "Spark Connect needs pyspark 4"
     await refused(client.run("select 1"), Status.INVALID_ARGUMENT, "needs pyspark 4")
     await refused(client.run("select 1", "first"), Status.INVALID_ARGUMENT, "must be a UUID")
-    await refused(client.call(messages.EXECUTE, b"\xff"), Status.INVALID_ARGUMENT, "cannot be read")
+    await refused(client.call(messages.EXECUTE, b"\xff"), Status.INVALID_ARGUMENT, "cannot be parsed")
     await refused(client.run("select " + "1" * 2**20), Status.RESOURCE_EXHAUSTED, "api.max_config")
     await refused(Client(client.port, context="mall").set("a"), Status.NOT_FOUND, "context mall not found")
     client.headers = {"x-jobserver-context": "mall"}

@@ -47,7 +47,12 @@ async def test_a_file_is_uploaded_once_and_again_when_it_has_changed(binaries: B
     ("name", "file", "content", "sentence"),
     [
         ("demo", "absent.py", None, r"binaries\.preload: demo: .*absent\.py cannot be read: No such file"),
-        ("demo", "jobs.txt", b"x", r"is no kind of code; the endings are \.jar, \.egg, \.whl, \.zip, \.py"),
+        (
+            "demo",
+            "jobs.txt",
+            b"x",
+            r"has an unsupported file type; expected one of \.jar, \.egg, \.whl, \.zip, \.py",
+        ),
         ("demo", "jobs.whl", b"no zip", "Binary is not of the right format"),
         ("a/b", "jobs.py", b"x = 1", "must not contain path separators"),
     ],

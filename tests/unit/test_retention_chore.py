@@ -61,7 +61,7 @@ async def test_the_leader_prunes_as_long_as_it_leads_and_tells_what_it_did(begin
     await until(lambda: pruner.passes > 1)
     assert pruner.went_on[0]
     assert "retention removed 3 jobs, 0 results" in caplog.text
-    assert "retention did not finish logs: the store is away" in caplog.text
+    assert "retention cleanup is incomplete for logs: the store is away" in caplog.text
 
 
 async def test_a_server_that_does_not_lead_removes_its_own_folders_only(begin, tmp_path) -> None:

@@ -68,7 +68,7 @@ def _fault_of_source(data: bytes) -> str | None:
     except SyntaxError as error:
         return f"line {error.lineno}: {error.msg}" if error.lineno else error.msg
     except (ValueError, OverflowError) as error:  # null bytes
-        return "it is UTF-16: save it as UTF-8" if data.startswith(UTF_16) else str(error)
+        return "the file is encoded in UTF-16; save it as UTF-8" if data.startswith(UTF_16) else str(error)
     except (RecursionError, MemoryError):  # only the compiler has them
-        return "it is nested too deep"
-    return None if code.co_names else "it defines nothing"
+        return "the code is nested too deeply"
+    return None if code.co_names else "the file defines nothing"

@@ -23,7 +23,10 @@ THREAD_FROM = 8_192
 
 LONG_LINE = 60
 """A text of one line and so many characters was perhaps a file."""
-LINE_ENDS = "If this was a file of several lines: `curl -d @FILE` removes their ends, `--data-binary @FILE` keeps them"
+LINE_ENDS = (
+    "If you sent a multi-line file with `curl -d @FILE`, curl removed its "
+    "line breaks; use `--data-binary @FILE` instead"
+)
 _QUOTED_OR_COMMENT = re.compile(r'"(?:[^"\\]|\\.)*"|(?:#|//).*')
 
 UTF_16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
@@ -72,11 +75,11 @@ def _decode(data: bytes, charset: str | None) -> str:
     marked = data.startswith(UTF_16) and len(data) > len(codecs.BOM_UTF16)
     codec = "utf-16" if marked else _CHARSETS.get((charset or "utf-8").strip().lower())
     if codec is None:
-        refuse("the charset of the content type is not known, send UTF-8")
+        refuse("the charset in the Content-Type header is not supported; send UTF-8")
     try:
         return data.decode(codec).removeprefix("\ufeff")
     except UnicodeDecodeError as error:
-        refuse(f"the body is not {codec.upper()} at byte {error.start}")
+        refuse(f"the body is not valid {codec.upper()} at byte {error.start}")
 
 
 def _without_form(text: str) -> str:
@@ -95,7 +98,7 @@ def _as_json(text: str) -> dict[str, Any] | None:
     if not isinstance(value, dict):
         return None
     if text.count("[") + text.count("{") > MAX_NESTING and nesting(value) > MAX_NESTING:
-        refuse(f"more than {MAX_NESTING} levels are nested")
+        refuse(f"the configuration is nested more than {MAX_NESTING} levels deep")
     if "\\ud" in text or "\\uD" in text:
         _check_text(value)
     return value
@@ -114,7 +117,7 @@ def nesting(value: Any, limit: int = MAX_NESTING) -> int:
 
 
 def _no_constant(name: str) -> NoReturn:
-    raise ValueError(f"{name} is not JSON")
+    raise ValueError(f"{name} is not valid JSON")
 
 
 def _finite(digits: str) -> float:
@@ -157,7 +160,7 @@ def hocon(text: str) -> dict[str, Any]:
         joined = "\n" not in text and (long or f"'=' {WITHIN}" in str(error))
         refuse(f"{error}. {LINE_ENDS}" if joined else str(error))
     except RecursionError:  # the limit of nesting is far lower, but the caller may be deep in its own stack
-        refuse("the configuration is nested too deep")
+        refuse("the configuration is nested too deeply")
     if "\n" not in text:
         _check_comment(text)
         _check_sql(text, value)
@@ -185,4 +188,4 @@ def _check_text(value: dict[str, Any]) -> None:
     try:
         json.dumps(value, ensure_ascii=False).encode()
     except UnicodeEncodeError:
-        refuse("a text holds half a surrogate pair (\\ud800 to \\udfff)")
+        refuse("a string contains an unpaired surrogate (\\ud800 to \\udfff)")

@@ -138,7 +138,9 @@ async def _on_disk(call: Callable[[], T]) -> T:
     try:
         return await asyncio.to_thread(call)
     except OSError as error:
-        raise StoreUnavailable(f"this server has no room for the upload: {error.strerror}") from error
+        raise StoreUnavailable(
+            f"the server could not write the upload to its disk: {error.strerror}"
+        ) from error
 
 
 _PLACES = frozenset({"cursor", "after", "offset"})

@@ -11,7 +11,10 @@ from urllib.parse import parse_qsl
 
 FORM = "application/x-www-form-urlencoded"
 WITH_FILES = "multipart/form-data"
-SEND_THE_FILE = "this is a form around a file: send the file alone, `curl --data-binary @FILE` does"
+SEND_THE_FILE = (
+    "multipart form uploads are not supported; send the file as the request "
+    "body, for example with `curl --data-binary @FILE`"
+)
 
 _LETTER = r"[\w.~*!'()+-]|%[0-9A-Fa-f]{2}"
 _PAIR = rf"(?:{_LETTER}|[\[\]])+=(?!\+)(?:{_LETTER}|[/:])*"  # who types +10:00 means no blank

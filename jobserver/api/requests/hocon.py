@@ -33,7 +33,7 @@ from jobserver.model.written_numbers import number
 SHOWN = 200
 """Characters of the library's words that a refusal repeats."""
 NO_INCLUDE = "`include` is not allowed here"
-WITHIN = "stands within a value"
+WITHIN = "appears inside a value"
 _ZEROS = re.compile(r"-?0[0-9]")
 _QUOTES = tuple("'‘’“”„`")
 _SEPARATORS = ("colon", "equals", "plus_equals")
@@ -54,7 +54,7 @@ def read(text: str) -> dict[str, Any]:
         raise HoconError(_sentence(error)) from error
     except RecursionError as error:
         raise HoconError(
-            f"more than {MAX_NESTING} levels are nested, or references go in a circle"
+            f"the configuration is nested more than {MAX_NESTING} levels deep, or has circular references"
         ) from error
     assert isinstance(value, dict)
     return value
@@ -65,8 +65,8 @@ _PLAIN_WORDS = (
     ("expected }", "a { is not closed"),
     ("expected ]", "a [ is not closed"),
     ("expected key", "a key is missing"),
-    ("unexpected token after key", "a key has no value: = or : must follow it"),
-    ("unterminated", "a text in quotes is not closed"),
+    ("unexpected token after key", "a key has no value; it must be followed by = or :"),
+    ("unterminated", "a quoted string is not closed"),
     ("include ", NO_INCLUDE),
     ("invalid float", "a number is out of range"),
 )
@@ -108,7 +108,7 @@ def _check_braces(tokens: Iterable[Token]) -> None:
     for token in tokens:
         depth += (token.kind == "lbrace") - (token.kind == "rbrace")
         if depth < 0:
-            _refuse(token, "this } closes nothing")
+            _refuse(token, "unmatched closing brace")
 
 
 def _check_quotes(tokens: Iterable[Token]) -> None:
@@ -121,7 +121,7 @@ def _check_quotes(tokens: Iterable[Token]) -> None:
             and first in _QUOTES
             and last in _QUOTES
         ):
-            _refuse(token, f"the key {token.value[:SHOWN]} needs straight double quotes, or none")
+            _refuse(token, f"the key {token.value[:SHOWN]} must be unquoted or in straight double quotes")
 
 
 def _check(tree: AstNode, separators: set[tuple[int, int]]) -> None:
@@ -132,7 +132,7 @@ def _check(tree: AstNode, separators: set[tuple[int, int]]) -> None:
         if isinstance(node, AstScalar) and (node.pos.line, node.pos.col) in separators and not node.separator:
             _refuse(
                 node,
-                f"'{node.raw}' {WITHIN}: put the value in quotes, or a comma before its key",
+                f"'{node.raw}' {WITHIN}; put the value in quotes, or add a comma before the next key",
             )
 
 
@@ -155,7 +155,7 @@ def _plain(value: Value, levels: int) -> Any:
     if isinstance(value, HoconScalar):
         return _scalar(value)
     if levels == 0:
-        raise HoconError(f"more than {MAX_NESTING} levels are nested")
+        raise HoconError(f"the configuration is nested more than {MAX_NESTING} levels deep")
     if isinstance(value, dict):
         return {_text(key): _plain(item, levels - 1) for key, item in value.items()}
     return [_plain(item, levels - 1) for item in value]

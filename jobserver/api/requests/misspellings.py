@@ -35,7 +35,7 @@ def check_spelling(what: str, names: Iterable[str], known: Collection[str]) -> N
     """Raises BadRequest for a name that is nearly a known one. `what`: what the names are, such as `parameter`."""
     for name in islice(names, LOOKED_AT):
         if name not in known and (meant := nearest(name, known)):
-            raise BadRequest(f"there is no {what} {name[:100]}; did you mean {meant}?")
+            raise BadRequest(f"unknown {what} {name[:100]}; did you mean {meant}?")
 
 
 def check_settings(names: Iterable[str]) -> None:

@@ -24,8 +24,8 @@ def check_binary_name(name: str) -> str:
     """The name of an upload, which `cp` must be able to name. Raises BadRequest."""
     if "," in name or scheme_of(name) is not None or name != name.strip():
         raise BadRequest(
-            "binary name must not contain a comma, begin like an address (`v1:`), or begin or end with a blank: "
-            "the parameter cp could not name it"
+            "binary name must not contain a comma, start with a URL scheme (such as `v1:`), or start "
+            "or end with a space, because the cp parameter could not refer to it"
         )
     return _sane("binary name", name)
 
@@ -90,11 +90,11 @@ def name_list(key: str, value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = value.split(",")
     if not isinstance(value, list):
-        refuse(f"{key} must be a list of names or one comma-separated text")
+        refuse(f"{key} must be a list of names or a comma-separated string")
     names = []
     for item in value:
         if not isinstance(item, str):
-            refuse(f"{key} must hold names only")
+            refuse(f"{key} must contain only names")
         if stripped := item.strip():
             names.append(stripped)
     return tuple(names)
@@ -109,10 +109,10 @@ def check_code(settings: Mapping[str, Any], most: int) -> None:
 def check_names(names: tuple[str, ...], most: int) -> tuple[str, ...]:
     """The names, if each can be an upload or an address. Raises BadRequest; MalformedUrl for an unknown kind of address."""
     if len(names) > most:
-        raise BadRequest(f"at most {most} binaries can be named, not {len(names)}")
+        raise BadRequest(f"at most {most} binaries can be specified, not {len(names)}")
     for name in names:
         scheme = scheme_of(name)
         if scheme is not None and scheme not in SCHEMES:
             raise MalformedUrl(f"unknown protocol: {scheme}")
-        check_text("a name in the class path", name, MAX_NAME)
+        check_text("a class path entry", name, MAX_NAME)
     return names

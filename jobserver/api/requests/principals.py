@@ -133,10 +133,14 @@ class UsersFile:
         try:
             self._users = read_users(self._path)
         except SettingsRefused as error:
-            log.error("the users file %s cannot be used, its older users stay: %s", self._path, error.message)
+            log.error(
+                "could not reload the users file %s, so the previous users remain in effect: %s",
+                self._path,
+                error.message,
+            )
             return
         self._right.clear()
-        log.info("the users file %s was read again: %d users", self._path, len(self._users))
+        log.info("reloaded the users file %s with %d users", self._path, len(self._users))
 
     def _mark(self) -> tuple[int, int, int] | None:
         try:
@@ -153,7 +157,7 @@ def read_users(path: Path) -> dict[str, User]:
     except (OSError, UnicodeDecodeError) as error:
         raise SettingsRefused(f"access.users_file: {path} cannot be read: {error}") from error
     except yaml.YAMLError as error:
-        raise SettingsRefused(f"access.users_file: {path} is no YAML: {fault_in(error)}") from error
+        raise SettingsRefused(f"access.users_file: {path} is not valid YAML: {fault_in(error)}") from error
 
 
 def credentials(header: str) -> tuple[str, str] | None:

@@ -33,7 +33,7 @@ def plain_query(
             query[name] = f"{before},{value}"
         elif not reads and (any_name or name in known):
             raise BadRequest(
-                f"{name[:100]} stands in the query twice, as '{before[:100]}' and '{value[:100]}': give it once"
+                f"the query parameter {name[:100]} is specified twice, as '{before[:100]}' and '{value[:100]}'"
             )
     if not any_name:
         check_spelling("parameter", query, known)
@@ -46,4 +46,4 @@ def _check_encoding(sent: str) -> None:
     try:
         unquote(sent, errors="strict").encode()
     except UnicodeError as error:
-        raise BadRequest("the query is not percent-encoded UTF-8") from error
+        raise BadRequest("the query string is not percent-encoded UTF-8") from error

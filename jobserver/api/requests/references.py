@@ -85,13 +85,13 @@ class _Resolver:
     def _spend(self, size: int) -> None:
         self._left -= size
         if self._left < 0:
-            raise HoconError(f"its references expand to more than {MAX_SIZE} characters and values")
+            raise HoconError(f"substitutions expand to more than {MAX_SIZE} characters and values")
 
     def _value_of(self, history: History) -> Value:
         """The value of a key; while it is being resolved, what it held before."""
         self._looks += 1
         if self._looks > MAX_LOOKS:
-            raise HoconError(f"its references expand to more than {MAX_LOOKS} keys")
+            raise HoconError(f"substitutions expand to more than {MAX_LOOKS} keys")
         me = id(history)
         if me in self._active:
             self._looked_back.add(me)
@@ -193,14 +193,18 @@ class _Resolver:
     def _deeper(self) -> None:
         self._depth += 1
         if self._depth > MAX_DEPTH:
-            raise HoconError(f"references and objects nest more than {MAX_NESTING} levels deep")
+            raise HoconError(f"substitutions and objects are nested more than {MAX_NESTING} levels deep")
 
     def _reference(self, node: AstSubst) -> Value:
         self._spend(1)
         path = _path(node)
         value = self._found(self._root, path)
         if value is None and not node.optional:
-            _refuse(node, f"${{{'.'.join(path)}}} is no key of this text; the environment is not read")
+            _refuse(
+                node,
+                f"${{{'.'.join(path)}}} is not defined in this configuration, and "
+                "environment variables are not substituted",
+            )
         return value
 
     def _found(self, target: AstObject, path: list[str]) -> Value:
@@ -239,7 +243,7 @@ class _Resolver:
         if solid and all(isinstance(value, list) for value in solid):
             return [item for value in solid for item in value]
         if any(isinstance(value, dict | list) for value in solid):
-            _refuse(node, "an object, a list and a text cannot stand side by side as one value")
+            _refuse(node, "an object, a list and a string cannot be concatenated with each other")
         text = "".join(value.raw for value in defined)
         self._spend(len(text))
         return HoconScalar(text, "string")

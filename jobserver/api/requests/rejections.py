@@ -45,7 +45,7 @@ def token_expired(at: datetime) -> Rejected:
     """The token is known, and its end has come."""
     return Rejected(
         401,
-        f"The token expired at {at:%Y-%m-%d %H:%M} UTC: `jobserver token create` makes a new one",
+        f"The token expired at {at:%Y-%m-%d %H:%M} UTC; create a new one with `jobserver token create`",
         _CHALLENGE,
     )
 
@@ -57,10 +57,11 @@ def not_allowed() -> Rejected:
 
 def foreign_page(origin: str | None) -> Rejected:
     """A page of an origin that is not trusted wants to change something. `origin` is None when the browser does not name it."""
-    who = "A link or an image in a browser" if origin is None else f"A page of the origin '{origin[:200]}'"
+    who = "A link or an image in a browser" if origin is None else f"A page from the origin '{origin[:200]}'"
     return Rejected(
         403,
-        f"{who} may not change anything on this server: access.origins of its settings names those whose pages may",
+        f"{who} is not allowed to make changes on this server; trusted "
+        "origins are listed in the access.origins setting",
     )
 
 
@@ -96,9 +97,8 @@ def too_large(size: int, limit: int, setting: str) -> Rejected:
     """The body is over the limit of that setting. `size`: bytes that were announced, or have arrived."""
     return Rejected(
         413,
-        "The request content was malformed:\nEntityStreamSizeException: "
-        f"incoming entity size ({size}) exceeded size limit ({limit} bytes)! "
-        f"It is {setting} in the settings of the servers.",
+        f"The request content was malformed:\nEntityStreamSizeException: incoming entity size ({size}) "
+        f"exceeded size limit ({limit} bytes)! The limit is the server setting {setting}.",
     )
 
 

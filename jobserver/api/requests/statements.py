@@ -49,7 +49,7 @@ def names_code(query: Query, config: Mapping[str, Any]) -> bool:
 def check_posted(query: Query, posted: Mapping[str, Any]) -> None:
     """Raises BadRequest if a body that holds a statement has a key that is nearly one of a query: no code would read it."""
     if "sql" in posted and not names_code(query, posted):
-        check_spelling("key of a query", posted, ("sql", "args", "limit"))
+        check_spelling("query key", posted, ("sql", "args", "limit"))
 
 
 def sql_query(
@@ -61,10 +61,10 @@ def sql_query(
     """
     text = query.get("sql")
     if QUERY.read(query) and (text is not None or names_code(query, config)):
-        raise BadRequest("query names a saved statement: it excludes sql, cp and appName")
+        raise BadRequest("query refers to a saved query and cannot be combined with sql, cp or appName")
     if text is not None:
         if given := [name for name in _CODE if query.get(name)]:
-            raise BadRequest(f"sql and {given[0]} exclude each other: a job is either a query or code")
+            raise BadRequest(f"sql and {given[0]} are mutually exclusive: a job runs either a query or code")
     elif not names_code(query, config) and "sql" in config:
         text = config["sql"]
     else:
@@ -76,7 +76,7 @@ def sql_query(
 def sql_text(text: Any, limits: ApiLimits) -> str:
     """The text of one statement. Raises BadConfig, BadRequest."""
     if not isinstance(text, str) or not text.removeprefix("\ufeff").strip():
-        refuse("sql must be the text of one statement")
+        refuse("sql must be a string that contains one statement")
     if len(text) > limits.max_sql:
         raise BadRequest(f"sql must be at most {limits.max_sql} characters, not {len(text)}")
     return text.removeprefix("\ufeff")
@@ -92,7 +92,7 @@ def arguments(args: Any) -> str:
         items = value if isinstance(value, list) else [value]
         if not all(isinstance(item, _SCALARS) for item in items):
             refuse(
-                f"args: the value of {name} must be a text, a number, a boolean, null or an array of these"
+                f"args: the value of {name} must be a string, a number, a boolean, null or an array of these"
             )
     return json.dumps(args)
 
@@ -104,5 +104,5 @@ def _limit(query: Query, config: Mapping[str, Any], default: int | str) -> int:
     if value == ALL:
         return ALL_ROWS
     if isinstance(value, bool) or not isinstance(value, int):
-        refuse("limit must be a whole number of rows, or all")
+        refuse("limit must be an integer or 'all'")
     return in_range("limit", value, 0, LIMIT.highest)

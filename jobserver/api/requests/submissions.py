@@ -25,38 +25,62 @@ from jobserver.service.jobs import Submission, context_settings
 _MAX_CLASS = 255
 _MAX_PRIORITY = 1_000_000
 
-APP_NAME = Word("appName", "Upload to run; the older pair with classPath.")
-CLASS_PATH = Word("classPath", "Main class that goes with appName.")
+APP_NAME = Word(
+    "appName",
+    "Name of the binary to run. `appName` and `classPath` are the legacy form of `cp` and `mainClass`.",
+)
+CLASS_PATH = Word("classPath", "Main class of the binary in `appName`.")
 CP = Word(
     "cp",
-    "Uploads, or addresses (http, ftp, file), to load, separated by commas. In the body: a list or such a text.",
+    "Comma-separated names or URLs (http, ftp, file) of the binaries "
+    "to load. In the body, it can also be a list.",
 )
 MAIN_CLASS = Word(
     "mainClass",
-    "`package.module.Class` or `package.module:function` in one of them, or `package.module:__main__` to run a Python module "
-    "as a script.",
+    "Entry point of the job: `package.module.Class`, `package.module:function`, or "
+    "`package.module:__main__` to run a Python module as a script.",
 )
-CONTEXT = Word("context", "Name of a running context; without it the job gets one of its own.")
-SYNC = Flag("sync", "Answer with the job's value instead of at its acceptance.")
-TIMEOUT = Whole("timeout", "Seconds to wait for acceptance or value; the job goes on after it.", lowest=1)
-ATTEMPTS = Whole("maxAttempts", "How often the job may be started, counting after failovers.", 1, 100)
+CONTEXT = Word(
+    "context", "Name of a running context. If omitted, a temporary context is created for the job."
+)
+SYNC = Flag("sync", "Wait for the job's result instead of responding as soon as the job is accepted.")
+TIMEOUT = Whole(
+    "timeout",
+    "Seconds to wait for the job to be accepted or, with `sync`, for its "
+    "result. The job keeps running after a timeout.",
+    lowest=1,
+)
+ATTEMPTS = Whole("maxAttempts", "Maximum number of attempts, including retries after failovers.", 1, 100)
 ON_FAILOVER = Word(
     "onFailover",
-    "What happens if the driver dies. Default: rerun; for SQL that writes, fail.",
+    "Whether the job is rerun or fails if its driver dies. Defaults to "
+    "`rerun`, or to `fail` for SQL that writes data.",
     tuple(OnFailover),
 )
-PRIORITY = Whole("priority", "Among waiting jobs the highest starts first.", -_MAX_PRIORITY, _MAX_PRIORITY)
-POOL = Word("pool", "Fair pool of the job's Spark work; interactive if absent.", tuple(Pool))
-TIME_LIMIT = Whole("timeoutRun", "Seconds that one attempt may run; then the job is ended.", 1, 30 * 86_400)
-CONFIG = Word("config", "Name of a saved configuration (PUT /configs/<name>) to lay under the body.")
+PRIORITY = Whole(
+    "priority",
+    "Priority of the job. Queued jobs with a higher priority start first.",
+    -_MAX_PRIORITY,
+    _MAX_PRIORITY,
+)
+POOL = Word("pool", "Spark fair scheduler pool of the job. Defaults to `interactive`.", tuple(Pool))
+TIME_LIMIT = Whole(
+    "timeoutRun",
+    "Maximum duration of one attempt, in seconds. The job is stopped if it runs longer.",
+    1,
+    30 * 86_400,
+)
+CONFIG = Word(
+    "config", "Name of a saved configuration (`PUT /configs/<name>`). Values in the body override it."
+)
 CALLBACK = Word(
-    "callbackUrl", "http or https address that is told of the job's end, with its id and outcome."
+    "callbackUrl", "HTTP or HTTPS URL that is notified of the job's ID and outcome when the job ends."
 )
 FOR_USER = Word(
     PROXY_USER,
-    "User for whom Spark works in the job's own context, where access.proxy_users of the settings allows it.",
+    "User to impersonate in the job's temporary context, if the `access.proxy_users` setting allows it.",
 )
-REUSE = Flag("reuse", "false: Spark runs the query even if its answer is known.", default=True)
+REUSE = Flag("reuse", "Set to `false` to bypass the result cache and have Spark run the query.", default=True)
 SCRIPT = ":__main__"
 """The end of a main class that runs a module as a script."""
 PARAMETERS = (
@@ -168,7 +192,8 @@ def for_user(asked: Submission, query: Query, caller: Caller, rule: ProxyUsers) 
     if named is not None and rule is not ProxyUsers.CALLER:
         proxy_user(rule, caller, named)
         raise BadRequest(
-            f"{PROXY_USER} is for the context that a job gets of its own; {asked.context} has the user it was made with"
+            f"{PROXY_USER} applies only to a job without a context; "
+            f"{asked.context} runs as the user that it was created with"
         )
     stored = stored_name(rule, caller, asked.context)
     return asked if stored == asked.context else replace(asked, context=stored)
@@ -190,7 +215,7 @@ def _code(query: Query, config: Mapping[str, Any], limits: ApiLimits) -> tuple[s
     if not main_class:
         refuse("mainClass parameter is missing!")
     if not isinstance(main_class, str):
-        refuse("mainClass must be a text")
+        refuse("mainClass must be a string")
     return main_class, check_names(names, limits.max_binaries)
 
 
@@ -199,7 +224,7 @@ def _check_arguments(given: Any) -> None:
     if given is not None and not (
         isinstance(given, list) and all(isinstance(each, (str, int, float)) for each in given)
     ):
-        refuse('arguments must be a list of texts, such as ["--day", "2026-01-01"]')
+        refuse('arguments must be a list of strings, such as ["--day", "2026-01-01"]')
 
 
 def _block(config: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -209,7 +234,7 @@ def _block(config: Mapping[str, Any]) -> Mapping[str, Any]:
         return {}
     if not isinstance(block, dict):
         refuse("jobserver must be an object")
-    check_spelling("setting of a job", block, (*NUMBERS, *FLAGS, *CHOICES))
+    check_spelling("job setting", block, (*NUMBERS, *FLAGS, *CHOICES))
     return block
 
 
@@ -223,7 +248,7 @@ def _whole(query: Query, extras: Mapping[str, Any], key: str, default: int) -> i
     if value is None:
         return default
     if isinstance(value, bool) or not isinstance(value, int):
-        refuse(f"jobserver.{key} must be a whole number")
+        refuse(f"jobserver.{key} must be an integer")
     return in_range(f"jobserver.{key}", value, parameter.lowest, parameter.highest)
 
 

@@ -1,4 +1,4 @@
-"""Spark Connect: a port for gRPC whose calls go on to the driver of a context, in sessions that outlive that driver.
+"""Spark Connect: a gRPC port that forwards calls to a context's driver, in sessions that survive the loss of that driver.
 
-A call passes `port.py`, `calls.py` or `operations.py`, `sessions.py` and `drivers.py`. The other files are pure.
+A call passes through `listener.py`, `handlers.py` or `operations.py`, `sessions.py` and `driver_channels.py`.
 """

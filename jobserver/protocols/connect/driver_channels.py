@@ -1,4 +1,4 @@
-"""Calls to Spark Connect in a driver. All calls of a server to one driver share one tunnel through that driver's listener."""
+"""gRPC channels to Spark Connect in drivers. All calls from a server to one driver share a tunnel through its listener."""
 
 from __future__ import annotations
 
@@ -84,11 +84,13 @@ class SparkSession:
         # RuntimeError: uvloop's for a write to a connection that has just ended
         except (StreamTerminatedError, OSError, RuntimeError) as error:
             _uncancel()
-            raise LinkBroken(f"the connection to the driver has ended: {error}") from error
+            raise LinkBroken(f"the connection to the driver was closed: {error}") from error
         except GRPCError as error:
             _uncancel()
             if error.status is Status.UNAVAILABLE:
-                raise LinkBroken(f"Spark Connect in the driver has ended: {error.message}") from error
+                raise LinkBroken(
+                    f"the Spark Connect service in the driver has stopped: {error.message}"
+                ) from error
             raise
 
     async def ask(self, method: Method, requests: bytes | AsyncIterable[bytes]) -> bytes:

@@ -1,4 +1,4 @@
-"""Answers the calls of Spark Connect: who asks, in which session, and what each method does there."""
+"""Handlers for the Spark Connect methods. Each call is authenticated and assigned to a session."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from jobserver.service.service import Service
 from jobserver.service.sessions import Opening
 
 Send = Callable[[bytes], Awaitable[None]]
-NO_CONTEXT = "The address names no context. Write it like sc://HOST:PORT/;context=NAME"
+NO_CONTEXT = "The connection string does not specify a context. Use sc://HOST:PORT/;context=NAME"
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +93,7 @@ class Calls:
         if method in (messages.CLOSE, messages.RELEASE) and (session is None or session.ended):
             return await send(method.ids(client_id, ""))
         if session is None and request.text(method.seen_id):
-            raise SessionEnded(f"{caller.name} has no session {client_id} any more.")
+            raise SessionEnded(f"Session {client_id} of user {caller.name} no longer exists.")
         session = await self._living(caller, client_id, session, headers)
         call = _Call(method, caller, session, request, requests, send)
         if method is messages.CLOSE:
@@ -214,7 +214,9 @@ class Calls:
         origin = {"clone_of": call.session.label}
         clone = await self._open(call.caller, client_id, call.session.context_name, origin)
         if clone.document != origin:
-            raise SessionExists(f"There is a session {client_id} already: give the copy another id.")
+            raise SessionExists(
+                f"Session {client_id} already exists. Use a different ID for the cloned session."
+            )
         await self._sparks.copy(call.session, clone)
         fields = CloneSessionResponse
         await call.answer(

@@ -1,7 +1,7 @@
-"""The port for Spark Connect: connections, TLS, and the limits of what a call may send.
+"""The Spark Connect listener: connections, TLS and request size limits.
 
-grpclib runs in the server's event loop and has no threads. So the server can start drivers meanwhile, and the port takes the
-same contexts for TLS as the other one, which follow their files.
+grpclib runs in the server's event loop and starts no threads, so the server can safely start driver processes. It also
+accepts the same TLS contexts as the HTTP port, which reload their certificate files.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 LEAVE_TIMEOUT = 5.0
 """Seconds that calls have to end when the server leaves. Clients take the others up again."""
-TLS_ONLY = "This server speaks TLS only: add ;use_ssl=true to its address."
+TLS_ONLY = "This server requires TLS. Add ;use_ssl=true to the connection string."
 _PINGS = Configuration(
     _keepalive_time=300.0,
     _keepalive_timeout=60.0,
@@ -96,7 +96,8 @@ class _Door:
         if len(self._connections) >= self._most and len(self._open()) >= self._most:
             if self._refused == 0:
                 log.warning(
-                    "Spark Connect has %d clients: more are refused (api.max_connections)", self._most
+                    "the limit of %d Spark Connect connections (api.max_connections) is reached; new connections are rejected",
+                    self._most,
                 )
             self._refused += 1
             return _Refusal()
@@ -119,7 +120,7 @@ class _Door:
 
     async def _serve(self, method: Method, stream: Stream[bytes, bytes]) -> None:
         if self._leaving:
-            raise failure(Status.UNAVAILABLE, "This server is leaving.")
+            raise failure(Status.UNAVAILABLE, "This server is shutting down.")
         if self._tls_only and stream.peer._transport.get_extra_info("ssl_object") is None:
             raise failure(Status.FAILED_PRECONDITION, TLS_ONLY)
         self._running.add(cast("asyncio.Task[Any]", asyncio.current_task()))
@@ -140,7 +141,7 @@ class _Door:
             total += size
             if head[0]:
                 raise BadRequest(
-                    "This server takes no compressed messages: turn off the compression of gRPC."
+                    "This server does not support compressed messages. Disable gRPC compression in the client."
                 )
             if size > limits.max_config:
                 raise too_large(size, limits.max_config, "api.max_config")

@@ -1,6 +1,6 @@
-"""The methods of Spark Connect, and the fields of their messages that a server reads or changes. Pure.
+"""The Spark Connect methods, and the message fields that a server reads or changes. This module performs no I/O.
 
-The numbers are those of Spark's `base.proto`, in which they never change. Those of plans are in `plans.py`.
+The field numbers come from Spark's `base.proto` and never change. The field numbers of plans are in `plans.py`.
 """
 
 from __future__ import annotations
@@ -162,4 +162,4 @@ def checked_id(text: str, of: str) -> str:
             return text
     except ValueError:
         pass
-    raise BadRequest(f"The id of the {of} is {text[:80]!r}; it must be a UUID.")
+    raise BadRequest(f"The {of} ID must be a UUID, not {text[:80]!r}.")

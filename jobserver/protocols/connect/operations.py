@@ -1,9 +1,9 @@
-"""Runs one operation of a client as a job, and passes Spark's answers on. Any server can take it up where another left it.
+"""Runs a client's operation as a job and forwards Spark's responses. Any server can resume an operation.
 
-Answers are held back until there are rows, and the last ones until the job's end is committed. So a client that comes back has
-either nothing, and sends its plan again, or rows, whose ids tell the driver that they came from.
+Responses are buffered until the first rows arrive, and the final ones until the job's outcome is committed. A client that
+reconnects therefore has either received nothing and resends its plan, or has rows whose IDs identify their driver.
 
-A plan that writes is sent to Spark only by the one call that has made its entry `sent`. All others may only listen.
+A plan that writes data is sent to Spark only by the call that marked its entry as `sent`. Other calls can only reattach.
 """
 
 from __future__ import annotations
@@ -50,8 +50,11 @@ PROGRESS = "progress"
 HEARTBEAT = 2.0
 """Seconds after which the driver is told again that the client still waits."""
 
-ROWS_LOST = "The context's driver was replaced after a part of this result was read: run the query again."
-NOT_REPEATED = "It may have written all, a part or nothing, and is not run again: look at its target before you repeat it."
+ROWS_LOST = "The context's driver was replaced after part of this result had been read. Run the query again."
+NOT_REPEATED = (
+    "It may have written all, some or none of its data, and is not retried "
+    "automatically. Check its target before you run it again."
+)
 
 
 class Execution:
@@ -155,7 +158,7 @@ class Execution:
             self._job = found
             self._check_end(found)
         elif found is not spark.channel.way:
-            raise LinkBroken("the context has another driver")
+            raise LinkBroken("the context's driver was replaced")
 
     async def _first_call(self, spark: SparkSession) -> tuple[bool, str]:
         """Whether to send the plan; if not, the answer after which to listen."""
@@ -231,21 +234,24 @@ class Execution:
         if job.state is JobState.KILLED:
             raise failure(Status.CANCELLED, f"[OPERATION_CANCELED] Job {job.id} was killed.{advice}")
         if job.state is JobState.ERROR:
-            why = job.error.message.removesuffix(advice).rstrip(".") if job.error else "no reason is known"
+            why = job.error.message.removesuffix(advice).rstrip(".") if job.error else "unknown reason"
             raise failure(Status.ABORTED, f"Job {job.id} has failed: {why}.{advice}")
 
     def _answer_lost(self) -> GRPCError:
         job = self._job
         if job is not None and job.state is JobState.FINISHED and self._writes:
             return failure(
-                Status.ABORTED, f"Job {job.id} has done this, and its answer is gone. It is not run again."
+                Status.ABORTED,
+                f"Job {job.id} completed this operation, but its response was lost. The operation is not retried.",
             )
         if self._writes:
             return failure(
-                Status.ABORTED, f"A connection broke while this was sent to the driver. {NOT_REPEATED}"
+                Status.ABORTED,
+                f"The connection was lost while this operation was being sent to the driver. {NOT_REPEATED}",
             )
         return failure(
-            Status.ABORTED, ROWS_LOST if self._last_sent else "The answer is gone: run this again."
+            Status.ABORTED,
+            ROWS_LOST if self._last_sent else "The response was lost. Run the operation again.",
         )
 
     @contextlib.asynccontextmanager

@@ -1,6 +1,6 @@
-"""Our errors as statuses of gRPC, and the codecs that leave messages and Spark's errors as they are. Pure.
+"""Maps server errors to gRPC statuses, and provides codecs that pass messages and Spark's errors through unchanged.
 
-Clients repeat a call that ends in UNAVAILABLE, silently and for ten minutes. So only what passes by itself gets that status.
+Clients silently retry UNAVAILABLE for ten minutes, so only transient errors get that status.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Keeps the requests of a call for another driver or server: a small one in its entry, others as files of the session."""
+"""Stores a call's requests for another driver or server: a small one in its session entry, and others in session files."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ async def read(sessions: Sessions, session: Session, kept: Document) -> AsyncIte
     for name in kept["files"]:
         piece = await sessions.file(session, name)
         if hashlib.sha256(piece).hexdigest() != name:
-            raise NotFound("its file in the checkpoint store is damaged")
+            raise NotFound("the stored request in the checkpoint store is damaged")
         for request in Message(piece).each(1):
             yield bytes(request)
     for request in Message(base64.b64decode(kept["rest"])).each(1):

@@ -1,7 +1,7 @@
-"""Reads and writes single fields of Protocol Buffers, by their numbers. Pure.
+"""Reads and writes individual Protocol Buffers fields by number.
 
-The classes of Spark's messages are a part of pyspark, which a server never imports. It needs only a few fields, and passes
-all others on as they came: also those of a newer Spark.
+Spark's generated message classes are part of PySpark, which a server never imports. The server needs only a few fields and
+forwards all others unchanged, including those of newer Spark versions.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from jobserver.model.errors import BadRequest
 Value = bytes | str | int
 _NUMBER, _BYTES = 0, 2
 _FIXED_SIZES = {1: 8, 5: 4}
-_BROKEN = "This is no message of Spark Connect: it cannot be read as Protocol Buffers."
+_BROKEN = "The request is not a valid Spark Connect message: it cannot be parsed as Protocol Buffers."
 
 
 class Message:

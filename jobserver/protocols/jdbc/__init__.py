@@ -1,1 +1,1 @@
-"""JDBC and Python's database clients: the protocol of HiveServer2 over HTTP."""
+"""The HiveServer2 protocol over HTTP, for JDBC and Python database clients."""

@@ -1,4 +1,4 @@
-"""Turns the lines of a result into the columns that clients fetch. Pure."""
+"""Converts the rows of a stored result to the columnar Thrift structs that clients fetch."""
 
 from __future__ import annotations
 

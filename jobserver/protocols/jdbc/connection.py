@@ -1,8 +1,8 @@
-"""A JDBC connection: a client's session whose entries are its open operations. Any server can go on with it.
+"""A JDBC connection, stored as a session whose entries are its open operations. Any server can continue it.
 
-The session's document holds the state that a driver needs, an entry how far its rows are fetched. Both are written before the
-client is answered. Java's clients repeat a call whose answer was lost. They number their calls, so a repetition is known: it
-neither runs a statement twice nor skips rows. Once an operation is closed, a call with its number starts a new one.
+The session's document holds the state that a driver needs, and each entry holds a fetch position. Both are written before the
+response is sent. Java clients retry a call whose response was lost. Their calls have sequence numbers, so a retry neither runs
+a statement twice nor skips rows. After an operation is closed, a call with the same number starts a new one.
 """
 
 from __future__ import annotations
@@ -45,7 +45,10 @@ class StatementFailed(CallerError):
         if job.outcome in (OutcomeKind.LOADING_FAILED, OutcomeKind.NOT_FOUND):
             text = OLD_DRIVER
         elif self.error_class == "jobserver.DriverDied" and job.spec.on_failover is OnFailover.FAIL:
-            text = "The driver died while the statement ran. It is not run again: look what it has written"
+            text = (
+                "The driver died while the statement was running. It is not retried "
+                "automatically, so check what it has written"
+            )
         super().__init__(f"{text} (job {job.id})")
 
 
@@ -115,7 +118,7 @@ class Connection:
             raise
         except Unavailable as error:
             raise OutcomeUnknown(
-                f"The statement runs as job {job.id}, but cannot be followed: {error.message}"
+                f"The statement is running as job {job.id}, but its status is unavailable: {error.message}"
             ) from error
 
     async def _submit(self, asked: Submission, key: str) -> JobRecord:
@@ -126,7 +129,7 @@ class Connection:
         """An open operation. Raises NotFound."""
         if entry := await self.call.service.sessions.entry(self.session, key):
             return entry
-        raise NotFound("Invalid OperationHandle: the statement was closed, or is not of this connection")
+        raise NotFound("Invalid OperationHandle: the statement was closed or belongs to another connection")
 
     async def poll(self, entry: Entry, seconds: float = WAIT) -> Result | JobState:
         """The result if the job finishes within the time, else its state. Raises StatementFailed."""

@@ -1,6 +1,7 @@
-"""POST /jdbc/<context> and /cliservice: each body is one call of HiveServer2's `TCLIService`, whose fields have these numbers.
+"""Handlers for HiveServer2's `TCLIService`. Each request body is one Thrift call.
 
-A handle is 16 bytes and a secret of 16 more. The secret is the name of the connection's session, so each call finds it in SQL.
+A handle consists of a 16-byte ID and a 16-byte secret. The secret is the name of the connection's session, so any server can
+look the session up in the database.
 """
 
 from __future__ import annotations
@@ -96,7 +97,9 @@ async def _answer(call: Call, message: Message) -> Struct:
     with contextlib.suppress(NotFound):
         session = await sessions.find(call.caller, Dialect.JDBC, _in_handle(message, 2))
     if session is None or session.user != call.principal:
-        raise SessionEnded(f"Invalid SessionHandle: {call.principal} has no such connection; connect again")
+        raise SessionEnded(
+            f"Invalid SessionHandle: user {call.principal} has no such connection. Connect again."
+        )
     if message.name == "CloseSession":
         await sessions.end(call.caller, session)
         return {}
@@ -109,14 +112,16 @@ async def _answer(call: Call, message: Message) -> Struct:
 async def _open(call: Call, message: Message) -> Struct:
     version, given = message.fields.of(1, int), message.fields.texts(4)
     if version < _V6:
-        raise BadRequest("this client is too old: it must speak the protocol of Hive 0.13 or later")
+        raise BadRequest("this client is too old: the HiveServer2 protocol of Hive 0.13 or later is required")
     settings = {re.sub(r"^set:(hiveconf:|hivevar:)?", "", key): value for key, value in given.items()}
     named, schema = settings.pop(CONTEXT, ""), settings.pop("use:database", "default")
     if settings.pop("hive.server2.proxy.user", call.principal) != call.principal:
-        raise BadRequest("hive.server2.proxy.user is not possible: Spark works for the user of the context")
+        raise BadRequest(
+            "hive.server2.proxy.user is not supported, because Spark runs as the user of the context"
+        )
     if not (context := call.name or named):
         raise BadRequest(
-            f"name the context: in the path /jdbc/CONTEXT, or as {CONTEXT} in the connection's configuration"
+            f"no context was specified; use the path /jdbc/CONTEXT, or set {CONTEXT} in the connection's configuration"
         )
     state = {
         "version": 0,
@@ -156,7 +161,7 @@ async def _info(_connection: Connection, message: Message) -> Struct:
         case 10006:  # keywords beyond those of ODBC
             return {2: {1: ""}}
         case other:
-            raise BadRequest(f"this server has no information of type {other}")
+            raise BadRequest(f"unsupported GetInfo type {other}")
 
 
 @cache
@@ -238,7 +243,9 @@ async def _fetch(connection: Connection, message: Message) -> Struct:
     if of_log:
         return {2: False, 3: columns.row_set([], [], 0)}
     if direction not in (_FETCH_NEXT, _FETCH_FIRST) or most < 1:
-        raise BadRequest("a fetch must ask for one row or more: for the next ones, or for the first")
+        raise BadRequest(
+            "FetchResults requires the orientation FETCH_NEXT or FETCH_FIRST, and a maxRows of at least 1"
+        )
     entry = await connection.operation(_in_handle(message, 1))
     result = await connection.result(entry)
     page = await connection.fetch(entry, result, most, from_start=direction == _FETCH_FIRST)
@@ -275,7 +282,7 @@ def _in_handle(message: Message, part: int) -> str:
     """The id (1) or the secret (2) of the call's handle."""
     found = message.fields.of(1, Fields).of(1, Fields).of(part, bytes)
     if len(found) != 16:
-        raise BadRequest(f"{message.name} needs a handle that this server has given")
+        raise BadRequest(f"{message.name} requires a handle that was issued by this server")
     return found.hex()
 
 

@@ -1,4 +1,4 @@
-"""Reads the results of statements line by line. Those that are being fetched are kept in memory, of large ones a part."""
+"""Reads statement results row by row. Results that are being fetched are cached in memory, large ones only in part."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Result:
         end = min(start - start % WINDOW + WINDOW, self.output.size)
         if data := b"".join([piece async for piece in self.output.read(start, end)]):
             return data
-        raise StoreUnavailable("the stored result is damaged: its last row has no end")
+        raise StoreUnavailable("the stored result is damaged: its last row is incomplete")
 
 
 class Results:

@@ -1,6 +1,6 @@
-"""Thrift's binary protocol, as far as a server needs it. Structs are dictionaries by the numbers of their fields. Pure.
+"""The server side of the Thrift binary protocol. Structs are dictionaries keyed by field number.
 
-Thrift's own library needs generated classes, and writes a column value by value; here it takes one `struct.pack`.
+The Thrift library requires generated classes and encodes a column value by value, whereas this needs one `struct.pack`.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def as_text(value: Any) -> str:
     try:
         return str(value, "utf-8")
     except (TypeError, UnicodeDecodeError) as error:
-        raise BadRequest("a text of the call is no string in UTF-8") from error
+        raise BadRequest("a string field of the call is not valid UTF-8") from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,10 +75,10 @@ def read_call(body: bytes) -> Message:
     reader = _Reader(body)
     try:
         if reader.take(4) != _CALL:
-            raise ValueError("it does not begin like one")
+            raise ValueError("invalid message header")
         return Message(as_text(reader.value(STRING)), reader.value(I32), reader.value(STRUCT).of(1, Fields))
     except (ValueError, TypeError) as error:
-        raise BadRequest(f"the body must be one call in Thrift's binary protocol: {error}") from error
+        raise BadRequest(f"the body must be a single call in the Thrift binary protocol: {error}") from error
 
 
 class _Reader:
@@ -89,14 +89,14 @@ class _Reader:
 
     def take(self, count: int) -> bytes:
         if not 0 <= count <= len(self._body) - self._at:
-            raise ValueError("it ends too early")
+            raise ValueError("the message is truncated")
         self._at += count
         return self._body[self._at - count : self._at]
 
     def value(self, kind: int, depth: int = 0) -> Any:
         self._values += 1
         if self._values > MOST_VALUES or depth > DEEPEST:
-            raise ValueError("it has too many values, or is nested too deeply")
+            raise ValueError("the message has too many values or is nested too deeply")
         if form := _FORMATS.get(kind):
             return struct.unpack(f">{form}", self.take(struct.calcsize(form)))[0]
         if kind == STRING:
@@ -113,7 +113,7 @@ class _Reader:
         if kind in (LIST, SET):
             inner = self.value(BYTE)
             return [self.value(inner, depth + 1) for _ in range(self.value(I32))]
-        raise ValueError(f"there is no type {kind}")
+        raise ValueError(f"unknown field type {kind}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +177,7 @@ def reply(call: Message, answer: Struct) -> bytes:
 
 def unknown_method(call: Message) -> bytes:
     """The message that says that there is no such call."""
-    return _message(_EXCEPTION, call, {1: f"this server has no call {call.name}", 2: _UNKNOWN_METHOD})
+    return _message(_EXCEPTION, call, {1: f"unsupported method {call.name}", 2: _UNKNOWN_METHOD})
 
 
 def _message(kind: bytes, call: Message, content: Struct) -> bytes:

@@ -1,1 +1,1 @@
-"""The REST API of Apache Livy, as its clients use it: routes under /sessions and /batches, and /version."""
+"""The Apache Livy REST API: /sessions, /batches and /version."""

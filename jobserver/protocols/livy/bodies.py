@@ -1,6 +1,6 @@
-"""Reads what Livy's clients post. Pure. All functions raise BadRequest.
+"""Parses the request bodies of the Livy API. All functions raise BadRequest for invalid input.
 
-As in Livy, numbers may come as texts and texts as numbers, null is as good as absent, and an unknown key is refused.
+As in Livy, numbers and strings are interchangeable, null is treated as absent, and unknown keys are rejected.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def batch(data: bytes) -> Wanted:
     body = _object(data, BATCH_KEYS)
     file = check_text("file", _optional(body, "file") or "", 4096)
     if not re.match(r"[^?#]+\.(py|jar)($|\?)", file, re.IGNORECASE):
-        raise BadRequest(f"file must be the address of a .py or a .jar file, not '{file[:300]}'.")
+        raise BadRequest(f"file must be the URI of a .py or .jar file, not '{file[:300]}'.")
     class_name = check_text("className", _optional(body, "className") or "", MAX_NAME) or None
     return replace(_common(body), shown={}, application=Application(file, _texts(body, "args"), class_name))
 
@@ -78,10 +78,12 @@ def statement(data: bytes, kind_of_session: str) -> tuple[Language, str]:
     """Language and code in the body of POST /sessions/<id>/statements."""
     body = _object(data, ("code", "kind"))
     if "code" not in body:
-        raise BadRequest('A statement needs its code, as in {"code": "1 + 1"}.')
+        raise BadRequest('A statement requires the field code, as in {"code": "1 + 1"}.')
     kind = _optional(body, "kind") or kind_of_session
     if kind == SHARED:
-        raise BadRequest("The session has no kind, so each statement needs one: spark, pyspark or sql.")
+        raise BadRequest(
+            "The session has no kind, so each statement must specify one: spark, pyspark or sql."
+        )
     return _language(kind), _text("code", body["code"])
 
 
@@ -109,7 +111,7 @@ def _common(body: Body) -> Wanted:
         name=check_text("name", _optional(body, "name") or "", MAX_NAME) or None,
         limits=TimeLimits(),
         proxy_user=_optional(body, "proxyUser") or user_in_conf or None,
-        notes=("spark.submit.deployMode has no effect: drivers run beside the servers.",)
+        notes=("spark.submit.deployMode has no effect, because drivers run on the servers' hosts.",)
         if elsewhere
         else (),
     )
@@ -126,7 +128,9 @@ def _object(data: bytes, keys: Collection[str]) -> Body:
     for key in body:
         if key not in keys:
             hint = (
-                f"did you mean {meant}?" if (meant := nearest(key, keys)) else f"known are {', '.join(keys)}."
+                f"did you mean {meant}?"
+                if (meant := nearest(key, keys))
+                else f"the known fields are {', '.join(keys)}."
             )
             raise BadRequest(f'Unrecognized field "{key[:100]}"; {hint}')
     return {key: value for key, value in body.items() if value is not None}
@@ -135,10 +139,10 @@ def _object(data: bytes, keys: Collection[str]) -> Body:
 def _conf(body: Body) -> dict[str, str]:
     conf = body.get("conf", {})
     if not isinstance(conf, dict):
-        raise BadRequest('conf must be an object, like {"spark.sql.shuffle.partitions": 8}.')
+        raise BadRequest('conf must be an object, such as {"spark.sql.shuffle.partitions": 8}.')
     for key in conf:
-        if unquoted(check_text("a key of conf", key, 1000)) != key:
-            raise BadRequest(f"The key {key} of conf must have no quotes of its own.")
+        if unquoted(check_text("a conf key", key, 1000)) != key:
+            raise BadRequest(f"The conf key {key} must not contain quotes.")
     check_settings(conf)
     return {key: _text(key, value) for key, value in conf.items() if value is not None}
 
@@ -147,9 +151,9 @@ def _text(key: str, value: Any) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     if not isinstance(value, str):
-        raise BadRequest(f"{key} must be a text or a number.")
+        raise BadRequest(f"{key} must be a string or a number.")
     if not value.isascii() and re.search("[\ud800-\udfff]", value):
-        raise BadRequest(f"{key} holds characters that are not valid Unicode.")
+        raise BadRequest(f"{key} contains characters that are not valid Unicode.")
     return value
 
 
@@ -161,13 +165,13 @@ def _texts(body: Body, key: str) -> list[str]:
     values = body.get(key, [])
     if not isinstance(values, list):
         raise BadRequest(f"{key} must be a list.")
-    return [_text(f"Each of {key}", value) for value in values]
+    return [_text(f"Each element of {key}", value) for value in values]
 
 
 def _count(key: str, value: Any) -> int:
     found = re.fullmatch(r"([0-9]{1,9})(\.0+)?", str(value).strip())
     if found is None:
-        raise BadRequest(f"{key} must be a whole number from 0 on, not '{str(value)[:100]}'.")
+        raise BadRequest(f"{key} must be a non-negative integer, not '{str(value)[:100]}'.")
     return int(found[1])
 
 
@@ -191,7 +195,7 @@ def _duration(body: Body, key: str) -> float | None:
 def _language(kind: str) -> Language:
     if kind in _NOT_OFFERED:
         raise BadRequest(
-            f"This server runs no {_NOT_OFFERED[kind]} statements (kind {kind}): use the kind spark, pyspark or sql."
+            f"{_NOT_OFFERED[kind]} statements (kind {kind}) are not supported. Use the kind spark, pyspark or sql."
         )
     if kind not in _LANGUAGES:
         raise BadRequest(f"kind must be spark, pyspark or sql, not '{kind[:100]}'.")

@@ -69,6 +69,7 @@ class LivyCall:
         if asked is not None and asked != user:
             raise Rejected(
                 403,
-                f"proxyUser is {asked[:100]!r}, but Spark works for you, {user!r}: access.proxy_users is 'caller'",
+                f"proxyUser is {asked[:100]!r}, but Spark must run as the caller, "
+                f"{user!r}, because access.proxy_users is 'caller'",
             )
         return user

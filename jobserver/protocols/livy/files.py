@@ -1,6 +1,6 @@
-"""Checks the addresses of the files that a session or batch names, before anything is started. Spark reads them later.
+"""Validates the file URIs of a session or batch before anything is started. Spark reads the files later.
 
-A server can look at files of its machine and at web addresses. Only Spark can read those of Hadoop's file systems.
+A server can check local files and web URLs. Only Spark can read files on Hadoop file systems.
 """
 
 from __future__ import annotations
@@ -46,9 +46,7 @@ class FileRules:
 
     def _check(self, address: str) -> None:
         if not self.addresses:
-            raise ValueError(
-                "binaries.addresses of the settings allows only Hadoop's file systems, such as hdfs:"
-            )
+            raise ValueError("the binaries.addresses setting allows only Hadoop file systems, such as hdfs:")
         parts = urlsplit(address)
         if parts.scheme not in ("file", "local"):
             urllib.request.urlopen(address, timeout=WEB_TIMEOUT).close()
@@ -56,7 +54,7 @@ class FileRules:
         path = unquote(parts.path)
         if parts.netloc or not path.startswith("/") or {"{", "\\", "["} & set(path):
             raise ValueError(
-                "expected an address like file:///opt/jobs/daily.py, with no pattern but * and ?"
+                "expected a URI such as file:///opt/jobs/daily.py; the only supported wildcards are * and ?"
             )
         for found in glob.glob(path, include_hidden=True) or [path]:  # noqa: PTH207 - Path.glob takes no whole path
             self._check_file(Path(os.path.realpath(found)))
@@ -66,12 +64,12 @@ class FileRules:
             file.is_relative_to(one.resolve()) for one in self.folders
         ):
             raise ValueError(
-                f"a file of the server's machine must be code ({', '.join(_CODE)}), or in one of binaries.local_folders "
-                "of the settings"
+                f"a local file must be code ({', '.join(_CODE)}) or be in a directory "
+                "listed in the binaries.local_folders setting"
             )
         if not file.is_file():
             raise ValueError(
-                "there is no such file on this server; it must be on the machines of all servers"
+                "the file does not exist on this server; it must be present on the hosts of all servers"
             )
         file.open("rb").close()
 
@@ -81,7 +79,7 @@ def _whole(name: str, default_system: str | None) -> str:
     if (scheme := scheme_of(name)) is not None:
         return scheme + name[len(scheme) :].replace(" ", "%20")
     if not name.startswith("/"):
-        raise ValueError("expected an address like hdfs:///jobs/daily.py, or a path that begins with /")
+        raise ValueError("expected a URI such as hdfs:///jobs/daily.py, or an absolute path")
     system = urlsplit(default_system or _hadoops_default() or "file:///")
     return f"{system.scheme or 'file'}://{system.netloc}{quote(name, safe='/*#')}"
 

@@ -88,7 +88,8 @@ async def post_session(call: Call) -> Answer:
     elif interactive and "contexts:start" not in call.caller.permissions:
         raise Rejected(
             403,
-            f"A session with a context of its own needs the permission contexts:start; {JOIN} in conf joins one.",
+            "Creating a session with its own context requires the contexts:start "
+            f"permission. To join an existing context, set {JOIN} in conf.",
         )
     digest = request_digest("POST", path, call.query_text, body)
     seen = Seen(await livy.service.open(call.caller, wanted, key, digest, livy.hold))

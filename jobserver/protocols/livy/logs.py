@@ -1,6 +1,6 @@
-"""The log of a session or batch, by lines: what it is, the output of its jobs, and why it has ended.
+"""Builds the log of a session or batch: a header, the output of its jobs, and the reason why it ended.
 
-A log always answers, because Airflow fails a task whose log it cannot read. Where output cannot be had, a line says so.
+A log request never fails, because Airflow fails a task whose log it cannot read. Unavailable output is replaced by a notice.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MOST_JOBS, MOST_BYTES = 500, 16 * 2**20
 """A log has the output of so many of the newest statements, and the last so many bytes of it."""
 END_JOBS, END_BYTES, END_LINES, END_SECONDS = 3, 16_384, 10, 1.0
 """The same for the last lines, which every poll shows; their number; and how long a poll waits for them."""
-LEFT_OUT = "... earlier output is left out here; GET /jobs/<id>/log has that of each job"
+LEFT_OUT = "... earlier output is omitted; GET /jobs/<id>/log returns the output of each job"
 _THROWN = ('Exception in thread "main" ', "Error: ")
 """How the line begins in which a jar's JVM says why it ends."""
 
@@ -39,7 +39,7 @@ class Logs:
             await hold.until_done(lambda: self._wait_for_last_output(seen, hold))
             output = await hold.until_done(lambda: self._output(seen, MOST_JOBS, MOST_BYTES))
         except JobServerError as error:
-            output = [f"... the output cannot be read now: {error.message}"]
+            output = [f"... the output is temporarily unavailable: {error.message}"]
         return framed(seen, output)
 
     async def end(self, seen: Seen) -> list[str]:

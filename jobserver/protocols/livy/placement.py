@@ -1,7 +1,7 @@
-"""Decides in which context a new session or batch runs, and what its record holds. Pure.
+"""Decides in which context a new session or batch runs, and builds its record. This module performs no I/O.
 
-The record's document has `shown` (what answers repeat), `notes` (first lines of the log) and `job` (fields of all its JobSpecs).
-That of a session also has the `settings` of its statements, that of a batch its `application` and the most `attempts`.
+The record's document contains `shown` (fields that responses repeat), `notes` (the first log lines) and `job` (fields of all
+its JobSpecs). A session also has the `settings` of its statements; a batch has its `application` and maximum `attempts`.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def in_own_context(
     """`spec`: of a driver with the wanted settings; `usual`: of the drivers that wait. `defaults`: for contexts of sessions."""
     settings, application, notes = dict(wanted.settings), wanted.application, list(wanted.notes)
     if packages := settings.get(PACKAGES):
-        notes.append(f"Spark first fetches these packages, which can take minutes: {packages}")
+        notes.append(f"Spark must first download these packages, which can take several minutes: {packages}")
     if application is not None and application.is_jar:
         # the jar starts its own Spark, so the driver that watches over it must take no executors
         application = replace(
@@ -79,7 +79,8 @@ def in_own_context(
         settings = {} if is_local else {MASTER: "local[1]"}
     elif spec != usual:
         notes.append(
-            "Its Spark settings differ from those of the waiting drivers, so a new driver is started for it."
+            "A new driver is being started, because the requested Spark "
+            "settings differ from those of the warm drivers."
         )
     if application is None:
         settings = {**defaults, **settings}
@@ -91,11 +92,11 @@ def in_joined_context(wanted: Wanted, name: str, works_for: str | None) -> Openi
     """`works_for`: the proxy user of the context. Raises BadRequest for what a running context cannot give."""
     if wanted.application is not None and wanted.application.is_jar:
         raise BadRequest(
-            f"A jar's main class starts its own Spark, so it cannot join a context: leave out {JOIN}."
+            f"A jar's main class starts its own Spark application, so it cannot join a context. Remove {JOIN}."
         )
     if wanted.proxy_user not in (None, works_for):
         raise BadRequest(
-            f"Context {name} does not work for {wanted.proxy_user}: leave out proxyUser or {JOIN}."
+            f"Context {name} does not run as user {wanted.proxy_user}. Remove proxyUser or {JOIN}."
         )
     unused = [
         key for key in wanted.settings if key.startswith(_OF_THE_APPLICATION) or not key.startswith("spark.")
@@ -103,9 +104,14 @@ def in_joined_context(wanted: Wanted, name: str, works_for: str | None) -> Openi
     settings = {key: value for key, value in wanted.settings.items() if key not in unused}
     if refused := [key for key in settings if wanted.application or key in (*FILES.values(), PACKAGES)]:
         raise BadRequest(
-            f"Context {name} runs already, so it cannot get {', '.join(refused)}: leave that out, or {JOIN}."
+            f"Context {name} is already running, so {', '.join(refused)} cannot be applied "
+            f"to it. Remove that from the request, or remove {JOIN}."
         )
-    note = [f"Context {name} runs already, so these have no effect: {', '.join(unused)}."] if unused else []
+    note = (
+        [f"Context {name} is already running, so these settings have no effect: {', '.join(unused)}."]
+        if unused
+        else []
+    )
     return _opening(
         replace(wanted, settings=settings, proxy_user=works_for, notes=(*wanted.notes, *note)), name
     )

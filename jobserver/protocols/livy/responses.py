@@ -1,4 +1,4 @@
-"""Sessions, batches, statements, logs and errors as Livy's clients read them. Pure. Every key is there, also if it is null."""
+"""Renders sessions, batches, statements, logs and errors in Livy's format. Every key is present, even if it is null."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ VERSION = "0.9.0-incubating"
 PAGE = 100
 """Sessions in a list, and last lines of a log, where the client names no size."""
 _NOT_OFFERED = (
-    "This server has no such route of Livy's. It offers sessions with their statements, and batches; not code completion, "
-    "uploads, or the jobs of Livy's own client library."
+    "This Livy endpoint is not supported. The server supports sessions, statements and batches, "
+    "but not code completion, uploads or the jobs of Livy's programmatic API."
 )
 
 

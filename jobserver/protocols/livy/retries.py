@@ -1,4 +1,4 @@
-"""Holds a request while a part of the cluster is away. Livy's clients bear a slow answer well, and an error badly."""
+"""Retries a request while a dependency is unavailable. Livy clients tolerate a slow response better than an error."""
 
 from __future__ import annotations
 
@@ -54,6 +54,6 @@ class Hold:
             return await self.until_done(write)
         except OutcomeUnknown as error:
             raise MaybeAccepted(
-                "The database stopped answering, so it is not known whether this request was accepted. Look at the list "
-                "before you send it again."
+                "The database stopped responding, so it is unknown whether this request was accepted. "
+                "Check the list of sessions, batches or statements before you retry it."
             ) from error

@@ -1,4 +1,4 @@
-"""Opens, finds, shows and deletes Livy's sessions and batches. Any server does this."""
+"""Creates, finds, lists and deletes Livy sessions and batches. Any server can do this."""
 
 from __future__ import annotations
 
@@ -102,7 +102,8 @@ class Livy:
         context = await self._store.latest_context(wanted.join)
         if context is None or context.state.final:
             raise BadRequest(
-                f"There is no context {wanted.join}, which {JOIN} names: GET /contexts lists them."
+                f"Context {wanted.join}, which {JOIN} specifies, does not exist. "
+                "GET /contexts lists the available contexts."
             )
         if wanted.application is not None:
             await self._jobs.check_room(context.id, context.name)

@@ -1,4 +1,4 @@
-"""Accepts, shows and cancels the statements of Livy's sessions. Each is an entry of its session, and runs as a job."""
+"""Accepts, returns and cancels Livy statements. Each statement is an entry of its session and runs as a job."""
 
 from __future__ import annotations
 
@@ -165,4 +165,6 @@ def _error(name: str, text: str) -> dict[str, Any]:
     return {"ename": name, "evalue": text, "traceback": []}
 
 
-_REMOVED = _error("OutputRemoved", "The statement has ended, and retention has removed its output since.")
+_REMOVED = _error(
+    "OutputRemoved", "The statement has ended, but its output has been removed by the retention policy."
+)

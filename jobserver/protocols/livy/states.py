@@ -1,4 +1,4 @@
-"""The states of sessions, statements and batches, in those of Livy's words that all its clients know. Pure."""
+"""Derives the states of sessions, statements and batches, using only the values that all Livy clients recognize."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Makes jobs of statements and batches, exactly once.
+"""Creates the job of each statement and batch exactly once.
 
-One write accepts a POST: the entry of a statement, the record of a batch. It has all that the job needs, and the job's id. So if
-the server dies before it has made the job, the next request about it does that on any server, or else the leader's round.
+A POST is accepted with a single write: the statement's entry or the batch's record. It contains the job's ID and everything
+that the job needs. If the server fails before it creates the job, the next request for it creates the job on any server, or
+the leader's session maintenance does.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ class Work:
             await self.submit(session)
         except Exception:
             # whatever it was, the next request or round tries again
-            log.exception("the job of session %s is not made yet", session.label)
+            log.exception("could not create the job of session %s; it will be retried", session.label)
 
     async def _submit(self, session: Session, entry: Entry) -> None:
         document = {}  # from now on the job has the code
@@ -91,7 +92,7 @@ class Work:
             await self.submit(batch)
             job = await self._store.job(batch.id)
         if job is not None and job.state.final and not batch.ended:
-            reason = f"The batch's job has ended as {job.state}."
+            reason = f"The batch's job ended with the status {job.state}."
             await self._store.sessions.end(batch, Ending.FINISHED, reason, self._store.now())
         return job
 

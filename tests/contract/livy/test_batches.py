@@ -110,7 +110,7 @@ async def test_state_and_log_answer_while_the_checkpoint_store_is_away(cluster):
     batch = await livy.batch()
     cluster.files.inject(Fault.DOWN, "names", "logs/", times=1000)
     assert (await livy.get(batch))["state"] == "running"
-    assert "cannot be read now" in (await livy.get(f"{batch}/log"))["log"][-1]
+    assert "temporarily unavailable" in (await livy.get(f"{batch}/log"))["log"][-1]
 
 
 @pytest.mark.parametrize("sections", [{"driver": {"master": "yarn"}}])

@@ -44,7 +44,7 @@ async def test_a_statement_that_comes_while_the_session_starts_waits(cluster, li
     waiting, starting = await livy.get(statement), await livy.get(session)
     assert (waiting["state"], waiting["output"], waiting["progress"]) == ("waiting", None, 0)
     assert starting["state"] == "starting"
-    assert "can take minutes: a:b:1" in starting["log"][1]
+    assert "can take several minutes: a:b:1" in starting["log"][1]
     cluster.launcher.gate.set()
     ended = await livy.until(statement, "available")
     assert ended["output"] == {"status": "ok", "execution_count": 0, "data": {"text/plain": "early"}}
@@ -143,17 +143,17 @@ async def test_what_is_posted_becomes_settings_and_limits_whether_as_text_or_num
 @pytest.mark.parametrize(
     ("body", "told"),
     [
-        ('{"kind": "r"}', "no R"),
-        ('{"kind": "sparkr"}', "no R"),
+        ('{"kind": "r"}', "R statements .* are not supported"),
+        ('{"kind": "sparkr"}', "R statements .* are not supported"),
         ('{"kind": "perl"}', "perl"),
         ('{"driverMemmory": "1g"}', '"driverMemmory"; did you mean driverMemory'),
         ('{"driverMemory": "1.5g"}', "driverMemory must be a size"),
-        ('{"numExecutors": -1}', "numExecutors must be a whole number"),
+        ('{"numExecutors": -1}', "numExecutors must be a non-negative integer"),
         ('{"ttl": "1 week"}', "ttl must be a duration"),
         ('{"jars": "a.jar"}', "jars must be a list"),
         ('{"conf": []}', "conf must be an object"),
-        ('{"conf": {"spark": {"files": "/a"}}}', "spark must be a text"),
-        ('{"conf": {"\\"spark.files\\"": "/a"}}', "no quotes"),
+        ('{"conf": {"spark": {"files": "/a"}}}', "spark must be a string"),
+        ('{"conf": {"\\"spark.files\\"": "/a"}}', "must not contain quotes"),
         ('{"name": "\\ud800"}', "Unicode"),
         ("[]", "JSON object"),
         ("kind=sql", "JSON object"),
@@ -194,14 +194,14 @@ async def test_a_session_is_dead_with_its_context_and_leaves_no_statement_runnin
 
 async def test_what_no_context_can_give_is_a_400(livy, shop):
     for path, body, told in [
-        ("/sessions", {"conf": {"spark.jobserver.context": "shoe"}}, "no context shoe"),
+        ("/sessions", {"conf": {"spark.jobserver.context": "shoe"}}, "Context shoe, which"),
         ("/sessions", {"conf": {"launcher.spark.driver.memory": "much"}}, "spark.driver.memory"),
-        ("/sessions", {"conf": IN_SHOP, "jars": ["hdfs:///a.jar"]}, "cannot get spark.jars"),
+        ("/sessions", {"conf": IN_SHOP, "jars": ["hdfs:///a.jar"]}, "spark.jars cannot be applied"),
         ("/batches", {"conf": IN_SHOP, "file": "hdfs:///a.jar"}, "cannot join"),
         (
             "/batches",
             {"conf": {**IN_SHOP, "spark.sql.x": 1}, "file": "hdfs:///a.py"},
-            "cannot get spark.sql.x",
+            "spark.sql.x cannot be applied",
         ),
     ]:
         reply = await livy.ask("POST", path, body)
@@ -224,7 +224,7 @@ async def test_what_is_not_there_is_a_404_with_a_sentence(livy):
     for path in ("completion", "submit-job", "upload-jar"):
         reply = await livy.ask("POST", f"{session}/{path}", {})
         assert reply.status == 404
-        assert "no such route of Livy's" in reply.json["msg"]
+        assert "This Livy endpoint is not supported" in reply.json["msg"]
     for path in (
         "/batches/1",
         f"/sessions/{10**30}",
