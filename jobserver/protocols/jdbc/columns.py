@@ -9,6 +9,7 @@ from typing import Any
 
 from jobserver.model.jdbc import column_type
 from jobserver.protocols.jdbc import thrift
+from jobserver.protocols.jdbc.tcli import TColumnDesc, TRowSet
 from jobserver.protocols.jdbc.thrift import Struct
 
 Schema = Sequence[Mapping[str, Any]]
@@ -36,10 +37,10 @@ def table_schema(schema: Schema) -> Struct:
     return {
         1: [
             {
-                1: column["name"],
-                2: {1: [{1: _type(column["type"])}]},
-                3: position,
-                4: column.get("comment", ""),
+                TColumnDesc.NAME: column["name"],
+                TColumnDesc.TYPE_DESC: {1: [{1: _type(column["type"])}]},  # types[0].primitiveEntry
+                TColumnDesc.POSITION: position,
+                TColumnDesc.COMMENT: column.get("comment", ""),
             }
             for position, column in enumerate(schema or NO_COLUMNS, 1)
         ]
@@ -59,7 +60,11 @@ def row_set(schema: Schema, lines: Sequence[bytes], first_row: int, wanted: slic
     rows, shown = json.loads(b"[%b]" % b"".join(lines).removesuffix(b",")), schema or NO_COLUMNS
     values = list(zip(*rows, strict=True)) or [()] * len(shown)
     columns = [_column(column["type"], some) for column, some in zip(shown, values, strict=True)]
-    return {1: thrift.long(first_row), 2: [], 3: columns[wanted]}
+    return {
+        TRowSet.START_ROW_OFFSET: thrift.long(first_row),
+        TRowSet.ROWS: [],
+        TRowSet.COLUMNS: columns[wanted],
+    }
 
 
 def _column(type_name: str, values: Sequence[Any]) -> Struct:

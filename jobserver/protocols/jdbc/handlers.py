@@ -25,7 +25,7 @@ from jobserver.model import JobState
 from jobserver.model.errors import BadRequest, JobServerError, NotFound, SessionEnded
 from jobserver.model.proxy_users import stored_name
 from jobserver.model.sessions import Dialect, Ending, Entry, TimeLimits
-from jobserver.protocols.jdbc import columns, thrift
+from jobserver.protocols.jdbc import columns, tcli, thrift
 from jobserver.protocols.jdbc.connection import Connection, StatementFailed
 from jobserver.protocols.jdbc.results import Result, Results
 from jobserver.protocols.jdbc.thrift import Fields, Message, Struct
@@ -42,15 +42,16 @@ _V6, _V10 = 5, 9
 """Versions of the protocol. Before V6, results were not in columns."""
 _SUCCESS, _ERROR = 0, 3
 _RUNNING, _FINISHED, _CANCELED, _FAILED, _PENDING, _TIMED_OUT = 1, 2, 3, 5, 7, 8
-_HAS_ROWS = {9: True}
-"""Part of every status: hive-jdbc asks until it hears that."""
 _FETCH_NEXT, _FETCH_FIRST = 0, 4
 _LISTINGS = {
     **{"GetTypeInfo": 1, "GetCatalogs": 2, "GetSchemas": 3, "GetTables": 4, "GetTableTypes": 5},
     **{"GetColumns": 6, "GetFunctions": 7, "GetPrimaryKeys": 8, "GetCrossReference": 8},
 }
 """With their TOperationType."""
-_REQUIRED: dict[str, Struct] = {"OpenSession": {2: _V6}, "GetInfo": {2: {1: ""}}}
+_REQUIRED: dict[str, Struct] = {
+    "OpenSession": {tcli.TOpenSessionResp.PROTOCOL: _V6},
+    "GetInfo": {tcli.RESPONSE_VALUE: {tcli.TGetInfoValue.STRING: ""}},
+}
 """Fields without which a client cannot even read an error."""
 _SQLALCHEMY_TABLES = re.compile(r"SHOW TABLES(?: IN `([^`]+)`)?")
 _SUPERSET_VIEWS = re.compile(r"SHOW VIEWS(?: IN `[^`]+`)?")
@@ -80,10 +81,16 @@ async def post_call(call: Call) -> Answer:
     if message.name not in ("OpenSession", "CloseSession", *_CALLS):
         return Answer(200, thrift.unknown_method(message), THRIFT)
     try:
-        answer = {1: {1: _SUCCESS}, **await _answer(call, message)}
+        answer = {tcli.RESPONSE_STATUS: {tcli.TStatus.CODE: _SUCCESS}, **await _answer(call, message)}
     except JobServerError as error:
-        status = {1: _ERROR, 2: _hints(message, error), 3: _sql_state(error), 4: 0, 5: error.message}
-        answer = {1: status, **_REQUIRED.get(message.name, {})}
+        status = {
+            tcli.TStatus.CODE: _ERROR,
+            tcli.TStatus.INFO_MESSAGES: _hints(message, error),
+            tcli.TStatus.SQL_STATE: _sql_state(error),
+            tcli.TStatus.ERROR_CODE: 0,
+            tcli.TStatus.ERROR_MESSAGE: error.message,
+        }
+        answer = {tcli.RESPONSE_STATUS: status, **_REQUIRED.get(message.name, {})}
     return Answer(200, thrift.reply(message, answer), THRIFT)
 
 
@@ -92,10 +99,12 @@ async def _answer(call: Call, message: Message) -> Struct:
         return await _open(call, message)
     # hive-jdbc 2.3 asks before every single row, so this answer must not need SQL
     if message.name == "GetOperationStatus" and call.request.app[RESULTS].was_told(_asker(call, message)):
-        return {2: _FINISHED, **_HAS_ROWS}
+        return _in_state(_FINISHED)
     sessions, session = call.service.sessions, None
     with contextlib.suppress(NotFound):
-        session = await sessions.find(call.caller, Dialect.JDBC, _in_handle(message, 2))
+        session = await sessions.find(
+            call.caller, Dialect.JDBC, _in_handle(message, tcli.THandleIdentifier.SECRET)
+        )
     if session is None or session.user != call.principal:
         raise SessionEnded(
             f"Invalid SessionHandle: user {call.principal} has no such connection. Connect again."
@@ -110,7 +119,8 @@ async def _answer(call: Call, message: Message) -> Struct:
 
 
 async def _open(call: Call, message: Message) -> Struct:
-    version, given = message.fields.of(1, int), message.fields.texts(4)
+    version = message.fields.of(tcli.TOpenSessionReq.PROTOCOL, int)
+    given = message.fields.texts(tcli.TOpenSessionReq.CONFIGURATION)
     if version < _V6:
         raise BadRequest("this client is too old: the HiveServer2 protocol of Hive 0.13 or later is required")
     settings = {re.sub(r"^set:(hiveconf:|hivevar:)?", "", key): value for key, value in given.items()}
@@ -135,7 +145,15 @@ async def _open(call: Call, message: Message) -> Struct:
         session = await call.service.sessions.open(call.caller, opening)
     if settings or state["schema"]:
         await _try_out(Connection(call, session, None, call.request.app[RESULTS]))
-    return {2: min(version, _V10), 3: {1: {1: secret, 2: secret}}, 4: thrift.map_of(thrift.STRING, {})}
+    return {
+        tcli.TOpenSessionResp.PROTOCOL: min(version, _V10),
+        tcli.TOpenSessionResp.SESSION_HANDLE: _identified(secret, secret),
+        tcli.TOpenSessionResp.CONFIGURATION: thrift.map_of(thrift.STRING, {}),
+    }
+
+
+def _identified(guid: bytes, secret: bytes) -> Struct:
+    return {tcli.THandle.ID: {tcli.THandleIdentifier.GUID: guid, tcli.THandleIdentifier.SECRET: secret}}
 
 
 async def _try_out(connection: Connection) -> None:
@@ -151,15 +169,15 @@ async def _try_out(connection: Connection) -> None:
 
 
 async def _info(_connection: Connection, message: Message) -> Struct:
-    match message.fields.of(2, int):
+    match message.fields.of(tcli.TGetInfoReq.INFO_TYPE, int):
         case 13 | 17:  # the names of the server and the database, by which tools choose their dialect
-            return {2: {1: "Spark SQL"}}
+            return {tcli.RESPONSE_VALUE: {tcli.TGetInfoValue.STRING: "Spark SQL"}}
         case 18:
-            return {2: {1: _spark_version()}}
+            return {tcli.RESPONSE_VALUE: {tcli.TGetInfoValue.STRING: _spark_version()}}
         case 30 | 32 | 35:  # the longest names of columns, schemas and tables
-            return {2: {6: thrift.long(128)}}
+            return {tcli.RESPONSE_VALUE: {tcli.TGetInfoValue.LENGTH: thrift.long(128)}}
         case 10006:  # keywords beyond those of ODBC
-            return {2: {1: ""}}
+            return {tcli.RESPONSE_VALUE: {tcli.TGetInfoValue.STRING: ""}}
         case other:
             raise BadRequest(f"unsupported GetInfo type {other}")
 
@@ -170,27 +188,32 @@ def _spark_version() -> str:
 
 
 async def _execute(connection: Connection, message: Message) -> Struct:
-    fields, text = message.fields, message.fields.text(2)
+    fields, request = message.fields, tcli.TExecuteStatementReq
+    text = fields.text(request.STATEMENT)
     pyhive = connection.call.request.headers.get("User-Agent", "").startswith("Python/THttpClient")
     if pyhive and (found := _SQLALCHEMY_TABLES.fullmatch(text)):
         # its dialect for SQLAlchemy takes the first column for the name; Spark has the schema there
         entry = await connection.look_up("ShowTables", {"schema": found[1]})
     else:
-        entry = await connection.execute(text, fields.texts(3), fields.of(5, int))
+        entry = await connection.execute(
+            text, fields.texts(request.CONF_OVERLAY), fields.of(request.QUERY_TIMEOUT, int)
+        )
     if pyhive and _SUPERSET_VIEWS.fullmatch(text):  # Superset does the same with views
         entry = await connection.call.service.sessions.change_entry(
             entry, lambda old: replace(old, document={**old.document, "column": 1})
         )
-    return await _handle(connection, entry, 0, wait=not fields.of(4, bool))
+    return await _handle(connection, entry, 0, wait=not fields.of(request.RUN_ASYNC, bool))
 
 
 async def _list(connection: Connection, message: Message) -> Struct:
-    fields = message.fields
+    fields, request = message.fields, tcli.TGetTablesReq
     patterns = {
-        "schema": fields.text(3),
-        "name": fields.text(4),
-        "column": fields.text(5) if message.name == "GetColumns" else None,
-        "types": [thrift.as_text(one) for one in fields.of(5, list)] if message.name == "GetTables" else None,
+        "schema": fields.text(request.SCHEMA),
+        "name": fields.text(request.NAME),
+        "column": fields.text(tcli.TGetColumnsReq.COLUMN) if message.name == "GetColumns" else None,
+        "types": [thrift.as_text(one) for one in fields.of(request.TABLE_TYPES, list)]
+        if message.name == "GetTables"
+        else None,
     }
     entry = await connection.look_up(message.name, patterns)
     return await _handle(connection, entry, _LISTINGS[message.name], wait=True)
@@ -203,33 +226,41 @@ async def _handle(connection: Connection, entry: Entry, kind: int, *, wait: bool
         except StatementFailed:  # the client gets no handle that it could close
             await connection.close(entry)
             raise
+    handle = _identified(bytes.fromhex(entry.key), bytes.fromhex(connection.session.name or ""))
     return {
-        2: {
-            1: {1: bytes.fromhex(entry.key), 2: bytes.fromhex(connection.session.name or "")},
-            2: kind,
-            3: True,
-        }
+        tcli.RESPONSE_VALUE: {**handle, tcli.THandle.OPERATION_TYPE: kind, tcli.THandle.HAS_RESULT_SET: True}
     }
 
 
 async def _status(connection: Connection, message: Message) -> Struct:
-    entry = await connection.operation(_in_handle(message, 1))
+    entry = await connection.operation(_in_handle(message))
     try:
         found = await connection.poll(entry)
     except StatementFailed as failure:
         state = _CANCELED if failure.killed else _FAILED
         if failure.error_class == "jobserver.TimeLimitExceeded":
             state = _TIMED_OUT if entry.document.get("timeout") else _FAILED
-        return {2: state, 3: _sql_state(failure), 4: 0, 5: failure.message, **_HAS_ROWS}
+        return {
+            **_in_state(state),
+            tcli.TGetOperationStatusResp.SQL_STATE: _sql_state(failure),
+            tcli.TGetOperationStatusResp.ERROR_CODE: 0,
+            tcli.TGetOperationStatusResp.ERROR_MESSAGE: failure.message,
+        }
     if isinstance(found, Result):
         found.told_to = _asker(connection.call, message)
-        return {2: _FINISHED, **_HAS_ROWS}
-    return {2: _RUNNING if found is JobState.RUNNING else _PENDING, **_HAS_ROWS}
+        return _in_state(_FINISHED)
+    return _in_state(_RUNNING if found is JobState.RUNNING else _PENDING)
+
+
+def _in_state(state: int) -> Struct:
+    """Returns an operation status. It always announces a result set, because hive-jdbc polls until it does."""
+    return {tcli.TGetOperationStatusResp.STATE: state, tcli.TGetOperationStatusResp.HAS_RESULT_SET: True}
 
 
 async def _schema(connection: Connection, message: Message) -> Struct:
-    entry = await connection.operation(_in_handle(message, 1))
-    return {2: columns.table_schema((await connection.result(entry)).head["schema"][_shown(entry)])}
+    entry = await connection.operation(_in_handle(message))
+    schema = (await connection.result(entry)).head["schema"]
+    return {tcli.RESPONSE_VALUE: columns.table_schema(schema[_shown(entry)])}
 
 
 def _shown(entry: Entry) -> slice:
@@ -239,30 +270,31 @@ def _shown(entry: Entry) -> slice:
 
 
 async def _fetch(connection: Connection, message: Message) -> Struct:
-    direction, most, of_log = (message.fields.of(number, int) for number in (2, 3, 4))
-    if of_log:
-        return {2: False, 3: columns.row_set([], [], 0)}
+    fields, request, response = message.fields, tcli.TFetchResultsReq, tcli.TFetchResultsResp
+    direction, most = fields.of(request.ORIENTATION, int), fields.of(request.MAX_ROWS, int)
+    if fields.of(request.FETCH_TYPE, int):  # the operation log, which is always empty
+        return {response.HAS_MORE_ROWS: False, response.RESULTS: columns.row_set([], [], 0)}
     if direction not in (_FETCH_NEXT, _FETCH_FIRST) or most < 1:
         raise BadRequest(
             "FetchResults requires the orientation FETCH_NEXT or FETCH_FIRST, and a maxRows of at least 1"
         )
-    entry = await connection.operation(_in_handle(message, 1))
+    entry = await connection.operation(_in_handle(message))
     result = await connection.result(entry)
     page = await connection.fetch(entry, result, most, from_start=direction == _FETCH_FIRST)
     return {
-        2: page.more,
-        3: columns.row_set(result.head["schema"], page.lines, page.first_row, _shown(entry)),
+        response.HAS_MORE_ROWS: page.more,
+        response.RESULTS: columns.row_set(result.head["schema"], page.lines, page.first_row, _shown(entry)),
     }
 
 
 async def _cancel(connection: Connection, message: Message) -> Struct:
-    await connection.cancel(await connection.operation(_in_handle(message, 1)))
+    await connection.cancel(await connection.operation(_in_handle(message)))
     return {}
 
 
 async def _close(connection: Connection, message: Message) -> Struct:
     with contextlib.suppress(NotFound):  # a repeated call
-        await connection.close(await connection.operation(_in_handle(message, 1)))
+        await connection.close(await connection.operation(_in_handle(message)))
     return {}
 
 
@@ -278,16 +310,16 @@ _CALLS: dict[str, Callable[[Connection, Message], Awaitable[Struct]]] = {
 }
 
 
-def _in_handle(message: Message, part: int) -> str:
-    """The id (1) or the secret (2) of the call's handle."""
-    found = message.fields.of(1, Fields).of(1, Fields).of(part, bytes)
+def _in_handle(message: Message, part: int = tcli.THandleIdentifier.GUID) -> str:
+    """Returns the ID or the secret of the call's handle, in hexadecimal."""
+    found = message.fields.of(tcli.REQUEST_HANDLE, Fields).of(tcli.THandle.ID, Fields).of(part, bytes)
     if len(found) != 16:
         raise BadRequest(f"{message.name} requires a handle that was issued by this server")
     return found.hex()
 
 
 def _asker(call: Call, message: Message) -> tuple[str, ...]:
-    return call.principal, _in_handle(message, 1), _in_handle(message, 2)
+    return call.principal, _in_handle(message), _in_handle(message, tcli.THandleIdentifier.SECRET)
 
 
 def _sql_state(error: JobServerError) -> str:
@@ -300,7 +332,7 @@ def _sql_state(error: JobServerError) -> str:
 
 def _hints(message: Message, error: JobServerError) -> thrift.Written | None:
     """PyHive's dialect for SQLAlchemy knows that a table is missing only by Hive's words."""
-    text = message.fields.get(2)
+    text = message.fields.get(tcli.TExecuteStatementReq.STATEMENT)
     if (
         isinstance(text, bytes)
         and text.startswith(b"DESCRIBE ")

@@ -1,0 +1,72 @@
+"""Field numbers of the structs in Hive's `TCLIService.thrift`. Each class has the name of its struct."""
+
+REQUEST_HANDLE = 1
+"""The session or operation handle, in every request except `OpenSession`."""
+RESPONSE_STATUS = 1
+"""The `TStatus` of every response."""
+RESPONSE_VALUE = 2
+"""The only other field of the responses to `GetInfo`, `GetResultSetMetadata` and the calls that start an operation."""
+
+
+class TStatus:
+    CODE, INFO_MESSAGES, SQL_STATE, ERROR_CODE, ERROR_MESSAGE = range(1, 6)
+
+
+class THandleIdentifier:
+    GUID, SECRET = 1, 2
+
+
+class THandle:
+    """`TSessionHandle`, which has only the first field, and `TOperationHandle`."""
+
+    ID, OPERATION_TYPE, HAS_RESULT_SET = 1, 2, 3
+
+
+class TOpenSessionReq:
+    PROTOCOL, CONFIGURATION = 1, 4
+
+
+class TOpenSessionResp:
+    PROTOCOL, SESSION_HANDLE, CONFIGURATION = 2, 3, 4
+
+
+class TGetInfoReq:
+    INFO_TYPE = 2
+
+
+class TGetInfoValue:
+    STRING, LENGTH = 1, 6
+
+
+class TExecuteStatementReq:
+    STATEMENT, CONF_OVERLAY, RUN_ASYNC, QUERY_TIMEOUT = range(2, 6)
+
+
+class TGetTablesReq:
+    """The other metadata requests have their schema and name patterns in the same fields."""
+
+    SCHEMA, NAME, TABLE_TYPES = 3, 4, 5
+
+
+class TGetColumnsReq:
+    COLUMN = 5
+
+
+class TGetOperationStatusResp:
+    STATE, SQL_STATE, ERROR_CODE, ERROR_MESSAGE, HAS_RESULT_SET = 2, 3, 4, 5, 9
+
+
+class TFetchResultsReq:
+    ORIENTATION, MAX_ROWS, FETCH_TYPE = 2, 3, 4
+
+
+class TFetchResultsResp:
+    HAS_MORE_ROWS, RESULTS = 2, 3
+
+
+class TColumnDesc:
+    NAME, TYPE_DESC, POSITION, COMMENT = range(1, 5)
+
+
+class TRowSet:
+    START_ROW_OFFSET, ROWS, COLUMNS = 1, 2, 3
