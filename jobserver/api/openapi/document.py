@@ -117,7 +117,7 @@ def _in_path(name: str, route: Route) -> dict[str, Any]:
         "name": name,
         "in": "path",
         "required": True,
-        "description": (_MEANINGS | route.path_descriptions)[name],
+        "description": {**_MEANINGS, **route.path_descriptions}[name],
         "schema": {"type": "string", "minLength": 1},
         "example": _EXAMPLES[name],
     }
