@@ -215,7 +215,7 @@ def test_a_running_cluster_changes_over_as_the_manual_says_and_then_survives_a_d
             for name in servers.urls:
                 servers.restart(name, "https")
         assert [servers.client("https", name).run(JOB).value for name in servers.urls] == [1, 1, 1]
-        with pytest.raises(Refused, match="TLS only"):
+        with pytest.raises(Refused, match="requires TLS"):
             plain.cluster()
         with pytest.raises(NoAuthError):
             stranger.get_children("/jobserver/forked/servers")
