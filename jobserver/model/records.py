@@ -92,6 +92,18 @@ class OutcomeKind(StrEnum):
     KILLED = "killed"
 
 
+class JobKind(StrEnum):
+    """What a job runs. The value is stored in the database; `job_kinds` determines it."""
+
+    CODE = "code"
+    SQL = "sql"
+    LIVY_STATEMENT = "livy_statement"
+    LIVY_SESSION_END = "livy_session_end"
+    LIVY_BATCH = "livy_batch"
+    JDBC = "jdbc"
+    CONNECT = "connect"
+
+
 class OnFailover(StrEnum):
     """What happens to a started job when its driver dies."""
 
@@ -298,7 +310,8 @@ class JobRecord:
     `attempt` counts the executions (0 before the first), `deaths` those in which the driver died. `changed_at`: when the job
     came to its state; None if the record was not read from SQL. `result`: JSON text, or a reference (see `stored_results`);
     it is read only when a single job is asked for. `reused`: Spark did not run for this job, as its answer was known.
-    `warnings`: those of the attempt that ended the job, such as settings that had no effect.
+    `warnings`: those of the attempt that ended the job, such as settings that had no effect. `kind`: None if the record was not
+    read from SQL, or if version 0.1.0 wrote it; use `job_kinds.kind_of`.
     """
 
     id: str
@@ -320,6 +333,9 @@ class JobRecord:
     changed_at: datetime | None = field(default=None, compare=False)
     reused: bool = _added(False)
     warnings: tuple[str, ...] = _added(())
+    kind: JobKind | None = field(
+        default=None, compare=False, metadata={"exclude_if": lambda kind: kind is None}
+    )
 
     def moved(self, state: JobState, **changes: Any) -> JobRecord:
         """The job in another state. `dataclasses.replace` would be a tenth of all that a server does for a job."""
@@ -330,7 +346,7 @@ class JobRecord:
 
 @dataclass(frozen=True, slots=True)
 class ListedJob:
-    """The part of a job's record that lists show."""
+    """The part of a job's record that lists show. `kind` is None if it is not stored, and may be None for a finished job."""
 
     id: str
     context_id: str
@@ -342,6 +358,7 @@ class ListedJob:
     ended_at: datetime | None = None
     error: ErrorInfo | None = None
     reused: bool = False
+    kind: JobKind | None = field(default=None, compare=False)
 
 
 def listed(job: JobRecord) -> ListedJob:
@@ -357,6 +374,7 @@ def listed(job: JobRecord) -> ListedJob:
         job.ended_at,
         job.error,
         job.reused,
+        job.kind,
     )
 
 

@@ -64,16 +64,21 @@ def check_permissions(words: Collection[str], user: Caller) -> None:
         )
 
 
+def signature_of(token: TokenRecord, secret: bytes) -> str:
+    """The HMAC of the token's fields with the cluster secret. It is the same in the token's row and in its file."""
+    return _signature(_body(token), secret).decode()
+
+
 def token_bytes(token: TokenRecord, secret: bytes) -> bytes:
-    """The token's file: a line with a proof by the cluster's secret, then JSON."""
-    body = json.dumps(asdict(token), default=datetime.isoformat).encode()
-    return _proof(body, secret) + b"\n" + body
+    """The token's file: a line with the signature, then JSON."""
+    body = _body(token)
+    return _signature(body, secret) + b"\n" + body
 
 
 def token_of(data: bytes, secret: bytes) -> TokenRecord | None:
     """The token in a file; None if it is damaged, or no server of this cluster has written it."""
-    proof, _, body = data.partition(b"\n")
-    if not hmac.compare_digest(proof, _proof(body, secret)):
+    signature, _, body = data.partition(b"\n")
+    if not hmac.compare_digest(signature, _signature(body, secret)):
         return None
     kept = json.loads(body)
     created, expires = (datetime.fromisoformat(kept[key]) for key in ("created_at", "expires_at"))
@@ -82,5 +87,9 @@ def token_of(data: bytes, secret: bytes) -> TokenRecord | None:
     )
 
 
-def _proof(body: bytes, secret: bytes) -> bytes:
+def _body(token: TokenRecord) -> bytes:
+    return json.dumps(asdict(token), default=datetime.isoformat).encode()
+
+
+def _signature(body: bytes, secret: bytes) -> bytes:
     return hmac.new(secret, b"token 1\n" + body, hashlib.sha256).hexdigest().encode()

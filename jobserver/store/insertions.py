@@ -19,7 +19,7 @@ from jobserver.store.engine.statement import Statement
 from jobserver.store.guards import among, fenced, noted
 from jobserver.store.tables import binaries, contexts, jobs
 
-_UNSET_AT_FIRST: Final = ("started_at", "ended_at", "outcome", "error", "result")
+_UNSET_AT_FIRST: Final = ("started_at", "ended_at", "outcome", "error", "result", "reused", "warnings")
 _INSERTED: Final = [column.name for column in jobs.c if column.name not in _UNSET_AT_FIRST]
 
 

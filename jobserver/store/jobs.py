@@ -29,18 +29,18 @@ from jobserver.store.engine.transaction import Work
 from jobserver.store.guards import among, context_in, fence_gate, fence_values, fenced
 from jobserver.store.insertions import BEGUN, COUNT, ENDED, TURN, WAITING, Insertions
 from jobserver.store.rows import (
+    JOB_COLUMNS,
     REUSED,
     error_text,
     job_of,
     job_values,
     json_text,
     micros,
-    outcome_error_text,
     storable_json,
 )
 from jobserver.store.tables import jobs
 
-LISTED: Final = [column for column in jobs.c if column.name != "result"]
+LISTED: Final = JOB_COLUMNS[:-1]
 """All columns of a job except its result."""
 
 _OWN_JOB = (jobs.c.id == bindparam("job"), fenced(jobs.c.context_id))
@@ -146,6 +146,8 @@ def accept_started(
         "outcome": OutcomeKind.FINISHED.value,
         "error": REUSED,
         "result": storable_json(kept_answer),
+        "reused": True,
+        "warnings": None,
     }
     end = JobMove(1, JobState.FINISHED, at, server, fence.epoch)
     return _insertion(ENDED, begun | ended, conditions, move, end)
@@ -173,11 +175,11 @@ def _gate(ways: Insertions, conditions: dict[str, Any]) -> Gate:
 
 
 def by_id(job_id: str) -> Work[JobRecord | None]:
-    return _one(select(jobs).where(jobs.c.id == job_id))
+    return _one(select(*JOB_COLUMNS).where(jobs.c.id == job_id))
 
 
 def by_key(principal: str, key: str) -> Work[JobRecord | None]:
-    return _one(select(jobs).where(jobs.c.principal == principal, jobs.c.idempotency_key == key))
+    return _one(select(*JOB_COLUMNS).where(jobs.c.principal == principal, jobs.c.idempotency_key == key))
 
 
 def unfinished(context_id: str) -> Work[list[JobRecord]]:
@@ -202,7 +204,9 @@ def finish(fence: Fence, outcome: AttemptOutcome, state: JobState, at: datetime,
         "this_attempt": outcome.attempt,
         "at": micros(at),
         "new_outcome": outcome.kind.value,
-        "new_error": outcome_error_text(outcome),
+        "new_error": REUSED if outcome.reused else error_text(outcome.error),
+        "new_reused": outcome.reused,
+        "new_warnings": json_text(outcome.warnings) if outcome.warnings else None,
         "new_result": storable_json(outcome.result) if state is JobState.FINISHED else None,
     }
     move = JobMove(outcome.attempt, state, at, server, fence.epoch, history.reason_of(outcome.error))
@@ -290,7 +294,11 @@ def finish_statement(state: JobState, *, many: bool = False) -> Statement:
     updated, own = (_UPDATE_MANY, _OWN_JOBS) if many else (update(jobs), _OWN_JOB)
     return Statement(
         updated.where(*own, among(jobs.c.state, sources), jobs.c.attempt == bindparam("this_attempt")).values(
-            **_ended(state), outcome=bindparam("new_outcome"), result=bindparam("new_result")
+            **_ended(state),
+            outcome=bindparam("new_outcome"),
+            result=bindparam("new_result"),
+            reused=bindparam("new_reused"),
+            warnings=bindparam("new_warnings"),
         )
     )
 

@@ -21,6 +21,8 @@ from jobserver.store.tables import jobs
 
 _WHOLE_CLASS: Final = case((func.length(jobs.c.main_class) >= MAIN_CLASS, jobs.c.spec))
 """The spec, if the class may have been cut in its own column; else NULL."""
+_KIND: Final = case((~among(jobs.c.state, {JobState.FINISHED}), jobs.c.kind))
+"""Lists need the kind only to hide errors. For a finished job, SQLite would have to walk through the result to read it."""
 _SHOWN: Final = (
     jobs.c.id,
     jobs.c.context_id,
@@ -31,6 +33,8 @@ _SHOWN: Final = (
     jobs.c.started_at,
     jobs.c.ended_at,
     jobs.c.error,
+    jobs.c.reused,
+    _KIND.label("kind"),
     _WHOLE_CLASS.label("spec"),
 )
 """The columns that `rows.listed_of` reads, in its order. There are no others, as each column of each row takes time."""

@@ -44,6 +44,7 @@ from jobserver.store.probe import probe
 from jobserver.store.rows import storable
 from jobserver.store.saved import SavedItems
 from jobserver.store.sessions import SessionRows
+from jobserver.store.tokens import TokenRows
 from jobserver.store.transfer import Transfer
 
 
@@ -56,6 +57,7 @@ class Metadata:
         self._needed = KnownNeeds()
         self.saved = SavedItems(database)
         self.sessions = SessionRows(database)
+        self.tokens = TokenRows(database)
         self.callbacks = Callbacks(database)
         self.audit = AuditLog(database, server)
         self.old_rows = OldRows(database)
@@ -92,14 +94,14 @@ class Metadata:
     async def upgrade(self) -> None:
         """Brings the schema to the one of this release. Servers that do so at once wait for each other.
 
-        Raises WrongSchema when the schema is that of a later release.
+        Raises WrongSchema if the schema belongs to a later, incompatible release.
         """
         await self._database.write(schema.upgrade)
 
     async def check(self) -> None:
-        """Raises WrongSchema unless the schema is the one of this release, SettingsRefused for an unfit database."""
+        """Raises WrongSchema unless this release can use the schema, SettingsRefused for an unfit database."""
         await self._database.read(schema.refuse_unfit)
-        schema.refuse_other(await self.schema_current())
+        await self._database.read(schema.refuse_incompatible)
         await self._database.read(schema.refuse_without_keys)
 
     async def schema_current(self) -> str | None:

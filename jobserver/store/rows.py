@@ -16,7 +16,6 @@ from typing import Any
 from sqlalchemy import Row
 
 from jobserver.model import (
-    AttemptOutcome,
     BinaryRecord,
     BinaryRef,
     BinaryType,
@@ -36,6 +35,8 @@ from jobserver.model import (
     ResultFormat,
     SqlQuery,
 )
+from jobserver.model.job_kinds import kind_of
+from jobserver.model.records import JobKind
 from jobserver.store.tables import jobs
 
 Values = dict[str, Any]
@@ -44,13 +45,16 @@ MAIN_CLASS = 255
 """Most characters of a main class that listings compare: an index holds no more."""
 
 REUSED = '{"message":"a kept answer was reused"}'
-"""Stands in the column `error` of a job that has finished with a reused answer. Servers of release 190e955 can read it there,
-and show no error of a finished job; a new word in `outcome` they could not read."""
+"""Version 0.1.0 marks a result cache hit with this exact text in the column `error`. It is written in addition to the column
+`reused` for as long as that version is compatible with the schema."""
 
 _WARNED = "the job finished with warnings"
 _WARNING = "\n\x1ewarning: "
-"""The warnings of a job are in the column `error`, too, each behind this mark at the end of the stack: released servers refuse
-any other key there. A finished job has the message `_WARNED` in front of them."""
+"""Development builds before 0.2.0 appended each warning to the stack in the column `error`, after this separator, and gave a
+finished job the message `_WARNED`. This form is only read."""
+
+_KINDS = {kind.value: kind for kind in JobKind}
+"""A kind that a later release has added is read as None."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
@@ -94,16 +98,6 @@ def text_of_json(text: str | None) -> str | None:
 
 def error_text(error: ErrorInfo | None) -> str | None:
     return None if error is None else _dumps(asdict(error))
-
-
-def outcome_error_text(outcome: AttemptOutcome) -> str | None:
-    """The column `error` of a job that ends with this outcome."""
-    if outcome.reused:
-        return REUSED
-    if not outcome.warnings:
-        return error_text(outcome.error)
-    error = outcome.error or ErrorInfo(_WARNED)
-    return error_text(replace(error, stack=_WARNING.join((error.stack, *outcome.warnings))))
 
 
 def driver_text(driver: DriverRecord | None) -> str | None:
@@ -197,14 +191,17 @@ def job_values(record: JobRecord) -> Values:
         "request_digest": record.request_digest,
         "spec": _spec_text(record.spec),
         "main_class": record.spec.main_class[:MAIN_CLASS],
+        "kind": kind_of(record).value,
     }
 
 
-_JOB = tuple(column.name for column in jobs.c)
+JOB_COLUMNS = (*(column for column in jobs.c if column is not jobs.c.result), jobs.c.result)
+"""The columns that `job_of` reads, in its order."""
+_JOB = tuple(column.name for column in JOB_COLUMNS)
 
 
 def job_of(row: Row[Any]) -> JobRecord:
-    """A job from a row of all columns, in the order of the table. Lists are read without the last one, `result`."""
+    """A job from a row of `JOB_COLUMNS`. Lists are read without the last one, `result`."""
     # to read a row by the names of its columns takes four times as long, and a list has many rows
     fields = dict(zip(_JOB, row, strict=False))
     outcome = fields["outcome"]
@@ -226,14 +223,28 @@ def job_of(row: Row[Any]) -> JobRecord:
         request_digest=fields["request_digest"],
         outcome=None if outcome is None else OutcomeKind(outcome),
         changed_at=instant(fields["changed_at"]),
-        reused=fields["error"] == REUSED,
-        warnings=_warnings_of(fields["error"]),
+        reused=bool(fields["reused"]) or fields["error"] == REUSED,
+        warnings=_warnings_of(fields["warnings"], fields["error"]),
+        kind=_KINDS.get(fields["kind"]),
     )
 
 
 def listed_of(row: Sequence[Any]) -> ListedJob:
     """A job in a list, from the columns that `listings` reads. The spec is set only where the column of the class may be cut."""
-    job_id, context_id, context_name, main_class, state, submitted, started, ended, error, spec = row
+    (
+        job_id,
+        context_id,
+        context_name,
+        main_class,
+        state,
+        submitted,
+        started,
+        ended,
+        error,
+        reused,
+        kind,
+        spec,
+    ) = row
     return ListedJob(
         job_id,
         context_id,
@@ -244,7 +255,8 @@ def listed_of(row: Sequence[Any]) -> ListedJob:
         None if started is None else instant(started),
         None if ended is None else instant(ended),
         None if error is None else _error_of(error),
-        error == REUSED,
+        bool(reused) or error == REUSED,
+        _KINDS.get(kind),
     )
 
 
@@ -304,10 +316,12 @@ def _error_of(text: str | None) -> ErrorInfo | None:
     return None if error.message == _WARNED else replace(error, stack=stack)
 
 
-def _warnings_of(text: str | None) -> tuple[str, ...]:
-    if text is None or text == REUSED:
+def _warnings_of(text: str | None, error: str | None) -> tuple[str, ...]:
+    if text is not None:
+        return tuple(json.loads(text))
+    if error is None or error == REUSED:
         return ()
-    return tuple(json.loads(text).get("stack", "").split(_WARNING)[1:])
+    return tuple(json.loads(error).get("stack", "").split(_WARNING)[1:])
 
 
 def _failover_of(text: str) -> Failover:

@@ -1,10 +1,12 @@
-"""The version of the schema: reads it, upgrades it, and refuses one that this release does not know.
+"""Reads, checks and upgrades the revision of the database schema.
 
-If two servers upgrade at once, the second waits and finds the work done.
+The database records two revisions:
 
-A server refuses to start where Alembic's table names a revision that it does not know. So a revision that only adds tables is not
-named there, and is recognized by its tables. Servers of the release before then start as ever: in the middle of an upgrade, and
-when operators go back.
+* `schema_version` holds the actual revision. Alembic maintains this table.
+* `alembic_version` holds the oldest compatible revision: a server can start if it knows this one. Version 0.1.0 reads only this
+  table. A migration changes it only if it makes the schema unusable for older servers.
+
+If two servers upgrade at the same time, the second waits and then finds nothing to do.
 """
 
 from __future__ import annotations
@@ -18,94 +20,108 @@ from alembic import command
 from alembic.config import Config
 from alembic.migration import MigrationContext
 from alembic.script import ScriptDirectory
-from sqlalchemy import Connection, inspect, text
+from sqlalchemy import Connection, inspect
 from sqlalchemy.schema import AddConstraint
 
 from jobserver.model.errors import SettingsRefused, StoreUnavailable, WrongSchema
 from jobserver.store.engine import demands
+from jobserver.store.engine.mysql import LOCK_WAIT
 from jobserver.store.tables import metadata
 
-_LOCK_WAIT = 60
+_UPGRADE_WAIT = 60
+"""Seconds to wait for another server's upgrade."""
 _LOCK = "SELECT GET_LOCK(CONCAT('jobserver-upgrade-', DATABASE()), %s)"
 _UNLOCK = "SELECT RELEASE_LOCK(CONCAT('jobserver-upgrade-', DATABASE()))"
 _MIGRATIONS = Path(__file__).with_name("migrations")
 
-NAMED = "0003"
-"""The revision that Alembic's table names: the oldest whose servers can work with today's tables."""
-_ADDITIONS = {"0004": "session_counters"}
-"""The revisions after it, each with the table that it makes last."""
+REVISION_TABLE = "schema_version"
+COMPATIBILITY_TABLE = "alembic_version"
+VERSION_TABLES = (REVISION_TABLE, COMPATIBILITY_TABLE)
+
+OLDEST_COMPATIBLE = "0003"
+"""The oldest revision whose servers can use the newest schema. Later revisions only add tables and nullable columns."""
 
 
 def revision_of(connection: Connection) -> str | None:
-    """The revision of the store behind the connection, None when it was never upgraded."""
-    named = _named(connection)
-    if named != NAMED:
-        return named
-    look = inspect(connection)
-    return max((revision for revision, table in _ADDITIONS.items() if look.has_table(table)), default=named)
+    """The revision of the schema; None if the database has no tables."""
+    if (revision := _recorded(connection, REVISION_TABLE)) is not None:
+        return revision
+    # Version 0.1.0 created this database. It recorded schema 0004 as 0003.
+    revision = oldest_compatible(connection)
+    return "0004" if revision == "0003" and inspect(connection).has_table("session_counters") else revision
 
 
-def _named(connection: Connection) -> str | None:
-    return MigrationContext.configure(connection).get_current_revision()
+def oldest_compatible(connection: Connection) -> str | None:
+    """The oldest revision whose servers can use this database; None if it has no tables."""
+    return _recorded(connection, COMPATIBILITY_TABLE)
+
+
+def _recorded(connection: Connection, table: str) -> str | None:
+    return MigrationContext.configure(connection, opts={"version_table": table}).get_current_revision()
 
 
 def lacks_only_tables(revision: object) -> bool:
-    """Whether the schema of this release is that revision with more tables."""
-    return revision in (NAMED, *_ADDITIONS) and revision != newest_revision()
+    """Whether `revision` is an older one, to which the newest only adds tables and nullable columns."""
+    known = revisions()
+    return revision in known[known.index(OLDEST_COMPATIBLE) : -1]
+
+
+def newest_revision() -> str:
+    """The revision that this release uses."""
+    return revisions()[-1]
 
 
 @cache
-def newest_revision() -> str:
-    """The revision that this release works with."""
-    head = ScriptDirectory(str(_MIGRATIONS)).get_current_head()
-    if head is None:
-        raise RuntimeError("the package holds no migrations")
-    return head
-
-
-def revisions() -> list[str]:
+def revisions() -> tuple[str, ...]:
     """All revisions that this release knows, oldest first."""
     scripts = ScriptDirectory(str(_MIGRATIONS)).walk_revisions()
-    return [script.revision for script in scripts][::-1]
+    return tuple(script.revision for script in scripts)[::-1]
+
+
+def refuse_incompatible(connection: Connection) -> None:
+    """Raises WrongSchema unless the schema is that of this release, or a later one that is compatible with it."""
+    revision = revision_of(connection)
+    if not _later_and_compatible(connection, revision):
+        refuse_other(revision)
 
 
 def refuse_other(revision: str | None) -> None:
     """Raises WrongSchema unless `revision` is the one of this release."""
     if revision == newest_revision():
         return
-    if revision is None or _known(revision):
+    if revision is None or revision in revisions():
         found = "has no tables yet" if revision is None else f"has the older schema {revision}"
         raise WrongSchema(
-            f"the metadata store {found}, this release needs {newest_revision()}: run `jobserver db upgrade`"
+            f"the database {found}, but this release requires schema {newest_revision()}; run `jobserver db upgrade`"
         )
     raise _unknown(revision)
 
 
 def upgrade(connection: Connection) -> None:
-    """Runs the missing migrations. Raises WrongSchema for an unknown schema, SettingsRefused for an unfit server.
+    """Runs the missing migrations. Raises WrongSchema for an incompatible schema, SettingsRefused for an unsuitable server.
 
-    On SQLite this is one transaction. MySQL commits each statement of a migration by itself. So a lock of our own keeps a second
-    server waiting there, and every step may be repeated: the next upgrade completes one that was cut short.
+    On SQLite this is one transaction. MySQL commits each DDL statement separately, so a user lock excludes other servers there,
+    and every step is idempotent: the next upgrade completes one that was interrupted.
     """
     refuse_unfit(connection)
-    with _alone(connection):
+    with _exclusively(connection):
         _upgrade(connection)
 
 
 def refuse_unfit(connection: Connection) -> None:
-    """Raises SettingsRefused when this store cannot keep its promises on the database server."""
+    """Raises SettingsRefused if the configuration of the database server is unsafe."""
     if connection.dialect.name != "sqlite":
         demands.refuse_unfit(connection)
 
 
 def refuse_without_keys(connection: Connection) -> None:
-    """Raises SettingsRefused when a foreign key is missing, as after a copy by a tool that leaves them out."""
-    look = inspect(connection)
+    """Raises SettingsRefused if a foreign key is missing, for example after a copy by a tool that omits them."""
+    inspector = inspect(connection)
     faults = []
     for table in metadata.sorted_tables:
-        found = {tuple(key["constrained_columns"]) for key in look.get_foreign_keys(table.name)}
+        found = {tuple(key["constrained_columns"]) for key in inspector.get_foreign_keys(table.name)}
         faults += [
-            f"The table {table.name} lacks a foreign key, without which jobs are accepted and lost:"
+            f"The table {table.name} lacks a foreign key, so accepted jobs could be lost. Add it with:"
             f" {' '.join(str(AddConstraint(key).compile(connection)).split())}."
             for key in sorted(table.foreign_key_constraints, key=lambda key: str(key.name))
             if tuple(key.column_keys) not in found
@@ -115,37 +131,42 @@ def refuse_without_keys(connection: Connection) -> None:
 
 
 @contextlib.contextmanager
-def _alone(connection: Connection) -> Iterator[None]:
+def _exclusively(connection: Connection) -> Iterator[None]:
     if connection.dialect.name == "sqlite":
         yield  # its write lock was taken when the transaction began
         return
-    if connection.exec_driver_sql(_LOCK, (_LOCK_WAIT,)).scalar() != 1:
-        raise StoreUnavailable(f"another server has been upgrading the schema for {_LOCK_WAIT} s")
+    if connection.exec_driver_sql(_LOCK, (_UPGRADE_WAIT,)).scalar() != 1:
+        raise StoreUnavailable(
+            f"timed out after {_UPGRADE_WAIT} s waiting for another server to finish upgrading the schema"
+        )
     try:
+        # While ALTER TABLE waits for a long transaction, such as a backup, it blocks all other statements on the table.
+        connection.exec_driver_sql(f"SET SESSION lock_wait_timeout = {LOCK_WAIT}")
         yield
     finally:
+        connection.exec_driver_sql("SET SESSION lock_wait_timeout = DEFAULT")
         connection.exec_driver_sql(_UNLOCK)
 
 
 def _upgrade(connection: Connection) -> None:
     revision = revision_of(connection)
-    if revision is not None and not _known(revision):
-        raise _unknown(revision)
-    if (revision, _named(connection)) == (newest_revision(), NAMED):
+    if revision == newest_revision() or _later_and_compatible(connection, revision):
         return
+    if revision is not None and revision not in revisions():
+        raise _unknown(revision)
     config = Config()
     config.set_main_option("script_location", str(_MIGRATIONS).replace("%", "%%"))
-    config.attributes["connection"] = connection
+    config.attributes.update(connection=connection, version_table=REVISION_TABLE)
+    # A database of version 0.1.0 has no REVISION_TABLE, so all migrations run. They skip what already exists.
     command.upgrade(config, "head")
-    connection.execute(text("UPDATE alembic_version SET version_num = :named"), {"named": NAMED})
+
+
+def _later_and_compatible(connection: Connection, revision: str | None) -> bool:
+    return revision not in revisions() and oldest_compatible(connection) in revisions()
 
 
 def _unknown(revision: str) -> WrongSchema:
     return WrongSchema(
-        f"the metadata store has the schema {revision}, which this release does not know and cannot upgrade: install the"
-        " release that made it, or name an empty database"
+        f"the database has schema {revision}, which this release does not support; install the release that created it,"
+        " or configure an empty database"
     )
-
-
-def _known(revision: str) -> bool:
-    return revision in revisions()

@@ -89,8 +89,12 @@ jobs = Table(
     Column("error", document(), nullable=True),
     # Copied from the spec for listings, and cut if it is longer.
     Column("main_class", exact(255), nullable=True),
-    # Last, so that reading the other columns does not walk through a long result.
+    # SQLite walks through a long result to read a later column, unless the value there is NULL, 0 or 1.
     Column("result", document(), nullable=True),
+    # These three are NULL in rows that version 0.1.0 wrote. The last two are set when an attempt ends the job.
+    Column("kind", exact(32), nullable=True),
+    Column("reused", Boolean(create_constraint=False), nullable=True),
+    Column("warnings", document(), nullable=True),
     UniqueConstraint("principal", "idempotency_key", name="uq_jobs_key"),
     Index("ix_jobs_submitted", "submitted_at", "id"),
     Index("ix_jobs_state", "state", "submitted_at", "id"),
@@ -266,4 +270,18 @@ session_counters = Table(
     metadata,
     Column("name", exact(16), primary_key=True),
     Column("value", BigInteger, nullable=False),
+)
+
+# API tokens. `id` is the beginning of `digest`, the SHA-256 of the token. `signature` covers all other columns.
+tokens = Table(
+    "tokens",
+    metadata,
+    Column("id", exact(16), primary_key=True),
+    Column("digest", exact(64), nullable=False),
+    Column("name", document(), nullable=False),
+    Column("principal", exact(255), nullable=False),
+    Column("permissions", document(), nullable=False),
+    Column("created_at", instant(), nullable=False),
+    Column("expires_at", instant(), nullable=False),
+    Column("signature", exact(64), nullable=False),
 )

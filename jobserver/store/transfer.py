@@ -32,6 +32,9 @@ _BATCH: Final = 500
 _LOCAL: Final = {"fences": {"connection": ""}}
 """Columns that mean something only to open connections of the old database, with the value that is written instead."""
 
+_ADDED_COLUMNS: Final = {"jobs": {"kind": "0005", "reused": "0005", "warnings": "0005"}}
+"""Columns that exports of older schemas lack, with the revision that added each. They are imported as NULL."""
+
 Counts = dict[str, int]
 
 
@@ -104,20 +107,22 @@ def _write(file: TextIO, value: object) -> None:
 
 
 def _take_in(engine: Engine, file: TextIO) -> Counts:
-    _check_header(file.readline())
+    revision = _check_header(file.readline())
     with _transaction(engine, reading=False) as connection:
         _check_empty(connection)
         counts: Counter[str] = Counter()
         end: Mapping[str, int] | None = None
-        for table, rows, said in _batches(file):
+        for table, rows, said in _batches(file, revision):
             if table is not None:
                 _insert(connection, table, rows)
                 counts[table.name] += len(rows)
             end = said
         if end is None:
-            raise BadRequest("the file ends before its last line: it is not whole, nothing was imported")
+            raise BadRequest("the export file is truncated; nothing was imported")
         if {**dict.fromkeys(TABLES, 0), **dict(end)} != {name: counts[name] for name in TABLES}:
-            raise BadRequest("the file's rows are not as many as its last line says: nothing was imported")
+            raise BadRequest(
+                "the number of rows does not match the totals in the file's last line; nothing was imported"
+            )
     return dict(end)
 
 
@@ -127,44 +132,47 @@ def _insert(connection: Connection, table: Table, rows: list[dict[str, Any]]) ->
     except SQLAlchemyError as error:
         reason = unavailable(error).message
         raise StoreUnavailable(
-            f"rows of table {table.name} were not taken, nothing was imported: {reason}"
+            f"could not insert rows into table {table.name}, so nothing was imported: {reason}"
         ) from error
 
 
-def _check_header(line: str) -> None:
+def _check_header(line: str) -> str:
+    """Returns the revision of the schema from which the file was exported. Raises BadRequest."""
     header = _parsed(line, 1)
     if header.get("jobserver-export") != FORMAT:
         raise BadRequest(
-            f"the file is no export of this version ({FORMAT}): make it with `jobserver db export`"
+            f"the file is not an export in format {FORMAT}; create it with `jobserver db export`"
         )
-    if header.get("schema") != schema.newest_revision() and not schema.lacks_only_tables(
-        header.get("schema")
-    ):
+    revision = str(header.get("schema"))
+    if revision != schema.newest_revision() and not schema.lacks_only_tables(revision):
         raise BadRequest(
-            f"the file has rows of schema {header.get('schema')}, this release works with {schema.newest_revision()}: "
-            f"export with the same release that imports"
+            f"the file contains rows of schema {revision}, but this release uses schema {schema.newest_revision()};"
+            " import it with the release that exported it"
         )
+    return revision
 
 
 def _check_empty(connection: Connection) -> None:
     for name, table in TABLES.items():
         if connection.execute(select(*table.primary_key.columns).limit(1)).first() is not None:
-            raise BadRequest(f"the database is not empty (table {name} has rows): import into a new one only")
+            raise BadRequest(f"the database is not empty (table {name} has rows); import into a new database")
 
 
-def _batches(file: TextIO) -> Iterator[tuple[Table | None, list[dict[str, Any]], Mapping[str, int] | None]]:
+def _batches(
+    file: TextIO, revision: str
+) -> Iterator[tuple[Table | None, list[dict[str, Any]], Mapping[str, int] | None]]:
     """Yields rows of one table at a time, and at the very end what the last line says. Raises BadRequest."""
     table: Table | None = None
     rows: list[dict[str, Any]] = []
     end: Mapping[str, int] | None = None
     for number, line in enumerate(file, start=2):
         if end is not None:
-            raise BadRequest(f"line {number} stands behind the last line of an export: nothing was imported")
+            raise BadRequest(f"line {number} follows the end marker of the export; nothing was imported")
         value = _parsed(line, number)
         if "end" in value:
             end = value["end"]
             continue
-        next_table, row = _row(value, number)
+        next_table, row = _row(value, number, revision)
         if rows and (next_table is not table or len(rows) >= _BATCH):
             yield table, rows, None
             rows = []
@@ -175,11 +183,13 @@ def _batches(file: TextIO) -> Iterator[tuple[Table | None, list[dict[str, Any]],
     yield None, [], end
 
 
-def _row(value: Mapping[str, Any], number: int) -> tuple[Table, dict[str, Any]]:
+def _row(value: Mapping[str, Any], number: int, revision: str) -> tuple[Table, dict[str, Any]]:
     table, row = TABLES.get(str(value.get("table"))), value.get("row")
-    if table is None or not isinstance(row, dict) or set(row) != set(table.c.keys()):
-        raise BadRequest(f"line {number} is no row of a table of this release: nothing was imported")
-    return table, row
+    if table is not None and isinstance(row, dict):
+        absent = {name for name, added in _ADDED_COLUMNS.get(table.name, {}).items() if added > revision}
+        if set(row) == set(table.c.keys()) - absent:
+            return table, row
+    raise BadRequest(f"line {number} is not a row of a known table; nothing was imported")
 
 
 def _parsed(line: str, number: int) -> dict[str, Any]:
@@ -188,5 +198,5 @@ def _parsed(line: str, number: int) -> dict[str, Any]:
     except ValueError:
         value = None
     if not isinstance(value, dict):
-        raise BadRequest(f"line {number} is no JSON object: the file is no export, or is cut short")
+        raise BadRequest(f"line {number} is not a JSON object; the file is truncated or is not an export")
     return value

@@ -3,15 +3,22 @@
 A sample is a file `<release>.tar.xz`: all files of a small cluster that `jobserver up` ran. Tests open copies of each with the
 code of today: `tests/unit/test_frozen_samples.py` and `tests/integration/test_frozen_cluster.py`.
 
-Whoever raises the format of manifests or changes a table runs `python -m tests.frozen.sample <release>` and adds the line of
-that release to `SAMPLES`. Until the release its sample is made anew when the format changes again. The others stay as they are.
+| Commit or tag | Version | Manifest | Schema | Other samples of formats that it introduced                                        |
+|---------------|---------|----------|--------|------------------------------------------------------------------------------------|
+| 190e955       | 0.1.0   | 3        | 0003   | `questions_190e955.txt`                                                            |
+| b4d756d       | 0.1.0   | 3        | 0004   | `token_1`, `scorecard_1.json`, `cells_1.tar.xz`, `cells_1_plan.xz`                 |
+| v0.2.0        | 0.2.0   | 3        | 0005   | `jvm_objects_1_*`, `source_origin_1.json`, and the newer forms of saved sessions   |
+
+After a change to the manifest format, or a schema change that older servers cannot use, run
+`python -m tests.frozen.sample <release>` and add the release to `SAMPLES`. Regenerate that sample if the format changes again
+before the release. Never change the other samples.
 
 Tokens and scorecards are single files of the checkpoint store. Each of their formats has one here: `token_1`, `scorecard_1.json`.
 What a Livy session saves is in `cells_1.tar.xz`, and the plan of a DataFrame in `cells_1_plan.xz`.
 The states of JDBC connections are in `jdbc_states.json`, and the origin of a source with its settings in `source_origin_1.json`.
 Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/test_scala/test_frozen.py`).
-The column `error` of jobs with warnings is in `job_warnings_1.json`.
-A schema that only adds tables has an export with rows of these: `export_0004.jsonl`.
+`job_warnings_1.json` shows how development builds before 0.2.0 stored warnings in the column `error`.
+A schema that only adds tables or nullable columns has an export with such rows: `export_<revision>.jsonl`.
 """
 
 from __future__ import annotations

@@ -7,15 +7,16 @@ from typing import Any
 from sqlalchemy import Connection, inspect
 
 from jobserver.store.engine.database import Database
+from jobserver.store.schema import VERSION_TABLES
 
 Rows = dict[str, list[dict[str, Any]]]
 
 
 async def dump(database: Database) -> Rows:
-    """Every row of every table but alembic's, by table."""
+    """Every row of every table except the version tables, by table."""
 
     def read(connection: Connection) -> Rows:
-        names = [name for name in inspect(connection).get_table_names() if name != "alembic_version"]
+        names = [name for name in inspect(connection).get_table_names() if name not in VERSION_TABLES]
         return {name: _rows(connection, name) for name in names}
 
     return await database.read(read)

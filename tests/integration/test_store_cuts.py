@@ -28,6 +28,7 @@ from jobserver.model import (
 from jobserver.model.errors import OutcomeUnknown, StoreUnavailable
 from jobserver.model.sessions import Clocks, Dialect, Entry, Session
 from jobserver.store.metadata import Metadata
+from jobserver.store.schema import VERSION_TABLES
 from tests.mariadb import Databases, connected, rows
 from tests.sql_proxy import Cut, SqlProxy, proxy_to, reply_ends
 
@@ -124,7 +125,7 @@ class Snapshots:
 
     def __init__(self, url: str) -> None:
         self._connection = connected(url, autocommit=True)
-        names = [name for (name,) in rows(self._connection, "SHOW TABLES") if name != "alembic_version"]
+        names = [name for (name,) in rows(self._connection, "SHOW TABLES") if name not in VERSION_TABLES]
         self._names = names
         self._start = self.now()
 

@@ -26,7 +26,7 @@ from jobserver.store.engine import demands
 from jobserver.store.engine.database import Database
 from jobserver.store.metadata import Metadata
 from tests.frozen import SAMPLES, Sample, rows
-from tests.mariadb import Databases, address_of
+from tests.mariadb import Databases, address_of, connected
 
 FROZEN = sorted((Path(__file__).parents[1] / "frozen").glob("statements_*.json"))
 
@@ -38,6 +38,10 @@ def url(databases: Databases) -> str:
 
 async def opened(url: str) -> Metadata:
     return await Metadata.open(url, timeout=30)
+
+
+def _is_ours(name: str | None, *_: object) -> bool:
+    return name not in schema.VERSION_TABLES
 
 
 def columns(databases: Databases, url: str) -> set[tuple[Any, ...]]:
@@ -64,7 +68,7 @@ async def test_the_migrations_make_the_tables_that_the_code_knows_with_texts_tha
     difference = await database.read(
         lambda connection: compare_metadata(
             # the types are looked at below: what is drawn of texts here has not the collations of the migrations
-            MigrationContext.configure(connection, opts={"compare_type": False}),
+            MigrationContext.configure(connection, opts={"compare_type": False, "include_name": _is_ours}),
             tables.metadata,
         )
     )
@@ -74,7 +78,7 @@ async def test_the_migrations_make_the_tables_that_the_code_knows_with_texts_tha
     name = address_of(url).database
     collations = databases.run(
         "SELECT DISTINCT collation_name FROM information_schema.columns WHERE collation_name IS NOT NULL"
-        f" AND table_schema = '{name}' AND table_name <> 'alembic_version'"
+        f" AND table_schema = '{name}' AND table_name NOT IN {schema.VERSION_TABLES}"
     )
     assert collations == [("utf8mb4_nopad_bin",)]
 
@@ -85,6 +89,23 @@ async def test_servers_that_upgrade_one_database_at_once_all_succeed(url: str) -
     for server in servers:
         await server.check()
         await server.close()
+
+
+async def test_an_upgrade_gives_up_instead_of_blocking_jobs_behind_a_long_transaction(
+    url: str, databases: Databases
+) -> None:
+    store = await opened(url)
+    await store.upgrade()
+    name = address_of(url).database
+    databases.run(f"USE {name}", "ALTER TABLE jobs DROP COLUMN kind", "DROP TABLE schema_version")
+    with connected(url) as backup, backup.cursor() as cursor:
+        cursor.execute("SELECT * FROM jobs")
+        with pytest.raises(StoreUnavailable, match="Lock wait timeout"):
+            await store.upgrade()
+        assert databases.run(f"SELECT * FROM {name}.alembic_version") == [("0003",)]
+    await store.upgrade()
+    await store.check()
+    await store.close()
 
 
 async def test_an_upgrade_cut_short_at_any_statement_is_completed_by_the_next(databases: Databases) -> None:

@@ -62,7 +62,7 @@ def test_only_an_empty_database_takes_an_export_and_only_a_file_that_is_one(
     with pytest.raises(LocalPartFailed, match="cannot be read"):
         db.take_in(two, tmp_path / "none.jsonl")
     (tmp_path / "binary").write_bytes(b"\xff\x00\n")
-    with pytest.raises(BadRequest, match="no JSON object"):
+    with pytest.raises(BadRequest, match="not a JSON object"):
         db.take_in(two, tmp_path / "binary")
 
 

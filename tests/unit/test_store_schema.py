@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -31,11 +32,12 @@ async def metadata(url: str) -> AsyncIterator[Metadata]:
     await metadata.close()
 
 
-async def set_revision(url: str, revision: str) -> None:
+async def set_revision(url: str, revision: str, oldest_compatible: str) -> None:
     database = Database.open(url, timeout=5)
 
     def write(connection: Connection) -> None:
-        connection.exec_driver_sql("UPDATE alembic_version SET version_num = ?", (revision,))
+        connection.exec_driver_sql("UPDATE schema_version SET version_num = ?", (revision,))
+        connection.exec_driver_sql("UPDATE alembic_version SET version_num = ?", (oldest_compatible,))
 
     await database.write(write)
     await database.close()
@@ -46,9 +48,10 @@ async def test_the_migrations_make_exactly_the_tables_that_the_code_knows(
 ) -> None:
     await metadata.upgrade()
     database = Database.open(url, timeout=5)
+    options = {"compare_type": True, "include_name": lambda name, *_: name not in schema.VERSION_TABLES}
     difference = await database.read(
         lambda connection: compare_metadata(
-            MigrationContext.configure(connection, opts={"compare_type": True}), tables.metadata
+            MigrationContext.configure(connection, opts=options), tables.metadata
         )
     )
     await database.close()
@@ -109,14 +112,55 @@ async def test_a_schema_of_a_later_release_or_of_none_is_refused_and_not_touched
     url: str, metadata: Metadata, revision: str
 ) -> None:
     await metadata.upgrade()
-    await set_revision(url, revision)
+    await set_revision(url, revision, revision)
     for attempt in (metadata.check, metadata.upgrade):
         with pytest.raises(
             WrongSchema,
-            match=f"schema {revision}, which this release does not know.*made it, or name an empty database",
+            match=f"schema {revision}, which this release does not support.*created it, or configure an empty database",
         ):
             await attempt()
     assert await metadata.schema_current() == revision
+
+
+async def test_a_new_database_records_its_revision_and_the_oldest_compatible_one(
+    url: str, metadata: Metadata
+) -> None:
+    await metadata.upgrade()
+    database = Database.open(url, timeout=5)
+    recorded = [await database.read(read) for read in (schema.revision_of, schema.oldest_compatible)]
+    await database.close()
+    assert recorded == [schema.newest_revision(), schema.OLDEST_COMPATIBLE]
+
+
+async def test_a_later_compatible_schema_is_used_but_neither_changed_nor_exported(
+    url: str, metadata: Metadata
+) -> None:
+    await metadata.upgrade()
+    await set_revision(url, "9999", schema.newest_revision())
+    await metadata.upgrade()
+    await metadata.check()
+    assert await metadata.schema_current() == "9999"
+    with pytest.raises(WrongSchema, match="schema 9999"):  # the export would omit the new columns
+        await metadata.transfer.export(io.StringIO())
+
+
+async def test_a_database_of_schema_0004_is_recognized_and_upgraded(url: str, metadata: Metadata) -> None:
+    def downgrade(connection: Connection) -> None:
+        for table in ("schema_version", "tokens"):
+            connection.exec_driver_sql(f"DROP TABLE {table}")
+        for column in ("kind", "reused", "warnings"):
+            connection.exec_driver_sql(f"ALTER TABLE jobs DROP COLUMN {column}")
+
+    await metadata.upgrade()
+    database = Database.open(url, timeout=5)
+    await database.write(downgrade)
+    await database.close()
+    assert await metadata.schema_current() == "0004"
+    with pytest.raises(WrongSchema, match="older schema 0004"):
+        await metadata.check()
+    await metadata.upgrade()
+    await metadata.check()
+    assert await metadata.job("none") is None
 
 
 async def test_an_upgrade_that_fails_leaves_nothing_behind(
@@ -142,6 +186,7 @@ async def test_an_upgrade_that_fails_leaves_nothing_behind(
 
 def test_an_older_known_schema_names_the_command() -> None:
     with pytest.raises(
-        WrongSchema, match="older schema 0003, this release needs 0004: run `jobserver db upgrade`"
+        WrongSchema,
+        match="older schema 0003, but this release requires schema 0005; run `jobserver db upgrade`",
     ):
         schema.refuse_other("0003")

@@ -33,6 +33,7 @@ from jobserver.model.errors import BadRequest, WrongSchema
 from jobserver.model.history import Operation
 from jobserver.model.saved import SavedConfig, SavedQuery
 from jobserver.model.sessions import Clocks, Dialect, Ending, Entry, Session
+from jobserver.model.tokens import TokenRecord
 from jobserver.store.metadata import Metadata
 from jobserver.store.transfer import TABLES
 
@@ -108,6 +109,8 @@ async def live_through(store: Metadata, past: dict[str, Any]) -> None:
     await store.sessions.open(session)
     await store.sessions.entries.append(Entry("a", 0, past["name"], at, past["config"]))
     await store.sessions.end(session, Ending.FAILED, past["error"], at)
+    token = TokenRecord("a" * 64, past["error"], "eve", ("jobs",), at, at)
+    await store.tokens.update(remove=(), add={token: "b" * 64})
     await store.audit.add(Operation(at, "eve", "kill", past["name"], past["config"]))
 
 
@@ -199,21 +202,24 @@ def changed(lines: list[str], number: int, **changes: Any) -> list[str]:
 
 
 DAMAGES = {
-    "cut short": (lambda lines: lines[:-1], "not whole"),
-    "cut within a line": (lambda lines: [*lines[:-2], lines[-2][:20]], "no JSON object"),
+    "cut short": (lambda lines: lines[:-1], "is truncated"),
+    "cut within a line": (lambda lines: [*lines[:-2], lines[-2][:20]], "not a JSON object"),
     "a row is missing": (lambda lines: [*lines[:3], *lines[4:]], "nothing was imported"),
     "a row is doubled": (lambda lines: [*lines[:3], lines[2], *lines[3:]], "nothing was imported"),
-    "more behind the end": (lambda lines: [*lines, lines[1]], "behind the last line"),
-    "an unknown table": (lambda lines: [lines[0], '{"table":"x","row":{}}', *lines[1:]], "no row of a table"),
-    "an unknown column": (lambda lines: changed(lines, 1, more=1), "no row of a table"),
-    "no header": (lambda lines: lines[1:], "no export of this version"),
+    "more behind the end": (lambda lines: [*lines, lines[1]], "follows the end marker"),
+    "an unknown table": (
+        lambda lines: [lines[0], '{"table":"x","row":{}}', *lines[1:]],
+        "not a row of a known table",
+    ),
+    "an unknown column": (lambda lines: changed(lines, 1, more=1), "not a row of a known table"),
+    "no header": (lambda lines: lines[1:], "not an export in format 1"),
     "another format": (
         lambda lines: changed(lines, 0, **{"jobserver-export": 2}),
-        "no export of this version",
+        "not an export in format 1",
     ),
     "another schema": (lambda lines: changed(lines, 0, schema="0001"), "rows of schema 0001"),
-    "nothing": (lambda lines: [], "no JSON object"),
-    "no JSON": (lambda lines: ["x", *lines], "no JSON object"),
+    "nothing": (lambda lines: [], "not a JSON object"),
+    "no JSON": (lambda lines: ["x", *lines], "not a JSON object"),
 }
 
 

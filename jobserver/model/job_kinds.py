@@ -1,0 +1,41 @@
+"""Determines the kind of a job. Pure.
+
+The kind is stored when a job is accepted. It is derived from the main class at that time, and for rows written by version 0.1.0.
+"""
+
+from __future__ import annotations
+
+from jobserver.model.applications import APPLICATION
+from jobserver.model.cells import CELL, CLOSING
+from jobserver.model.operations import CONNECT, JDBC
+from jobserver.model.records import JobKind, JobRecord, ListedJob
+
+_BY_MAIN_CLASS = {
+    CELL: JobKind.LIVY_STATEMENT,
+    CLOSING: JobKind.LIVY_SESSION_END,
+    JDBC: JobKind.JDBC,
+    CONNECT: JobKind.CONNECT,
+}
+
+PRIVATE_KINDS = frozenset({JobKind.LIVY_STATEMENT, JobKind.LIVY_BATCH, JobKind.JDBC, JobKind.CONNECT})
+"""Jobs of these kinds are visible only to their user and to users with the permission `*`."""
+
+
+def kind_of(job: JobRecord) -> JobKind:
+    """The stored kind of the job, or else the one that its spec implies."""
+    if job.kind is not None:
+        return job.kind
+    if job.spec.binaries:
+        return JobKind.CODE
+    return _of_main_class(job.spec.main_class, JobKind.CODE if job.spec.sql is None else JobKind.SQL)
+
+
+def may_be_private(job: ListedJob) -> bool:
+    """False if the job is certainly not private. Otherwise its full record decides."""
+    return (job.kind or _of_main_class(job.main_class, JobKind.CODE)) in PRIVATE_KINDS
+
+
+def _of_main_class(main_class: str, default: JobKind) -> JobKind:
+    if main_class.startswith(APPLICATION):
+        return JobKind.LIVY_BATCH
+    return _BY_MAIN_CLASS.get(main_class, default)
