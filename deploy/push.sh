@@ -1,17 +1,16 @@
 #!/usr/bin/env bash
-# push.sh ARCHIVE HOST…: brings a release to machines over ssh and restarts their servers one after the other, each when the one
-# before is alive in GET /cluster. Stops at the first failure and says how to go back, which is
-# push.sh VERSION HOST…: the same with a release that the machines have.
+# push.sh ARCHIVE HOST…  copies a release to the hosts over SSH and performs a rolling restart. It restarts a server only when the
+#                        previous one is alive in GET /cluster, and stops at the first failure.
+# push.sh VERSION HOST…  does the same with a release that is already installed. Use this to roll back.
 #
-# On each machine INSTALL_DIR belongs to the user who logs in; releases/<version> and the link `current` are made below it.
-# The environment may say otherwise:
-#   INSTALL_DIR     /opt/jobserver
-#   RESTART         what restarts the server of a machine, run there in INSTALL_DIR. By default it is a service under the
-#                   machine's short name, and sudo is allowed
-#   JOBSERVER_URL   servers that are asked for /cluster, with blanks between them: port 8090 of each HOST. A login is taken from
-#                   ~/.netrc
-#   PATIENCE        180: seconds within which a restarted server has to be alive
-#   SSH_OPTIONS     further options of ssh, such as -F FILE. The keys of the machines are checked whatever they say
+# On each host, the SSH user must own INSTALL_DIR. The script creates releases/<version> and the symbolic link `current` in it.
+# Environment variables:
+#   INSTALL_DIR     Installation directory. Default: /opt/jobserver
+#   RESTART         Command that restarts a host's server; it runs there in INSTALL_DIR. By default, sudo restarts the systemd
+#                   service that is named after the short host name.
+#   JOBSERVER_URL   Space-separated URLs to query for /cluster. Default: port 8090 of each HOST. Credentials come from ~/.netrc.
+#   PATIENCE        Seconds to wait for a restarted server to become alive. Default: 180
+#   SSH_OPTIONS     Additional ssh options, such as -F FILE. Host keys are always checked.
 set -euo pipefail
 export LC_ALL=C
 
@@ -33,7 +32,7 @@ unpack() {
     on "$1" "
         if [ -e releases/$version ]; then
             [ \"\$(cat releases/$version/.digest)\" = $digest ] && exit
-            echo \"releases/$version is there, from another archive. Give each build a version of its own, or remove it.\" >&2
+            echo \"releases/$version was installed from a different archive. Remove that directory, or build another version.\" >&2
             exit 1
         fi
         rm -rf releases/.part && mkdir -p releases/.part && tar -xz --strip-components=1 -C releases/.part &&
@@ -70,7 +69,7 @@ switch() {
     on "$1" "ln -sfn releases/$version current && $RESTART" </dev/null || return
     until is_back "$before"; do
         if ((SECONDS >= deadline)); then
-            say "after $PATIENCE s no restarted server is alive in /cluster of $JOBSERVER_URL. The log of the server on $1 says why."
+            say "the server on $1 is not alive after $PATIENCE s according to /cluster at $JOBSERVER_URL. Check its log."
             return 1
         fi
         sleep 0.5
@@ -84,8 +83,8 @@ elif [[ $archive =~ ^[0-9][A-Za-z0-9.+_]*$ ]]; then
     version=$archive archive=
 fi
 if [[ -z ${version:-} || $# -lt 2 ]]; then
-    say "expected push.sh ARCHIVE HOST…, with what \`make package\` made, as jobserver-1.2.0-py3.11-x86_64.tar.gz," \
-        "or push.sh VERSION HOST…, with a release that the machines have."
+    say "usage: push.sh ARCHIVE HOST…, with an archive from \`make package\` such as jobserver-1.2.0-py3.11-x86_64.tar.gz," \
+        "or push.sh VERSION HOST…, with a version that is installed on the hosts."
     exit 2
 fi
 [ -z "$archive" ] || digest=$(sha256sum <"$archive" | cut -d ' ' -f 1)
@@ -94,7 +93,7 @@ JOBSERVER_URL=${JOBSERVER_URL:-$(printf 'http://%s:8090 ' "${@#*@}")}
 
 for host; do
     if [ -n "$archive" ]; then unpack "$host"; else on "$host" "ls -d releases/$version >/dev/null" </dev/null; fi || {
-        say "$host does not have $version. No server was restarted."
+        say "version $version is not installed on $host. No server was restarted."
         exit 1
     }
 done
@@ -103,9 +102,9 @@ pushed=
 for host; do
     pushed="$host${pushed:+ $pushed}"
     if ! switch "$host"; then
-        say "$host does not run $version, and the machines after it were left as they are. To go back: push.sh VERSION $pushed," \
-            "with one of these releases:" "$(on "$host" 'ls releases' </dev/null | paste -sd ' ')"
+        say "$host failed to start $version. The remaining hosts were not changed. To roll back, run push.sh VERSION $pushed" \
+            "with one of these versions:" "$(on "$host" 'ls releases' </dev/null | paste -sd ' ')"
         exit 1
     fi
-    say "$host runs $version."
+    say "$host is running $version."
 done

@@ -29,7 +29,7 @@ def current(config: Path) -> Told:
 
 def check(config: Path) -> Told:
     """Checks whether this version can use the database. Raises as `upgrade`."""
-    return _at(asyncio.run(_checked(_url(config))), ", as this version needs it")
+    return _at(asyncio.run(_checked(_url(config))), " and is compatible with this version")
 
 
 def _at(revision: str | None, more: str = "") -> Told:
@@ -80,7 +80,7 @@ async def _checked(url: str) -> str | None:
 def prune(config: Path, *, dry_run: bool) -> Told:
     """Removes what the settings no longer keep, or counts it. Raises as `upgrade`."""
     removed = asyncio.run(_pruned(load(config), dry_run=dry_run))
-    left = "".join(f"\nNot finished: {sentence}" for sentence in removed.unfinished)
+    left = "".join(f"\nIncomplete: {sentence}" for sentence in removed.unfinished)
     return Told(
         f"{'Would remove' if dry_run else 'Removed'} {removed}.{left}", {"dryRun": dry_run, **asdict(removed)}
     )
@@ -116,7 +116,7 @@ async def _pruned(settings: Settings, *, dry_run: bool) -> Removed:
 def export(config: Path, file: Path) -> Told:
     """Writes the database to a new file. Raises as `upgrade`, and LocalPartFailed."""
     if file.exists():
-        raise LocalPartFailed(f"{file} exists: name a new file")
+        raise LocalPartFailed(f"{file} already exists; choose another file name")
     counts = asyncio.run(_exported(_url(config), file))
     return Told(f"Exported {_shown(counts)} to {file}.", {"file": str(file), "rows": counts})
 

@@ -17,7 +17,8 @@ def show_new(made: Mapping[str, Any], *, as_json: bool) -> None:
         return
     print(made["token"])
     print(
-        f"Token {made['id']} is valid until {made['expiresAt']}. It is not shown again; programs take it from JOBSERVER_TOKEN.",
+        f"Token {made['id']} is valid until {made['expiresAt']}. "
+        f"It will not be shown again. To use it, set JOBSERVER_TOKEN.",
         file=sys.stderr,
     )
 

@@ -311,7 +311,7 @@ class JobRecord:
     came to its state; None if the record was not read from SQL. `result`: JSON text, or a reference (see `stored_results`);
     it is read only when a single job is asked for. `reused`: Spark did not run for this job, as its answer was known.
     `warnings`: those of the attempt that ended the job, such as settings that had no effect. `kind`: None if the record was not
-    read from SQL, or if version 0.1.0 wrote it; use `job_kinds.kind_of`.
+    read from SQL, or if version 0.1.0 wrote it; use `job_kinds.kind_of`. Servers do not send it to each other.
     """
 
     id: str
@@ -333,9 +333,7 @@ class JobRecord:
     changed_at: datetime | None = field(default=None, compare=False)
     reused: bool = _added(False)
     warnings: tuple[str, ...] = _added(())
-    kind: JobKind | None = field(
-        default=None, compare=False, metadata={"exclude_if": lambda kind: kind is None}
-    )
+    kind: JobKind | None = field(default=None, compare=False, metadata={"exclude": True})
 
     def moved(self, state: JobState, **changes: Any) -> JobRecord:
         """The job in another state. `dataclasses.replace` would be a tenth of all that a server does for a job."""

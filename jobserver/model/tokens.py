@@ -57,10 +57,12 @@ def check_permissions(words: Collection[str], user: Caller) -> None:
     """Raises BadRequest unless the user has all of them."""
     for word in words:
         if word not in WORDS:
-            raise BadRequest(f"{word[:100]!r} is no permission; these are {', '.join(sorted(WORDS))}")
+            raise BadRequest(
+                f"{word[:100]!r} is not a permission; expected one of {', '.join(sorted(WORDS))}"
+            )
     if lacking := sorted(each for each in PERMISSIONS - user.permissions if covers(words, each)):
         raise BadRequest(
-            f"a token cannot allow more than its user may do: {user.name} lacks {', '.join(lacking)}"
+            f"a token cannot have more permissions than its user: {user.name} lacks {', '.join(lacking)}"
         )
 
 

@@ -26,7 +26,7 @@ def check_insertable(record: JobRecord) -> None:
     """Raises BadRequest for a job that no store can hold, IllegalMove for one that does not begin as QUEUED with attempt 0."""
     if record.state is not JobState.QUEUED or record.attempt:
         raise IllegalMove(
-            f"a job begins as QUEUED with attempt 0, not as {record.state} with attempt {record.attempt}"
+            f"a new job must be QUEUED with attempt 0, not {record.state} with attempt {record.attempt}"
         )
     for what, text in (
         ("the Idempotency-Key", record.idempotency_key),
@@ -34,7 +34,7 @@ def check_insertable(record: JobRecord) -> None:
     ):
         check_storable(what, text)
         if text is not None and len(text) > LONGEST_NAME:
-            raise BadRequest(f"{what} has {len(text)} characters; it may have {LONGEST_NAME}")
+            raise BadRequest(f"{what} has {len(text)} characters; the maximum is {LONGEST_NAME}")
     if abs(record.spec.priority) > MAX_PRIORITY:
         raise BadRequest(
             f"the priority {record.spec.priority} is not between -{MAX_PRIORITY} and {MAX_PRIORITY}"
@@ -44,7 +44,7 @@ def check_insertable(record: JobRecord) -> None:
 def check_storable(what: str, text: str | None) -> None:
     """Raises BadRequest for a text that has no encoding."""
     if text is not None and not storable(text):
-        raise BadRequest(f"{what} holds characters that are no valid Unicode")
+        raise BadRequest(f"{what} contains characters that are not valid Unicode")
 
 
 def refusal(
@@ -59,9 +59,7 @@ def refusal(
     if context.state is ContextState.STOPPING:
         return ContextStopping("Context stop in progress")
     if outdated:
-        return Outdated(
-            "the job's binary was replaced or deleted while the job was submitted: submit it again"
-        )
+        return Outdated("the job's binary was replaced or deleted during submission; submit it again")
     shown = "ad-hoc" if context.adhoc else context_name
     return QueueFull(f"Too many running jobs ({queue_limit}) for job context '{shown}'")
 
@@ -75,5 +73,5 @@ def check_same_digest(existing: JobRecord, digest: str | None) -> None:
     """Raises KeyReused when the existing job was submitted by a request of another digest."""
     if existing.request_digest != digest:
         raise KeyReused(
-            "this Idempotency-Key was used for a different request; repeat that request unchanged or take a new key"
+            "this Idempotency-Key was used for a different request; resend the original request unchanged or use a new key"
         )

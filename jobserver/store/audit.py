@@ -30,7 +30,7 @@ class AuditLog:
     async def add(self, operation: Operation) -> None:
         """Appends an operation. Its server is this one unless it names another. Raises BadRequest."""
         check_storable("the user's name", operation.principal)
-        check_storable("what the operation was done to", operation.target)
+        check_storable("the target of the operation", operation.target)
         written = replace(operation, server=operation.server or self._server)
         values = {
             "at": micros(written.at),

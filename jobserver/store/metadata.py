@@ -376,6 +376,4 @@ class Metadata:
 
 
 def _being_removed(digest: str) -> StoreUnavailable:
-    return StoreUnavailable(
-        f"the stored bytes of digest {digest} are being removed as nobody needed them: upload them again"
-    )
+    return StoreUnavailable(f"the unused binary with digest {digest} is being removed; upload it again")

@@ -133,21 +133,21 @@ async def read_back(read: Awaitable[T]) -> T:
     try:
         return await read
     except StoreUnavailable as error:
-        raise OutcomeUnknown(f"what was written could not be read back: {error.message}") from error
+        raise OutcomeUnknown(f"could not read back the written row: {error.message}") from error
 
 
 def check_fits(what: str, text: str | None, longest: int = LONGEST_NAME) -> None:
     """Raises BadRequest for a text that its column cannot hold. MySQL would cut it."""
     check_storable(what, text)
     if text is not None and len(text) > longest:
-        raise BadRequest(f"{what} has {len(text)} characters; it may have {longest}")
+        raise BadRequest(f"{what} has {len(text)} characters; the maximum is {longest}")
 
 
 def check_same(stored: str | None, digest: str | None) -> None:
     """Raises KeyReused unless two requests with one key have the same digest."""
     if stored != digest:
         raise KeyReused(
-            "this key was used for a different request; repeat that request unchanged or take a new key"
+            "this key was used for a different request; resend the original request unchanged or use a new key"
         )
 
 

@@ -123,7 +123,9 @@ class SessionRows:
             session.dialect, session.user, session.idempotency_key, session.request_digest
         )
         if found is None:
-            raise SessionExists(f"a session named {session.name} exists: end it, or take another name")
+            raise SessionExists(
+                f"a session named {session.name} already exists; close it or choose another name"
+            )
         return found
 
     async def by_id(self, session_id: str) -> Session | None:

@@ -58,7 +58,7 @@ async def test_exit_codes_are_those_of_jobserver_submit(url: str, behind: OneSer
     failed = await submit(url, "Failing")
     assert (failed[0], failed[1], "ERROR: this job fails\n" in failed[2]) == (3, "", True)
     over = await submit(url, "Sleeping", "--timeout", "1s")
-    assert (over[0], "did not end within 1 s; it goes on\n" in over[2]) == (5, True)
+    assert (over[0], "did not end within 1 s; it is still running\n" in over[2]) == (5, True)
     assert (await submit(url, "Absent"))[::2] == (1, "classPath contract_jobs.Absent not found\n")
     assert (await submit(url, "Nothing", "--every", "1h"))[0] == 2
     waiting = asyncio.create_task(submit(url, "Sleeping"))
@@ -84,7 +84,7 @@ async def test_a_script_gets_what_stands_behind_the_hyphens_and_its_output_is_pr
 async def test_it_ends_when_no_server_answers_within_the_time() -> None:
     code, _, told = await submit(DEAD, "Nothing", "--timeout", "0.1s")
     assert code == 1
-    assert told.startswith("no server could answer in time; the last: 127.0.0.1:1 does not answer")
+    assert told.startswith("no server responded in time; last error: 127.0.0.1:1 did not respond")
 
 
 async def test_all_runs_of_chronos_in_one_interval_are_one_job(url: str) -> None:

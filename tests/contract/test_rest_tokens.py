@@ -119,8 +119,8 @@ def test_a_token_acts_for_others_only_if_it_and_its_user_may_do_everything(word,
     [
         ("permissions=jobs", "reader lacks jobs:delete, jobs:start"),
         ("permissions=*", "reader lacks"),
-        ("permissions=job", "'job' is no permission"),
-        ("permissions=", "'' is no permission"),
+        ("permissions=job", "'job' is not a permission"),
+        ("permissions=", "'' is not a permission"),
         *((f"permissions=jobs:read&expires={end}", "expires must be") for end in ("0s", "never", "3651d")),
     ],
 )

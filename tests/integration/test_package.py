@@ -93,7 +93,7 @@ def test_a_command_starts_where_it_may_write_to_its_data_folder_only(archive: Pa
     check = ("jobserver", "config", "check", settings)
     assert told(command(archive, *check, DATA_DIR=tmp_path)) == (0, f"{settings} is valid.\n", "")
     assert told(command(archive, *check)) == (
-        1, "", f"jobserver may not write to {archive}. Set DATA_DIR to a folder where it may.\n"
+        1, "", f"jobserver cannot write to {archive}. Set DATA_DIR to a writable directory.\n"
     )  # fmt: skip
 
 
@@ -103,11 +103,11 @@ def test_another_python_is_refused_with_one_sentence(archive: Path, tmp_path: Pa
     other.chmod(0o755)
     wanted = "{}.{}".format(*sys.version_info)
     for python, trouble in {
-        other: f"{other} is Python 3.8. Set PYTHON to the path of another.",
-        tmp_path / "none": f"there is no {tmp_path}/none. Install it, or set PYTHON to its path.",
+        other: f"{other} is Python 3.8. Set PYTHON to the path of Python {wanted}.",
+        tmp_path / "none": f"{tmp_path}/none was not found. Install it, or set PYTHON to its path.",
     }.items():
         found = told(command(archive, "jobserver", "--help", DATA_DIR=tmp_path, PYTHON=python))
-        assert found == (1, "", f"jobserver needs Python {wanted}, and {trouble}\n")
+        assert found == (1, "", f"jobserver needs Python {wanted}, but {trouble}\n")
 
 
 def test_a_server_runs_a_job_that_a_scheduler_submits(archive: Path, tmp_path: Path, zookeeper: Any) -> None:

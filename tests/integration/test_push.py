@@ -185,7 +185,7 @@ async def test_a_release_comes_to_one_machine_after_the_other_and_a_bad_one_stop
 
     code, told = await machines.push(machines.archive("2.0", BROKEN), "a1", "a2", "a3", patience=3)
     assert (code, machines.releases()) == (1, ["2.0", "1.1", "1.1"])
-    assert "To go back: push.sh VERSION a1, with one of these releases: 1.0 1.1 2.0\n" in told
+    assert "To roll back, run push.sh VERSION a1 with one of these versions: 1.0 1.1 2.0\n" in told
     assert machines.alive() == {name: second[name] for name in ("a2", "a3")}
 
     code, told = await machines.push("1.1", "a1")
@@ -205,14 +205,14 @@ async def test_a_machine_whose_key_is_not_the_known_one_gets_nothing_whatever_th
     )
     assert (code, machines.releases()) == (1, [""] * 3)
     assert "Host key verification failed" in told
-    assert "a2 does not have 1.0. No server was restarted." in told
+    assert "version 1.0 is not installed on a2. No server was restarted." in told
 
 
 async def test_another_archive_of_the_same_version_is_refused(machines: Machines) -> None:
     assert (await machines.push(machines.archive("1.0"), "a1"))[0] == 0
     code, told = await machines.push(machines.archive("1.0", BROKEN), "a1")
     assert code == 1
-    assert "releases/1.0 is there, from another archive." in told
+    assert "releases/1.0 was installed from a different archive." in told
     assert list(machines.alive()) == ["a1"]
 
 
@@ -222,4 +222,4 @@ async def test_what_is_no_archive_or_goes_nowhere_is_refused_with_what_was_expec
 ) -> None:
     code, told = await Machines(tmp_path, {}).push(*arguments)
     assert code == 2
-    assert "expected push.sh ARCHIVE HOST…" in told
+    assert "usage: push.sh ARCHIVE HOST…" in told

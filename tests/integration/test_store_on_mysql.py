@@ -157,7 +157,7 @@ async def test_what_is_larger_than_the_databases_packet_is_refused_for_good_and_
 
     with set_to(either, "max_allowed_packet", MIB):
         assert await store.saved.put_config(config(MIB - 1000))
-        with pytest.raises(TooLarge, match="which takes less than 1048576 at once"):
+        with pytest.raises(TooLarge, match="the database accepts fewer than 1048576"):
             await store.saved.put_config(config(MIB))
         large = replace(JOB, id="j2", spec=replace(JOB.spec, config="x" * MIB))
         with pytest.raises(TooLarge):

@@ -180,7 +180,7 @@ async def test_a_database_with_a_table_of_another_engine_is_refused(url: str, da
     await store.upgrade()
     name = address_of(url).database
     databases.run(f"CREATE TABLE {name}.old (n INT) ENGINE=Aria")
-    with pytest.raises(SettingsRefused, match="table old is of the engine Aria; only InnoDB"):
+    with pytest.raises(SettingsRefused, match="table old uses the storage engine Aria, but InnoDB"):
         await store.check()
     await store.close()
 
@@ -191,7 +191,7 @@ async def test_a_database_with_a_table_of_another_engine_is_refused(url: str, da
         ({"wsrep_on": "ON"}, "Galera"),
         (
             {"group_replication_single_primary_mode": "OFF", "group_replication_group_name": "g"},
-            "every member takes writes",
+            "multi-primary mode",
         ),
         (
             {"group_replication_group_name": "g", "group_replication_consistency": "EVENTUAL"},
@@ -199,8 +199,8 @@ async def test_a_database_with_a_table_of_another_engine_is_refused(url: str, da
         ),
         ({"version": "8.0.16"}, "needs 8.0.17 or newer"),
         ({"version": "5.7.44-log"}, "needs 8.0.17 or newer"),
-        ({"innodb_flush_log_at_trx_commit": "0"}, "innodb_flush_log_at_trx_commit = 0: a power cut"),
-        ({"log_bin": "ON", "sync_binlog": "0"}, "sync_binlog = 0: a power cut"),
+        ({"innodb_flush_log_at_trx_commit": "0"}, "innodb_flush_log_at_trx_commit = 0, so a power failure"),
+        ({"log_bin": "ON", "sync_binlog": "0"}, "sync_binlog = 0, so a power failure"),
         ({"tx_isolation": "REPEATABLE-READ"}, "isolation level REPEATABLE-READ"),
         ({"sql_mode": "NO_BACKSLASH_ESCAPES"}, "SQL mode"),
         ({"log_bin": "ON", "binlog_format": "STATEMENT"}, "MIXED or ROW"),

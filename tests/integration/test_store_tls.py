@@ -159,9 +159,7 @@ async def test_files_that_hold_no_certificates_are_refused_before_anything_is_co
         url = private.url(
             password=private.password, tls=True, **{name: str(file) for name, file in files.items()}
         )
-        with pytest.raises(
-            BadConfig, match=r"certificates for the metadata store cannot be used: .* PEM format"
-        ):
+        with pytest.raises(BadConfig, match=r"certificates for the database cannot be used: .* PEM format"):
             Database.open(url, timeout=5)
 
 

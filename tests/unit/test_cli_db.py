@@ -43,7 +43,7 @@ def test_an_export_is_for_the_eyes_of_its_user_and_replaces_nothing(
     file = tmp_path / "all.jsonl"
     db.export(pair[0], file)
     assert file.stat().st_mode & 0o777 == 0o600
-    with pytest.raises(LocalPartFailed, match="exists: name a new file"):
+    with pytest.raises(LocalPartFailed, match="already exists; choose another"):
         db.export(pair[0], file)
     with pytest.raises(LocalPartFailed, match="cannot be written"):
         db.export(pair[0], tmp_path / "nowhere" / "all.jsonl")

@@ -52,24 +52,24 @@ def test_the_zone_of_the_begin_counts():
 
 
 def test_a_task_of_something_else_is_no_run_of_chronos():
-    with pytest.raises(ValueError, match="as Chronos writes it"):
+    with pytest.raises(ValueError, match="Chronos uses the format"):
         script.chronos_key("totals.4711", FIRST, 3600.0)
 
 
 @pytest.mark.parametrize(
     ("words", "environ", "trouble"),
     [
-        (["--every", "1h"], {}, "need each other"),
-        (["--again"], {}, "--again needs both"),
+        (["--every", "1h"], {}, "must be used together"),
+        (["--again"], {}, "--again requires both"),
         (
             ["--every", "1h", "--from", "2026-01-01T00:00:00Z", "--key", "k"],
             {},
-            "--key takes the place of all",
+            "--key excludes all three",
         ),
         (["--every", "1h", "--from", "2026-01-01T00:00:00Z"], {}, "need mesos_task_id, which Chronos sets"),
-        (["--every", "1 month"], {}, "no length of time"),
-        (["--from", "2026-01-01T00:00:00"], {}, "no time with a zone"),
-        (["--from", "R/2026-01-01T00:00:00Z/PT1H"], {}, "no time with a zone"),
+        (["--every", "1 month"], {}, "not a duration"),
+        (["--from", "2026-01-01T00:00:00"], {}, "not a timestamp with a time zone"),
+        (["--from", "R/2026-01-01T00:00:00Z/PT1H"], {}, "not a timestamp with a time zone"),
         (["--conf", "rows"], {}, "--conf takes key=value"),
         (["--key", ""], {}, "--key takes 1 to 255 printable ASCII characters, not ''"),
     ],
@@ -86,7 +86,7 @@ def test_a_wrong_command_line_is_refused_with_what_is_wrong(words, environ, trou
     "address", ["", "s1:8090", "http://", "http://s1:http", "ftp://s1", "http://ann:secret@s1:99999"]
 )
 def test_what_is_no_address_is_refused_without_its_password(address):
-    with pytest.raises(script.Refused, match="is not the address of a server") as told:
+    with pytest.raises(script.Refused, match="is not a server URL") as told:
         script.Servers([address], None, None)
     assert "secret" not in str(told.value)
 

@@ -63,15 +63,15 @@ def test_jdbcs_ssl_is_tls(parameter: str, tls: Tls | None) -> None:
     ("text", "words"),
     [
         ("mysql://u@db", "no host or no database"),
-        ("mysql://db/meta", "names no user"),
-        ("jdbc:mysql://a,b/meta?user=u", "one server that takes all writes"),
-        ("mysql://u@db/meta?pool=9", "unknown parts: pool"),
+        ("mysql://db/meta", "has no user name"),
+        ("jdbc:mysql://a,b/meta?user=u", "specify only the primary"),
+        ("mysql://u@db/meta?pool=9", "unknown parameters: pool"),
         ("mysql://u@db/meta?tls=maybe", "must be true or false"),
-        ("mysql://u@db/meta?tls=false&tls_ca=/ca", "leave one of both out"),
+        ("mysql://u@db/meta?tls=false&tls_ca=/ca", "remove one or the other"),
         ("mysql://u@db/meta?tls_cert=/c", "needs both"),
         ("mysql://u@db/meta?readers=0", "from 1 to 64"),
-        ("jdbc:h2:mem:x", "no address"),
-        ("postgresql://u@db/meta", "'postgresql' are not supported"),
+        ("jdbc:h2:mem:x", "not a valid database URL"),
+        ("postgresql://u@db/meta", "'postgresql' is not supported"),
     ],
 )
 def test_what_cannot_be_an_address_is_refused_with_a_sentence(text: str, words: str) -> None:

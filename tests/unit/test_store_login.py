@@ -25,6 +25,6 @@ async def test_a_server_that_does_not_greet_as_mysql_does_is_a_store_that_cannot
         port = server.sockets[0].getsockname()[1]
         store = await Metadata.open(f"mysql://user:secret@127.0.0.1:{port}/none", timeout=2)
         for call in (store.check, store.upgrade, lambda: store.delete_binary("none")):
-            with pytest.raises(StoreUnavailable, match="the metadata store cannot be used now"):
+            with pytest.raises(StoreUnavailable, match="the database is unavailable"):
                 await call()
         await store.close()

@@ -170,9 +170,9 @@ async def test_a_caller_that_gave_up_before_its_write_was_sent_finds_it_undone(i
     late = asyncio.create_task(impatient.write(add(2)))
     await asyncio.sleep(0)
     cancelled.cancel()
-    with pytest.raises(StoreUnavailable, match="took no write"):
+    with pytest.raises(StoreUnavailable, match=r"timed out .* it was not sent"):
         await late
-    with pytest.raises(OutcomeUnknown, match="did not answer"):
+    with pytest.raises(OutcomeUnknown, match=r"timed out .* may have been committed"):
         await blocking
     gate.opened.set()
     assert await impatient.write(add(3)) == 3
@@ -181,7 +181,7 @@ async def test_a_caller_that_gave_up_before_its_write_was_sent_finds_it_undone(i
 
 async def test_a_read_that_takes_too_long_says_so(impatient: Database) -> None:
     gate = Gate()
-    with pytest.raises(StoreUnavailable, match="answered no read"):
+    with pytest.raises(StoreUnavailable, match="read timed out"):
         await impatient.read(gate)
     gate.opened.set()
 
@@ -233,10 +233,10 @@ async def test_a_folder_that_does_not_exist_is_a_store_that_is_unavailable(tmp_p
 @pytest.mark.parametrize(
     ("url", "words"),
     [
-        ("nonsense", "is no address"),
+        ("nonsense", "is not a valid database URL"),
         ("sqlite://", "needs a file"),
         ("sqlite:///:memory:", "needs a file"),
-        ("postgresql://x/y", "'postgresql' are not supported"),
+        ("postgresql://x/y", "'postgresql' is not supported"),
     ],
 )
 def test_an_address_that_cannot_be_a_store_is_refused(url: str, words: str) -> None:

@@ -78,13 +78,13 @@ def parsed(text: str) -> Address:
     try:
         url = make_url(text.removeprefix("jdbc:"))
     except (ArgumentError, ValueError):
-        raise BadConfig(f"{shown(text)!r} is no address of a metadata store ({_SHOWN})") from None
+        raise BadConfig(f"{shown(text)!r} is not a valid database URL; expected {_SHOWN}") from None
     kind = url.get_backend_name()
     if kind == "sqlite":
         return _sqlite(url)
     if kind in ("mysql", "mariadb"):
         return _mysql(url, text, jdbc=jdbc)
-    raise BadConfig(f"metadata stores of kind {kind!r} are not supported ({_SHOWN})")
+    raise BadConfig(f"the database type {kind!r} is not supported; expected {_SHOWN}")
 
 
 def shown(text: str) -> str:
@@ -94,27 +94,28 @@ def shown(text: str) -> str:
 
 def _sqlite(url: URL) -> SqliteAddress:
     if not url.database or url.database == ":memory:":
-        raise BadConfig("the metadata store needs a file, as in sqlite:////var/lib/jobserver/metadata.db")
+        raise BadConfig("an SQLite URL needs a file path, such as sqlite:////var/lib/jobserver/metadata.db")
     return SqliteAddress(url.database)
 
 
 def _mysql(url: URL, text: str, *, jdbc: bool) -> MysqlAddress:
     if not url.host or not url.database:
-        raise BadConfig(f"{shown(text)!r} names no host or no database: mysql://user@host:3306/database")
+        raise BadConfig(
+            f"{shown(text)!r} has no host or no database name; expected mysql://user@host:3306/database"
+        )
     if "," in url.host:
         raise BadConfig(
-            f"{shown(text)!r} names several hosts: the metadata need one server that takes all writes; name that"
-            " one, or the address that follows it"
+            f"{shown(text)!r} lists several hosts; specify only the primary, or an address that always points to it"
         )
     query = _jdbc_query(url) if jdbc else {name: _one(url, name) for name in url.query}
     unknown = sorted(set(query) - set(_OURS))
     if unknown:
         raise BadConfig(
-            f"the address of the metadata store has unknown parts: {', '.join(unknown)} (known: {', '.join(_OURS)})"
+            f"the database URL has unknown parameters: {', '.join(unknown)} (supported: {', '.join(_OURS)})"
         )
     user = query.get("user") or url.username
     if not user:
-        raise BadConfig(f"{shown(text)!r} names no user; set database.user")
+        raise BadConfig(f"{shown(text)!r} has no user name; set database.user")
     return MysqlAddress(
         host=url.host,
         port=url.port or MYSQL_PORT,
@@ -141,20 +142,20 @@ def _jdbc_query(url: URL) -> dict[str, str]:
 def _one(url: URL, name: str) -> str:
     value = url.query[name]
     if not isinstance(value, str):
-        raise BadConfig(f"the address of the metadata store says {name!r} more than once")
+        raise BadConfig(f"the database URL contains the parameter {name!r} more than once")
     return value
 
 
 def _tls(query: Mapping[str, str]) -> Tls | None:
     files = {name: query.get(f"tls_{name}") or None for name in ("ca", "cert", "key")}
     if (files["cert"] is None) != (files["key"] is None):
-        raise BadConfig("a client's certificate needs both tls_cert and tls_key")
+        raise BadConfig("a client certificate needs both tls_cert and tls_key")
     wanted = query.get("tls", "true" if any(files.values()) else "false")
     if wanted not in ("true", "false"):
         raise BadConfig(f"tls is {wanted!r}; it must be true or false")
     if wanted == "false":
         if any(files.values()):
-            raise BadConfig("tls is false, but certificates are named: leave one of both out")
+            raise BadConfig("tls is false, but certificates are configured; remove one or the other")
         return None
     return Tls(**files)
 

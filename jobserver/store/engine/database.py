@@ -77,15 +77,13 @@ class Database:
     async def read(self, work: Work[T]) -> T:
         """Returns what `work` returned. Raises StoreUnavailable."""
         if self._closed:
-            raise StoreUnavailable("the metadata store is closed")
+            raise StoreUnavailable("the database connection is closed")
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(self.patience):
                 return await loop.run_in_executor(self._readers, self._run_read, work)
         except TimeoutError:
-            raise StoreUnavailable(
-                f"the metadata store answered no read within {self.patience:g} s"
-            ) from None
+            raise StoreUnavailable(f"database read timed out after {self.patience:g} s") from None
 
     @property
     def trouble(self) -> str | None:

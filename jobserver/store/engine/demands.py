@@ -53,52 +53,49 @@ def unfit(facts: Mapping[str, str], other_engines: Mapping[str, str]) -> list[st
     version = tuple(map(int, re.findall(r"\d+", facts.get("version", ""))[:3]))
     if version and version < _OLDEST_MYSQL and "MariaDB" not in facts["version"]:
         faults.append(
-            f"The metadata store is MySQL {facts['version']}; this release needs 8.0.17 or newer, or MariaDB."
+            f"The database is MySQL {facts['version']}; this release needs 8.0.17 or newer, or MariaDB."
         )
     if facts.get("wsrep_on", "OFF") in ("ON", "1"):
         faults.append(
-            "The metadata store is a Galera cluster (wsrep_on): several of its servers take writes at once, and a"
-            " fence that one of them has raised is not seen by the others' writes in time. Use one server that takes"
-            " all writes, with replicas if you like."
+            "The database is a Galera cluster (wsrep_on). Fencing is unsafe if several nodes accept writes."
+            " Use a single primary, optionally with replicas."
         )
     if facts.get("group_replication_group_name"):
         if facts.get("group_replication_single_primary_mode") == "OFF":
             faults.append(
-                "The metadata store is a replication group in which every member takes writes"
-                " (group_replication_single_primary_mode = OFF): set it to ON and name the primary."
+                "The database uses Group Replication in multi-primary mode, in which fencing is unsafe."
+                " Set group_replication_single_primary_mode = ON and connect to the primary."
             )
         if facts.get("group_replication_consistency") == "EVENTUAL":
             faults.append(
-                "The metadata store is a replication group whose new primary takes writes before it has those of the old one,"
-                " so a superseded owner might write: set group_replication_consistency = BEFORE_ON_PRIMARY_FAILOVER on all"
-                " members."
+                "The database uses Group Replication with EVENTUAL consistency, so a new primary could accept writes from a"
+                " superseded owner. On all members, set group_replication_consistency = BEFORE_ON_PRIMARY_FAILOVER."
             )
     isolation = facts.get("transaction_isolation") or facts.get("tx_isolation", "")
     if isolation != "READ-COMMITTED":
         faults.append(
-            f"The metadata store gave a session the isolation level {isolation}, not the READ-COMMITTED that was asked"
-            " for: connect to the server itself, not through a proxy that changes sessions."
+            f"The database session has the isolation level {isolation} instead of the requested READ-COMMITTED."
+            " Connect directly, not through a proxy that changes session settings."
         )
     if "NO_BACKSLASH_ESCAPES" in facts.get("sql_mode", "") or "STRICT_ALL_TABLES" not in facts.get(
         "sql_mode", ""
     ):
         faults.append(
-            f"The metadata store gave a session the SQL mode '{facts.get('sql_mode')}', not '{SQL_MODE}', which was asked"
-            " for: connect to the server itself, not through a proxy that changes sessions."
+            f"The database session has the SQL mode '{facts.get('sql_mode')}' instead of the requested '{SQL_MODE}'."
+            " Connect directly, not through a proxy that changes session settings."
         )
     if facts.get("log_bin") in ("ON", "1") and facts.get("binlog_format") == "STATEMENT":
         faults.append(
-            "The metadata store has binlog_format = STATEMENT, which refuses writes under READ COMMITTED: set it to"
-            " MIXED or ROW."
+            "The database has binlog_format = STATEMENT, which rejects writes under READ COMMITTED. Set it to MIXED or ROW."
         )
     if int(facts.get("max_allowed_packet", SMALLEST_PACKET)) < SMALLEST_PACKET:
         faults.append(
-            f"The metadata store has max_allowed_packet = {facts['max_allowed_packet']}; it must be at least"
-            f" {SMALLEST_PACKET} (16M), or results of jobs would not fit."
+            f"The database has max_allowed_packet = {facts['max_allowed_packet']}, which is too small for job results."
+            f" Set it to at least {SMALLEST_PACKET} (16M)."
         )
     faults.extend(
-        f"The table {table} is of the engine {engine}; only InnoDB has transactions and row locks:"
-        f" ALTER TABLE {table} ENGINE=InnoDB."
+        f"The table {table} uses the storage engine {engine}, but InnoDB is required for transactions and row locks."
+        f" Run: ALTER TABLE {table} ENGINE=InnoDB."
         for table, engine in sorted(other_engines.items())
     )
     return faults
@@ -110,13 +107,13 @@ def _losses(facts: Mapping[str, str]) -> list[str]:
     flushed = facts.get("innodb_flush_log_at_trx_commit", "1")
     if flushed not in ("1", "3"):  # 3: MariaDB's way to flush once more
         faults.append(
-            f"The metadata store has innodb_flush_log_at_trx_commit = {flushed}: a power cut would take jobs back that were"
-            " accepted. Set it to 1."
+            f"The database has innodb_flush_log_at_trx_commit = {flushed}, so a power failure could lose accepted"
+            " jobs. Set it to 1."
         )
     synced = facts.get("sync_binlog", "1")
     if facts.get("log_bin") in ("ON", "1") and synced != "1":
         faults.append(
-            f"The metadata store has a binary log with sync_binlog = {synced}: a power cut would take jobs back that were"
-            " accepted. Set it to 1."
+            f"The database has a binary log with sync_binlog = {synced}, so a power failure could lose accepted"
+            " jobs. Set it to 1."
         )
     return faults

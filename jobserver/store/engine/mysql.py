@@ -66,8 +66,8 @@ class SizedConnection(pymysql.Connection):
         data = sql.encode(self.encoding, "surrogateescape") if isinstance(sql, str) else sql
         if len(data) + 1 >= self.largest:  # a byte before the statement says what it is
             raise TooLarge(
-                f"this takes {len(data)} bytes in the metadata store, which takes less than {self.largest} at once: send less,"
-                " or have its max_allowed_packet raised"
+                f"the statement has {len(data)} bytes, but the database accepts fewer than {self.largest};"
+                " send less data, or increase max_allowed_packet"
             )
         return super().query(data, unbuffered)
 
@@ -118,7 +118,7 @@ def engines(
     ) -> None:
         # a connection that was just made is used in any case: while writes are refused, the next one would be too old again
         if "used" in entry.info and entry.info["begun"] < newest:
-            raise DisconnectionError("the database may be another server since")
+            raise DisconnectionError("the database primary may have changed")
 
     for engine in (reading, writing):
         event.listen(engine, "connect", clock.ask)
@@ -197,7 +197,7 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
     try:
         return connecting(tls.ca, tls.cert, tls.key, checked=tls.ca is not None)
     except BadCertificates as error:
-        raise BadConfig(f"the certificates for the metadata store cannot be used: {error}") from error
+        raise BadConfig(f"the TLS certificates for the database cannot be used: {error}") from error
 
 
 def _connect(
@@ -251,7 +251,7 @@ def _take_name(connection: DBAPIConnection, name: str) -> None:
     taken = cursor.fetchone()
     cursor.close()
     if taken is None or taken[0] != 1:
-        raise pymysql.OperationalError(f"the former connection of this server ({name}) does not end")
+        raise pymysql.OperationalError(f"could not close this server's previous connection ({name})")
 
 
 def _refuse_writes(connection: DBAPIConnection, _entry: ConnectionPoolEntry) -> None:

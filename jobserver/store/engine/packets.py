@@ -257,7 +257,7 @@ def _run_packet(
 
 
 def _late() -> StoreUnavailable:
-    return StoreUnavailable("the metadata store was too busy with other writes to begin this one in time")
+    return StoreUnavailable("the database is too busy: the write timed out before it could start")
 
 
 def _conclude(parts: Sequence[_Part], counts: Sequence[int], outcomes: dict[int, Outcome]) -> None:
@@ -294,10 +294,12 @@ def _failure(sent: _Sent) -> JobServerError:
         return sent.error
     words = _words(sent.error)
     if sent.end is _End.UNKNOWN:
-        return OutcomeUnknown(f"the metadata store failed while it committed: {words}")
+        return OutcomeUnknown(f"the database failed during a commit: {words}")
     if sent.code in _CONFLICTS:
-        return StoreUnavailable(f"the metadata store rolled a write back again and again: {words}")
-    return StoreUnavailable(f"the metadata store cannot be used now: {words}")
+        return StoreUnavailable(
+            f"the database rolled back a write repeatedly because of lock conflicts: {words}"
+        )
+    return StoreUnavailable(f"the database is unavailable: {words}")
 
 
 def _words(error: Exception | None) -> str:
@@ -389,4 +391,4 @@ def _literal(value: object) -> str:
         return "NULL"
     if isinstance(value, float):
         return repr(value)
-    raise TypeError(f"no statement of ours holds a {type(value).__name__}")
+    raise TypeError(f"unsupported SQL parameter type {type(value).__name__}")

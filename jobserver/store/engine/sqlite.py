@@ -63,7 +63,7 @@ def _end_frozen_writer(path: str, only: tuple[int, int] | None = None) -> bool:
         pid = _writer(path)
         if pid is not None and stopped(pid) and only in (None, (pid, start_ticks(pid))):
             os.kill(pid, signal.SIGKILL)
-            log.warning("killed process %d, which was frozen in the middle of a write to the metadata", pid)
+            log.warning("killed process %d, which was frozen in the middle of a database write", pid)
             return True
     return False
 

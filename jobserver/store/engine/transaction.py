@@ -49,7 +49,7 @@ def unavailable(error: SQLAlchemyError) -> StoreUnavailable:
     The database's error is its cause.
     """
     cause = error.orig if isinstance(error, DBAPIError) else error
-    failure = StoreUnavailable(f"the metadata store cannot be used now: {cause}")
+    failure = StoreUnavailable(f"the database is unavailable: {cause}")
     failure.__cause__ = cause
     return failure
 
@@ -97,9 +97,7 @@ def _transact(connection: Any, works: Sequence[Work[Any]]) -> list[Outcome]:
         transaction.commit()
     except SQLAlchemyError as error:
         connection.invalidate()  # it may still be inside the transaction; the next write gets a new one
-        unknown = OutcomeUnknown(
-            f"the metadata store failed while it committed: {unavailable(error).message}"
-        )
+        unknown = OutcomeUnknown(f"the database failed during a commit: {unavailable(error).message}")
         return [Outcome(error=unknown) for _ in works]
     return [Outcome(value=value) for value in values]
 

@@ -61,9 +61,9 @@ class GroupWriter:
         Raises StoreUnavailable (not done), OutcomeUnknown, or the error of `work`.
         """
         if self._closed:
-            raise StoreUnavailable("the metadata store is closed")
+            raise StoreUnavailable("the database connection is closed")
         if len(self._waiting) >= LONGEST_QUEUE:
-            raise StoreUnavailable(f"the metadata store is busy: {LONGEST_QUEUE} writes wait for it already")
+            raise StoreUnavailable(f"the database is busy: {LONGEST_QUEUE} writes are already queued")
         loop = asyncio.get_running_loop()
         entry = _Entry(work, loop.create_future(), loop.time() + self._patience)
         self._waiting.append(entry)
@@ -79,7 +79,9 @@ class GroupWriter:
             return
         self._closed = True
         while self._waiting:
-            _settle(self._waiting.popleft(), Outcome(error=StoreUnavailable("the metadata store is closing")))
+            _settle(
+                self._waiting.popleft(), Outcome(error=StoreUnavailable("the database connection is closing"))
+            )
         ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._send(partial(self._dispose, asyncio.get_running_loop(), ended))
         try:
@@ -114,8 +116,8 @@ class GroupWriter:
             outcomes = self._run_together(self._engine, works)
         except Exception as error:
             # it returns every failure that it knows; an error that it raises says nothing about the commit
-            log.exception("a write broke in an unforeseen way")
-            unknown = OutcomeUnknown(f"a write broke in an unforeseen way: {error!r}")
+            log.exception("unexpected error during a database write")
+            unknown = OutcomeUnknown(f"unexpected error during a database write: {error!r}")
             outcomes = [Outcome(error=unknown)] * len(works)
         _tell(loop, self._end_group, outcomes)
 
@@ -159,8 +161,12 @@ class GroupWriter:
 
     def _gave_up(self, entry: _Entry) -> Exception:
         if entry.sent:
-            return OutcomeUnknown(f"the metadata store did not answer a write within {self._patience:g} s")
-        return StoreUnavailable(f"the metadata store took no write for {self._patience:g} s")
+            return OutcomeUnknown(
+                f"database write timed out after {self._patience:g} s; it may have been committed"
+            )
+        return StoreUnavailable(
+            f"database write timed out after {self._patience:g} s in the queue; it was not sent"
+        )
 
 
 def _tell(loop: asyncio.AbstractEventLoop, told: Callable[[T], None], value: T) -> None:

@@ -214,7 +214,7 @@ async def test_a_priority_that_no_column_holds_is_refused(store: Store, priority
 async def test_a_key_or_a_user_that_no_column_holds_is_refused_and_not_cut(store: Store, field: str) -> None:
     await owned(store)
     for last in "ab":  # cut, these two were one
-        with pytest.raises(BadRequest, match="256 characters; it may have 255"):
+        with pytest.raises(BadRequest, match="256 characters; the maximum is 255"):
             await store.insert_job(a_job(f"j-{last}", **{field: "k" * 255 + last}), queue_limit=100)
     assert await store.unfinished_jobs("c1") == []
 

@@ -189,3 +189,12 @@ async def test_a_job_between_attempts_can_be_ended(store: Store) -> None:
     await store.restart_job(fence, "j1", 1, died=True, error=None, at=after(2))
     assert await store.end_waiting_job(fence, "j1", JobState.ERROR, PROBLEM, after(3))
     assert not await store.start_attempt(fence, "j1", 2, after(4))
+
+
+async def test_a_cached_result_can_have_warnings(store: Store) -> None:
+    fence = await owned(store)
+    await running(store, fence, a_job())
+    outcome = replace(an_outcome(), reused=True, warnings=("a",))
+    assert await store.finish_job(fence, outcome, JobState.FINISHED, after(2))
+    job = await the_job(store)
+    assert (job.reused, job.warnings, job.error) == (True, ("a",), None)
