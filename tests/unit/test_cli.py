@@ -274,7 +274,7 @@ def test_a_refused_move_is_told_with_its_status(service):
     service.answers += [(409, {"status": "ERROR", "result": "s2 drains"}), (404, {"result": "no server s9"})]
     with pytest.raises(MoveRefused, match=r"^Request rejected \(409\): s2 drains$"):
         moves.switchover(client([service.url]), "ctx", "s2", "30", keep_driver=False)
-    with pytest.raises(BadRequest, match=r"^Refused \(404\): no server s9$"):
+    with pytest.raises(BadRequest, match=r"^Request rejected \(404\): no server s9$"):
         moves.undrain(client([service.url]), "s9")
     assert service.asked[0][0] == "/contexts/ctx/switchover?to=s2&grace=30000ms&keep-driver=false"
 
