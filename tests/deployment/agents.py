@@ -50,6 +50,11 @@ class Release:
         """The one that is in the archive."""
         return "-".join(self.archive.name.split("-")[:2])
 
+    @property
+    def version(self) -> str:
+        """The version in the archive's name."""
+        return self.folder.removeprefix("jobserver-")
+
 
 class Agents:
     """`servers` and `url` are what `Live` asks a cluster for: tasks by the address of their agent, which names their server."""

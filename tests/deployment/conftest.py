@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -82,7 +83,11 @@ def live(agents: Agents) -> Live:
 
 @pytest.fixture(scope="session")
 def truth(live: Live) -> Any:
-    """What the named rows add up to for as long as the context lives: they are random."""
+    return create_context(live)
+
+
+def create_context(live: Live) -> Any:
+    """Creates the context with a named DataFrame of random rows. Returns their sums, which must never change."""
     live.upload(CODE, name=BINARY)
     live.context(CONTEXT, **{"max-jobs": 6})
     return live.value(BINARY, "work:rows", CONTEXT)
@@ -90,7 +95,13 @@ def truth(live: Live) -> Any:
 
 @pytest.fixture
 def load(live: Live, truth: Any) -> Iterator[Load]:
-    """Clients that write and read named data during a test. Afterwards all that was acknowledged is there, once, and right."""
+    with under_load(live, truth) as running:
+        yield running
+
+
+@contextmanager
+def under_load(live: Live, truth: Any) -> Iterator[Load]:
+    """Runs clients that write and read named data. Then checks that each acknowledged job exists once, with the right result."""
     total = sum(amount for _, amount in truth)
     with Load(
         live,

@@ -1,27 +1,42 @@
-"""deploy/push.sh brings a real archive to machines, and its servers run jobs."""
+"""deploy/push.sh installs, upgrades and rolls back real archives while their servers run jobs."""
 
 from __future__ import annotations
 
 import asyncio
+import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+import yaml
+from live_cluster import Live
 
-from tests.deployment.agents import Release
+from jobserver.cli import db
+from jobserver.local.processes import end_all, naming
+from jobserver.store import schema
+from tests.deployment.agents import SLOW, Release
+from tests.deployment.conftest import CONTEXT, create_context, under_load
+from tests.deployment.test_mesos import judge, own
 from tests.integration.conftest import java, zookeeper  # noqa: F401
 from tests.integration.forked_servers import ask
 from tests.integration.test_push import Machines, machines  # noqa: F401
+from tests.mariadb import Databases
+
+
+@pytest.fixture(autouse=True)
+def python(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The interpreter for which the archives were built."""
+    monkeypatch.setenv("PYTHON", str(Path(sys.base_prefix) / "bin" / "python{}.{}".format(*sys.version_info)))
 
 
 async def test_a_real_archive_comes_to_one_machine_after_the_other(
     machines: Machines,  # noqa: F811
     today: Release,
-    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setenv("PYTHON", str(Path(sys.base_prefix) / "bin" / "python{}.{}".format(*sys.version_info)))
     code, told = await machines.push(str(today.archive), "a1", "a2", "a3", patience=180)
-    assert (code, machines.releases()) == (0, [today.folder.removeprefix("jobserver-")] * 3), told
+    assert (code, machines.releases()) == (0, [today.version] * 3), told
     assert list(machines.alive()) == ["a1", "a2", "a3"]
     first, second, _ = machines.urls.values()
     assert await asyncio.to_thread(ask, first, "POST", "/contexts/pushed") is not None
@@ -31,3 +46,62 @@ async def test_a_real_archive_comes_to_one_machine_after_the_other(
     assert await asyncio.to_thread(ask, first, "DELETE", "/contexts/pushed") is not None
     assert answer is not None
     assert answer[1]["result"]["rows"] == [[42]]
+
+
+@pytest.fixture
+def on_mariadb(machines: Machines, databases: Databases, before: Release) -> Iterator[Machines]:  # noqa: F811
+    """The machines, configured for a MariaDB whose tables the previous release has created."""
+    url = databases.new()
+    for name in machines.urls:
+        file = machines.folder / name / "server.yaml"
+        settings = yaml.safe_load(file.read_text())
+        settings["database"] = {"url": url}
+        settings["driver"]["start_timeout"] = settings["ha"]["takeover_timeout"] = SLOW
+        settings["contexts"] = {"creation_timeout": SLOW}
+        file.write_text(yaml.safe_dump(settings))
+    subprocess.run(["tar", "-xzf", before.archive, "-C", machines.folder], check=True)
+    subprocess.run(
+        [machines.folder / before.folder / "bin" / "jobserver", "db", "upgrade", "--config", file], check=True
+    )
+    yield machines
+    end_all(naming(machines.folder), grace=0)  # drivers outlive their servers
+
+
+async def test_an_upgrade_and_its_rollback_under_load_fail_no_request(
+    on_mariadb: Machines, before: Release, today: Release
+) -> None:
+    """The first new server upgrades the schema while old ones write, and the old ones then start on the new schema."""
+    hosts, loop = list(on_mariadb.urls), asyncio.get_running_loop()
+    servers = dict.fromkeys(hosts, SimpleNamespace(running=True))
+    live = Live(SimpleNamespace(servers=servers, url=on_mariadb.urls.get))
+
+    def versions() -> set[str]:
+        return {live.get("/openapi.json", host)["info"]["version"] for host in hosts}
+
+    def push(release: Release, argument: str) -> None:
+        pushing = on_mariadb.push(argument, *hosts, patience=180)
+        code, output = asyncio.run_coroutine_threadsafe(pushing, loop).result()
+        assert (code, on_mariadb.releases()) == (0, [release.version] * 3), output
+        live.eventually(versions, lambda found: found == {release.version})
+
+    def revision() -> str:
+        return db.current(on_mariadb.folder / hosts[0] / "server.yaml").value["revision"]
+
+    def replace_driver() -> None:
+        """Otherwise the driver of the other release would just be adopted, and no checkpoint would be read."""
+        owner = live.agreed(CONTEXT)["owner"]
+        own(live, next(host for host in hosts if host != owner), keep_driver=False)
+
+    def scenario() -> None:
+        push(before, str(before.archive))
+        assert before.version != "0.1.0" or revision() < schema.newest_revision()
+        with under_load(live, create_context(live)) as load:
+            for release, argument in ((today, str(today.archive)), (before, before.version)):
+                push(release, argument)
+                assert revision() == schema.newest_revision()
+                load.goes_on()
+                replace_driver()
+                load.goes_on()
+        judge(load)
+
+    await asyncio.to_thread(scenario)  # the event loop runs the SSH servers
