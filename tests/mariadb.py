@@ -14,6 +14,7 @@ import pymysql
 from jobserver.local.mariadb import MariaDbServer
 from jobserver.local.ports import LOOPBACK
 from jobserver.store.engine.address import MysqlAddress, parsed
+from jobserver.store.schema import VERSION_TABLES
 
 _numbers = itertools.count(1)
 
@@ -50,7 +51,7 @@ class Databases:
         name = address_of(url).database
         found = self.run(
             "SELECT table_name FROM information_schema.tables"
-            f" WHERE table_schema = '{name}' AND table_name <> 'alembic_version'"
+            f" WHERE table_schema = '{name}' AND table_name NOT IN {VERSION_TABLES}"
         )
         deletions = [f"DELETE FROM {name}.{table}" for (table,) in found]
         self.run("SET foreign_key_checks = 0", "START TRANSACTION", *deletions, "COMMIT")

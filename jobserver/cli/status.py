@@ -28,8 +28,18 @@ def show(client: JobClient, *, as_json: bool) -> None:
         if table.row_count:
             shown.show(table)
             print()
+    if versions := versions_text(picture):
+        print(versions)
     for trouble in troubles(picture):
         print(f"Warning: {trouble}.")
+
+
+def versions_text(picture: Picture) -> str:
+    """The version of each server if they differ, as during an upgrade; otherwise empty."""
+    versions = {server["id"]: server["version"] for server in picture["servers"] if "version" in server}
+    if len(set(versions.values())) < 2:
+        return ""
+    return "Versions: " + ", ".join(f"{version} on {server}" for server, version in versions.items())
 
 
 def troubles(picture: Picture) -> list[str]:

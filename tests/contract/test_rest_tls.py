@@ -84,8 +84,8 @@ async def test_the_script_for_schedulers_takes_an_authority(serve, files, behind
     url = f"https://{await serve(files)}"
     assert (await submit(url, "Nothing", JOBSERVER_CA=str(files.ca)))[0] == 0
     for words, why in [
-        (("--url", url), "is refused: unable to get"),
-        (("--ca", str(files.key)), "no readable file"),
+        (("--url", url), "could not be verified: unable to get"),
+        (("--ca", str(files.key)), "not a readable PEM certificate file"),
     ]:
         code, _, told = await submit(url, "Nothing", *words)
         assert (code, why in told) == (1, True), told

@@ -115,7 +115,7 @@ def test_an_address_that_no_server_could_use_is_no_good_setting(tmp_path):
     file.write_text("database: {url: 'mysql://127.0.0.1/jobs?wait=1'}\n")
     done = jobserver("config", "check", file)
     assert done.returncode == 1
-    assert done.stderr.startswith("the address of the metadata store has unknown parts: wait (known: ")
+    assert done.stderr.startswith("the database URL has unknown parameters: wait (supported: ")
     file.write_text(
         "database: {url: 'mysql://127.0.0.1/jobs'}\n"
     )  # the environment of the servers names the user
@@ -208,7 +208,7 @@ def test_a_schema_is_made_and_told(tmp_path):
     assert "no tables yet" in db.current(file).sentence
     assert "at revision" in db.upgrade(file).sentence
     assert "at revision" in db.current(file).sentence
-    assert "as this version needs it" in db.check(file).sentence
+    assert "is compatible with this version" in db.check(file).sentence
 
 
 def test_status_of_nobody_is_one_sentence():
@@ -283,6 +283,17 @@ def test_a_grace_that_is_no_length_of_time_is_refused_before_anything_is_sent(se
     with pytest.raises(BadRequest, match="--grace must be a duration"):
         moves.drain(client([service.url]), "s1", "soon", keep_drivers=False, wait=True)
     assert service.asked == []
+
+
+def test_status_lists_the_versions_of_the_servers_if_they_differ():
+    def text(*versions):
+        servers = [
+            {**one, "version": version} for one, version in zip(PICTURE["servers"], versions, strict=True)
+        ]
+        return status.versions_text({"servers": servers})
+
+    assert text("0.2.0", "0.2.0") == status.versions_text(PICTURE) == ""
+    assert text("0.1.0", "0.2.0+g1a2b3c4d") == "Versions: 0.1.0 on s1, 0.2.0+g1a2b3c4d on s2"
 
 
 def test_status_names_the_drivers_that_a_drain_left_on_a_machine():

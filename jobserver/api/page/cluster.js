@@ -78,6 +78,7 @@ function living(server, { leader, contexts }) {
     server.asleep && `${server.asleep} asleep`,
     server.hot_standbys && count(server.hot_standbys, "hot standby"),
     server.warm_drivers && count(server.warm_drivers, "warm driver"),
+    server.version && `version ${server.version}`,
   ];
   return tile(
     server,
