@@ -11,9 +11,7 @@ from dataclasses import replace
 from jobserver.api.requests.calls import Call
 from jobserver.api.requests.rejections import Rejected
 from jobserver.model import ErrorInfo, JobRecord, ListedJob
-from jobserver.model.applications import APPLICATION
-from jobserver.model.cells import CELL
-from jobserver.model.operations import ENDPOINTS
+from jobserver.model.job_kinds import PRIVATE_KINDS, kind_of, may_be_private
 from jobserver.model.users import Caller
 
 PRIVATE = ErrorInfo(
@@ -23,12 +21,8 @@ PRIVATE = ErrorInfo(
 
 def is_open(job: JobRecord, caller: Caller) -> bool:
     """Whether a caller with `jobs:read` may see all of the job."""
-    private = _of_sessions(job.spec.main_class) and not job.spec.binaries
+    private = kind_of(job) in PRIVATE_KINDS
     return not private or caller.unrestricted or caller.name == job.principal
-
-
-def _of_sessions(main_class: str) -> bool:
-    return main_class == CELL or main_class in ENDPOINTS or main_class.startswith(APPLICATION)
 
 
 async def find_open(call: Call) -> JobRecord:
@@ -47,7 +41,7 @@ async def check_open(call: Call) -> None:
 
 async def listed_for(call: Call, job: ListedJob) -> ListedJob:
     """A job of a list, with its error only if the caller may see that."""
-    if job.error is None or call.caller.unrestricted or not _of_sessions(job.main_class):
+    if job.error is None or call.caller.unrestricted or not may_be_private(job):
         return job
     whole = await call.service.store.job(job.id)  # lists do not say whose a job is
     return job if whole is not None and is_open(whole, call.caller) else replace(job, error=PRIVATE)

@@ -212,7 +212,7 @@ def _service(
         scorecards=Scorecards(files),
         saved=Saved(store),
         sessions=sessions,
-        tokens=Tokens(files, secret.encode(), store.now),
+        tokens=Tokens(store.tokens, files, secret.encode(), store.now),
         switchover=switchover,
         vitals=Vitals(
             me,

@@ -151,8 +151,8 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
 
 
 async def add_tables(store: Metadata) -> None:
-    """Upgrades a schema that lacks nothing but new tables. Older servers do not notice that, so no operator has to decide."""
-    if schema.lacks_only_tables(await store.schema_current()):
+    """Upgrades the schema automatically if older servers can keep using it afterwards."""
+    if schema.is_older_and_compatible(await store.schema_current()):
         try:
             await store.upgrade()
         except (StoreUnavailable, OutcomeUnknown) as error:  # the check that follows says what to do

@@ -20,6 +20,8 @@ from jobserver.model.users import PERMISSIONS, WORDS, Caller, covers
 PREFIX = "jst_"
 """The beginning of every token, by which scanners for leaked secrets can find them."""
 FORM = re.compile(rf"{PREFIX}[0-9a-f]{{64}}")
+ID_LENGTH = 16
+"""A token's ID consists of this many leading characters of its digest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +38,7 @@ class TokenRecord:
     @property
     def id(self) -> str:
         """By this it is listed and withdrawn. It is no secret."""
-        return self.digest[:16]
+        return self.digest[:ID_LENGTH]
 
     def acting_as(self, user: Caller) -> Caller:
         """The caller who sends this token: it never allows more than its user may do today."""

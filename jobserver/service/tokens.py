@@ -1,13 +1,19 @@
-"""The cluster's tokens: one file for each in the checkpoint store, and a copy of all in each server's memory."""
+"""API tokens: stored in the table `tokens`, and cached in the memory of each server.
+
+Version 0.1.0 knows only one file per token in the checkpoint store. While servers of that version can join the cluster, the files
+decide which tokens exist: every server creates and revokes a token through its file, and a row without a file is never accepted.
+A server that sees the list of files change imports the new files into the table and deletes the rows of revoked tokens.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import hmac
 import logging
 import math
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import TypeVar
 
@@ -16,17 +22,20 @@ from checkpoint.files import FileStore
 from checkpoint.layout import TOKENS
 from checkpoint.sealing import persist, seal
 from ha import clock
-from jobserver.model.errors import BadRequest, NotFound, StoreUnavailable
+from jobserver.model.errors import BadRequest, NotFound, OutcomeUnknown, StoreUnavailable
 from jobserver.model.tokens import (
     FORM,
+    ID_LENGTH,
     PREFIX,
     TokenRecord,
     check_permissions,
     digest_of,
+    signature_of,
     token_bytes,
     token_of,
 )
 from jobserver.model.users import Caller
+from jobserver.store.tokens import TokenRows
 
 log = logging.getLogger(__name__)
 
@@ -36,6 +45,8 @@ OUTAGE = 300.0
 """The same while the store does not answer."""
 PATIENCE = 1.0
 """Seconds from the beginning of a look for which known tokens wait for it."""
+TABLE_TIMEOUT = 1.0
+"""Seconds to wait for the database. After that the files alone are used."""
 MOST = 100
 """Tokens of one user."""
 
@@ -50,17 +61,18 @@ class Tokens:
 
     def __init__(
         self,
+        table: TokenRows,
         files: FileStore,
         secret: bytes,
         now: Callable[[], datetime],
         seconds: Callable[[], float] = clock.now,
     ) -> None:
+        self._table = table
         self._files = files
         self._secret = secret
         self._now = now
         self._seconds = seconds
-        self._by_file: Mapping[str, TokenRecord | None] = {}
-        self._by_digest: dict[str, TokenRecord] = {}
+        self._by_id: Mapping[str, TokenRecord | None] = {}
         self._copied_at = self._look_began = -math.inf
         self._looking: asyncio.Task[StoreUnavailable | None] | None = None
 
@@ -70,18 +82,22 @@ class Tokens:
         """A new token of the user, and its text, which is kept nowhere. Raises BadRequest."""
         check_permissions(permissions, user)
         if sum(token.user == user.name for token in await self.listed(user)) >= MOST:
-            raise BadRequest(f"{user.name} has {MOST} tokens already: withdraw some first")
+            raise BadRequest(f"{user.name} has {MOST} tokens already; revoke some first")
         text, now = PREFIX + secrets.token_hex(32), self._now()
         token = TokenRecord(
             digest_of(text), name, user.name, tuple(permissions), now, now + timedelta(seconds=seconds)
         )
         await _in_store(lambda: seal(self._files, f"{TOKENS}/{token.id}", token_bytes(token, self._secret)))
+        with contextlib.suppress(
+            StoreUnavailable
+        ):  # the token is valid already, and the next refresh imports it
+            await self._look_anew()
         return token, text
 
     async def listed(self, user: Caller) -> list[TokenRecord]:
         """The user's tokens, oldest first, also expired ones; everybody's for a user who may do everything."""
         await self._look_anew()
-        shown = (token for token in self._by_digest.values() if user.unrestricted or token.user == user.name)
+        shown = (token for token in self._valid() if user.unrestricted or token.user == user.name)
         return sorted(shown, key=lambda token: token.created_at)
 
     async def withdraw(self, user: Caller, token_id: str) -> None:
@@ -100,12 +116,12 @@ class Tokens:
         if not FORM.fullmatch(text):
             return None
         digest, age = digest_of(text), self._seconds() - self._copied_at
-        if digest not in self._by_digest or age >= OUTAGE:
+        if self._cached(digest) is None or age >= OUTAGE:
             await self._look_anew()
         elif age >= FRESH:
             look = self._look()
             await asyncio.wait([look], timeout=max(self._look_began + PATIENCE - self._seconds(), 0))
-        return self._by_digest.get(digest)
+        return self._cached(digest)
 
     async def _look_anew(self) -> None:
         """Returns when the copy is newer than this call."""
@@ -123,17 +139,47 @@ class Tokens:
 
     async def _copy(self) -> StoreUnavailable | None:
         try:
-            self._by_file = await _in_store(self._read_all)
+            if (
+                await self._names() != self._by_id.keys()
+            ):  # tokens never change, so equal names need no further read
+                await self._synchronize()
         except StoreUnavailable as error:
             return error
-        self._by_digest = {token.digest: token for token in self._by_file.values() if token is not None}
         self._copied_at = self._look_began
         return None
 
-    def _read_all(self) -> dict[str, TokenRecord | None]:
-        """Files never change, so each is read once."""
-        names = persist(lambda: self._files.names(TOKENS))
-        return {name: self._by_file[name] if name in self._by_file else self._read(name) for name in names}
+    async def _synchronize(self) -> None:
+        """Loads the tokens that have a file, and updates the table to match."""
+        rows = await _in_table(self._table.signed())
+        # Listed after the rows were read: otherwise the row of a token created in between would look revoked.
+        names = await self._names()
+        verified = {
+            token.id: token
+            for token, signature in (rows or {}).items()
+            if hmac.compare_digest(signature.encode(), signature_of(token, self._secret).encode())
+        }
+        known = {**self._by_id, **verified}
+        self._by_id = await _in_store(
+            lambda: {name: known[name] if name in known else self._read(name) for name in names}
+        )
+        if rows is not None:
+            outdated = {token.id for token in rows} - (verified.keys() & names)
+            missing = {
+                token: signature_of(token, self._secret)
+                for token in self._valid()
+                if token.id not in verified
+            }
+            await _in_table(self._table.update(remove=outdated, add=missing))
+
+    async def _names(self) -> set[str]:
+        return set(await _in_store(lambda: persist(lambda: self._files.names(TOKENS))))
+
+    def _valid(self) -> list[TokenRecord]:
+        return [token for token in self._by_id.values() if token is not None]
+
+    def _cached(self, digest: str) -> TokenRecord | None:
+        token = self._by_id.get(digest[:ID_LENGTH])
+        return token if token is not None and token.digest == digest else None
 
     def _read(self, name: str) -> TokenRecord | None:
         with contextlib.suppress(checkpoint_errors.Missing, checkpoint_errors.Corrupt):
@@ -141,9 +187,19 @@ class Tokens:
             if token is not None and token.id == name:
                 return token
         log.warning(
-            "token %s does not count: its file is gone, damaged, or was made with another cluster.secret",
+            "ignoring token %s: its file is missing, corrupt, or signed with a different cluster.secret",
             name,
         )
+        return None
+
+
+async def _in_table(work: Awaitable[T]) -> T | None:
+    """None if the database is unavailable. The table then catches up at the next change of a token, or after a restart."""
+    try:
+        async with asyncio.timeout(TABLE_TIMEOUT):
+            return await work
+    except (StoreUnavailable, OutcomeUnknown, TimeoutError) as error:
+        log.warning("could not synchronize the table of tokens; using the token files instead: %r", error)
         return None
 
 
@@ -152,6 +208,8 @@ async def _in_store(work: Callable[[], T]) -> T:
         return await asyncio.to_thread(work)
     except checkpoint_errors.StoreUnavailable as error:
         log.debug(
-            "tokens cannot be read or written: %s", error
+            "could not read or write token files: %s", error
         )  # not in the answer: nobody has logged in yet
-        raise StoreUnavailable("the checkpoint store, which keeps the tokens, does not answer") from error
+        raise StoreUnavailable(
+            "tokens cannot be checked or changed because the checkpoint store is unavailable"
+        ) from error

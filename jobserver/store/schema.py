@@ -60,7 +60,7 @@ def _recorded(connection: Connection, table: str) -> str | None:
     return MigrationContext.configure(connection, opts={"version_table": table}).get_current_revision()
 
 
-def lacks_only_tables(revision: object) -> bool:
+def is_older_and_compatible(revision: object) -> bool:
     """Whether `revision` is an older one, to which the newest only adds tables and nullable columns."""
     known = revisions()
     return revision in known[known.index(OLDEST_COMPATIBLE) : -1]

@@ -144,7 +144,7 @@ def _check_header(line: str) -> str:
             f"the file is not an export in format {FORMAT}; create it with `jobserver db export`"
         )
     revision = str(header.get("schema"))
-    if revision != schema.newest_revision() and not schema.lacks_only_tables(revision):
+    if revision != schema.newest_revision() and not schema.is_older_and_compatible(revision):
         raise BadRequest(
             f"the file contains rows of schema {revision}, but this release uses schema {schema.newest_revision()};"
             " import it with the release that exported it"

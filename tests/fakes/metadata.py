@@ -26,6 +26,7 @@ from jobserver.model.errors import ContextExists, StoreUnavailable
 from jobserver.model.lifecycle import ACCEPTING_CONTEXT_STATES, LISTED_CONTEXT_STATES, context_sources
 from jobserver.store.acceptance import check_storable
 from jobserver.store.sessions import SessionRows
+from jobserver.store.tokens import TokenRows
 from tests.fakes.database import FakeStore, Link
 from tests.fakes.jobs import FakeJobs
 from tests.fakes.saved import FakeAuditLog, FakeCallbacks, FakeSavedItems
@@ -39,6 +40,7 @@ class FakeMetadata(FakeJobs):
         super().__init__(store, link, server)
         self.saved = FakeSavedItems(store.saved, self._call)
         self.sessions = SessionRows(SessionDatabase(store, self._call))
+        self.tokens = TokenRows(SessionDatabase(store, self._call))
         self.callbacks = FakeCallbacks(store.saved, store.jobs, self._call)
         self.audit = FakeAuditLog(store.saved, server, self._call)
 

@@ -19,7 +19,7 @@ REPEATS = 10
 
 
 class SessionDatabase:
-    """Stands for `Database` below `SessionRows`. Its operations are `read_sessions` and `write_sessions`."""
+    """Stands for `Database` below `SessionRows` and `TokenRows`. Its operations are `read_sessions` and `write_sessions`."""
 
     def __init__(self, store, call):
         self._store = store
@@ -63,6 +63,7 @@ class SessionDatabase:
 def _engine():
     engine = create_engine("sqlite://", poolclass=StaticPool, connect_args={"check_same_thread": False})
     real = [tables.sessions, tables.session_entries, tables.session_counters, tables.contexts, tables.fences]
+    real.append(tables.tokens)
     with engine.begin() as connection:
         tables.metadata.create_all(connection, real)
         connection.exec_driver_sql("CREATE TABLE jobs (id, state)")
