@@ -31,6 +31,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "sync_jobs": ("sync_jobs", {}),
     "scala_jobs": ("scala_jobs", {}),
     "queries": ("queries", {}),
+    "queries_mariadb": ("queries", {"database": "MariaDB"}),
     "clients": ("clients", {}),
     "throughput": ("throughput", {}),
     "job_processes": ("job_processes", {}),

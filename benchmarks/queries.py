@@ -72,9 +72,13 @@ class _Sides:
     kyuubi: Sequence[Client]
 
 
-def run(effort: Effort) -> Section:
+def run(effort: Effort, database: str = "SQLite") -> Section:
     """Measures each statement with one client, then the group-by with several."""
-    with cluster(1, "cold") as bench, Plain(bench.folder) as plain, ExitStack() as opened:
+    with (
+        cluster(1, "cold", mysql=database == "MariaDB") as bench,
+        Plain(bench.folder) as plain,
+        ExitStack() as opened,
+    ):
         bench.create_context(CONTEXT)
         bench.run(CONTEXT, "build_table", {"name": TABLE, "text": ROWS})
         connections = [opened.enter_context(closing(bench.connect("s1"))) for _ in range(SOME)]
@@ -88,7 +92,7 @@ def run(effort: Effort) -> Section:
     return Section(
         "SQL queries and the result cache",
         "The same SQL query, repeated on a million cached rows. With several clients, the value is the inverse of the total "
-        "throughput. One server runs on SQLite with synchronous=FULL, and every query is recorded as a job.",
+        f"throughput. One server runs on {database} with durable commits, and every query is recorded as a job.",
         [*series, many, *processors],
         [f"{many.name}: {1 / percentile(many.values, 0.5):.0f} per second"],
     )
