@@ -18,7 +18,7 @@ from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
-JAVA_SOURCES = ("SessionParts", "SessionRelease", "SessionRefresh")
+JAVA_SOURCES = ("SessionParts", "SessionRelease", "SessionRefresh", "SqlSessionState")
 """Each may use those before it."""
 
 
