@@ -25,7 +25,7 @@ CLOSING = "livy session end"
 SAVED = "cells."
 """The beginning of the keys under which manifests hold what cells have saved, beside the progress of jobs."""
 OLDER_RELEASE = (
-    "The statement did not run: the server or the driver of its context is of an older release, which has no Livy sessions. "
+    "The statement did not run, because the context's server or driver runs an older release that cannot serve this session. "
     "Move the context to an upgraded server (jobserver switchover), then run it again."
 )
 
@@ -86,5 +86,5 @@ def interrupted(why: str) -> str:
     """What the user is told of a cell that lost its process."""
     return (
         f"The statement was interrupted: {why}. It may have had effects, and was not repeated. "
-        "The session goes on with the names that it saved last."
+        "The session continues from its last saved state."
     )

@@ -1,4 +1,4 @@
-"""The sessions of clients that speak Livy, JDBC or Spark Connect, their entries, and when a session is over. Pure."""
+"""Livy, JDBC and Spark Connect sessions, their entries, and the rules for their expiry. Pure."""
 
 from __future__ import annotations
 

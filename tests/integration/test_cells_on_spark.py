@@ -185,11 +185,11 @@ def test_a_dataframe_keeps_the_version_of_named_data_that_it_read(sessions):
 
 def test_what_cannot_come_back_fails_one_statement_by_its_name(sessions):
     assert "gone.csv no longer exists" in sessions.error("gone.count()")
-    assert sessions.error("pinned").startswith("`pinned` was lost")
-    assert sessions.error("spark.table('sales')").startswith("The view `sales` was lost")
+    assert sessions.error("pinned").startswith("Could not restore `pinned`")
+    assert sessions.error("spark.table('sales')").startswith("Could not restore view sales ")
     assert sessions.answer("spark.table('sales').count()") == "5"
-    assert sessions.error("select * from dropped", "dbt").startswith("The table `shop.dropped` was lost")
-    assert "was lost" not in sessions.error("select * from dropped", "dbt")
+    assert sessions.error("select * from dropped", "dbt").startswith("Could not restore table shop.dropped ")
+    assert "Could not restore" not in sessions.error("select * from dropped", "dbt")
 
 
 def test_what_is_not_saved_keeps_the_context_awake_and_saved_tables_do_not(sessions):

@@ -214,9 +214,9 @@ def test_what_cannot_come_back_fails_one_statement_before_it_runs(notebook, valu
     notebook(f"import socket, threading\nn = 1\nodd = {value}")
     notebook.fail_over()
     assert notebook("n") == "1"
-    notebook.await_log("`odd` was lost")
+    notebook.await_log("Could not restore `odd`")
     notebook.fail_over()
-    assert notebook.error("n += 1\nodd").message.startswith("`odd` was lost")
+    assert notebook.error("n += 1\nodd").message.startswith("Could not restore `odd`")
     notebook.fail_over()
     assert (notebook.error("odd").error_class, notebook("n")) == ("NameError", "1")
 
@@ -225,7 +225,7 @@ def test_a_lost_name_is_told_when_a_function_misses_it_and_not_when_it_is_made_a
     notebook("import threading\na, b = threading.Lock(), threading.Lock()\ndef f(): return a")
     assert notebook.sessions[-1].unsaved() == ["a", "b"]
     notebook.fail_over()
-    assert notebook.error("f()").message.startswith("`a` was lost")
+    assert notebook.error("f()").message.startswith("Could not restore `a`")
     assert [notebook("b = 1\nb"), notebook("b")] == ["1", "1"]
 
 
@@ -235,9 +235,9 @@ def test_sql_fails_for_a_lost_view_unless_it_makes_or_drops_it_and_everything_fo
     for text in ("create or replace temp view v as select 1", "DROP VIEW IF EXISTS `v`", "select vv"):
         losses.check_sql(text, set)
     losses.check_sql("select * from v", lambda: {("view", "v")})
-    with pytest.raises(NameLost, match="The view `v`"):
+    with pytest.raises(NameLost, match="Could not restore view v "):
         losses.check_sql("create view w as select * from V", set)
-    with pytest.raises(NameLost, match="The added file `/f`"):
+    with pytest.raises(NameLost, match="Could not restore added file /f "):
         losses.check_any()
     assert losses.untold == []
 
@@ -253,7 +253,7 @@ def test_only_what_has_changed_is_written_and_what_it_replaces_is_removed(notebo
 
 def test_the_largest_names_are_left_out_until_there_is_room(notebook):
     notebook("large, small = bytes(3 * 2**20), bytes(2 * 2**20)")
-    notebook.await_log("`large` is not saved")
+    notebook.await_log("Cannot save `large`")
     notebook("del small")
     notebook.fail_over()
     assert notebook("len(large) >> 20") == "3"
@@ -374,7 +374,7 @@ def test_the_loss_of_everything_fails_the_next_statement(notebook, dropped_by_ol
     else:
         shutil.rmtree(notebook.folder)
     notebook.fail_over()
-    assert notebook.error("1").message.startswith("All that was saved was lost")
+    assert notebook.error("1").message.startswith("Could not restore any saved state")
     assert notebook("1") == "1"
 
 
@@ -392,7 +392,7 @@ def test_the_frozen_sample_of_each_format_opens(notebook, tmp_path, number):
     shutil.unpack_archive(FOLDER / f"cells_{number}.tar.xz", tmp_path)
     notebook.epoch = 10
     assert notebook("a is b, len(a), os.environ['A'], file.closed") == "(True, 999, 'b', True)"
-    assert notebook.error("lock").message.startswith("`lock` was lost")
+    assert notebook.error("lock").message.startswith("Could not restore `lock`")
     if sys.version_info[:2] == (3, 11):
         assert notebook("add(1)") == "1002"
     else:

@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from jobserver.model.errors import BadRequest, SettingsRefused
+from jobserver.model.session_state import loss_report
 from jobserver.protocols.connect import messages, plans
 from jobserver.protocols.connect.plans import Catalog, Command
-from jobserver.protocols.connect.replay import Step, loss_sentence, losses
+from jobserver.protocols.connect.replay import Step, losses
 from jobserver.protocols.connect.wire import Message, written
 from jobserver.settings import settings_of
 from tests.fakes.spark_connect import nested
@@ -39,16 +40,16 @@ def catalog(kind):
         (sql("drop view if exists shop.v"), "write", None),
         (sql("/* /* a */ b */ drop /* c */ view -- d\n v"), "write", "view v"),
         (sql("drop view system.session.v"), "write", "view v"),
-        (sql("drop view identifier(:n)"), "write", 'what "drop view identifier(:n)" may have changed in it'),
-        (sql("drop view v${n}"), "write", 'what "drop view v${n}" may have changed in it'),
+        (sql("drop view identifier(:n)"), "write", 'the effects of "drop view identifier(:n)"'),
+        (sql("drop view v${n}"), "write", 'the effects of "drop view v${n}"'),
         (
             sql("alter table v rename to w"),
             "write",
-            'what "alter table v rename to w" may have changed in it',
+            'the effects of "alter table v rename to w"',
         ),
         (sql("alter table shop.v rename to w"), "write", None),
         (sql("set fs.key = secret"), "state", '"set fs.key"'),
-        (sql("alter view v rename to w"), "write", 'what "alter view v rename to w" may have changed in it'),
+        (sql("alter view v rename to w"), "write", 'the effects of "alter view v rename to w"'),
         (command(Command.SQL_COMMAND, written({1: "use shop"})), "state", '"use shop"'),
         (command(Command.SQL_COMMAND, nested(6, 41, 1, 10, 1, value="select 1")), "query", None),
         (command(Command.SQL_COMMAND), "write", None),
@@ -83,8 +84,27 @@ def test_a_plan_is_a_write_unless_it_is_known_to_be_none_and_no_write_is_repeate
         ("set variant = f(x)", True),
     ],
 )
-def test_a_variable_is_told_as_lost_rather_than_given_another_value(text, repeatable):
+def test_a_computed_variable_is_never_replayed(text, repeatable):
     assert plans.meaning(sql(text)).step.repeatable is repeatable
+
+
+@pytest.mark.parametrize(
+    ("text", "captured"),
+    [
+        ("set a.b = 1", True),
+        ("use shop", True),
+        ("declare run = uuid()", True),
+        ("create temp view v as select 1", True),
+        ("execute immediate 'select 1' into n", True),
+        ("add jar /a.jar", False),
+        ("cache table v as select 1", False),
+        ("set path = shop", False),
+        ("begin add file '/a'; end", False),
+        ("insert into t values (1)", False),
+    ],
+)
+def test_captured_changes_replace_a_statement_only_if_they_cover_its_effects(text, captured):
+    assert plans.meaning(sql(text)).captured is captured
 
 
 def test_the_job_of_a_dataframe_names_what_it_reads():
@@ -103,7 +123,7 @@ def test_a_streaming_query_is_a_loss_unless_its_client_has_stopped_it():
 
 def test_what_was_replaced_is_no_loss_and_many_losses_are_counted():
     assert losses([(1, Step("view v"), "gone"), (2, Step("view v"), None)]) == {}
-    assert "without a, b, c, d, e, f and 4 more:" in loss_sentence(list("abcdefghij"))
+    assert "restore a, b, c, d, e, f and 4 more after" in loss_report(list("abcdefghij"))
 
 
 @pytest.mark.parametrize(

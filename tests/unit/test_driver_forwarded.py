@@ -61,7 +61,7 @@ def test_the_job_ends_as_it_is_told_and_leaves_nothing_running(attempt, how, err
 
 def test_without_its_server_the_job_ends_but_not_while_spark_works(attempt):
     endpoint = Endpoint(2)
-    with pytest.raises(JobFailed, match="has not come back"):
+    with pytest.raises(JobFailed, match="did not reconnect"):
         Forwarded(itertools.count(0, ABANDONED + 1).__next__).run(endpoint, attempt, OPERATION)
     assert endpoint.looks == -1
 

@@ -1,6 +1,7 @@
 """Stored states of JDBC connections are restored, also those of earlier releases. Without Spark."""
 
 import json
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -10,26 +11,34 @@ from tests.frozen import FOLDER
 
 STATES = json.loads((FOLDER / "jdbc_states.json").read_text())
 ZONE = "spark.sql.session.timeZone"
+DEFAULTS = {ZONE: "UTC"}
 
 
 class Session:
-    """A Java session, its configuration and its catalog. `created`: the settings and schema of each CREATE statement."""
+    """A Java session and its `SqlSessionState`. `created`: the settings and schema of each CREATE statement."""
 
     def __init__(self):
-        self.settings, self.schema, self.created = {ZONE: "UTC"}, ["spark_catalog", "default"], []
-        self.set, self.unset = self.settings.__setitem__, self.settings.pop
+        self.settings, self.current, self.created = dict(DEFAULTS), ["spark_catalog", "default"], []
 
-    def conf(self):
-        return self
+    def capture(self):
+        settings = [["setting", *pair] for pair in self.settings.items() - DEFAULTS.items()]
+        return json.dumps(settings + [["function", "f", 1]] * len(self.created))
 
-    def held(self):
-        return json.dumps([self.settings, self.schema, {}, {"f": 1} if self.created else {}])
+    def schema(self):
+        return self.current
+
+    def restore(self, kind, name, value):
+        if kind == "schema":
+            self.current = json.loads(value)
+        else:
+            self.settings[name] = json.loads(value)
+
+    def reset(self, key):
+        del self.settings[key]
+        self.settings = DEFAULTS | self.settings
 
     def sql(self, text):
-        if text.startswith("USE "):
-            self.schema = text.removeprefix("USE ").replace("`", "").split(".")
-        else:
-            self.created.append((dict(self.settings), self.schema[-1]))
+        self.created.append((dict(self.settings), self.current[-1]))
 
 
 @pytest.mark.parametrize(
@@ -40,7 +49,8 @@ class Session:
     ],
 )
 def test_a_stored_state_is_restored_in_one_driver_after_another(monkeypatch, sample, created):
-    monkeypatch.setattr("jobserver.driver.sessions.jdbc_session.MAJOR", 3)  # which has no variables
+    jvm = Mock(return_value=SimpleNamespace(**{"jobserver.SqlSessionState": lambda java: java}))
+    monkeypatch.setattr("jobserver.pyspark_compat.handles.jvm", jvm)
     state = STATES[sample]
     for _ in range(2):
         java = Session()

@@ -1,7 +1,6 @@
 /*
- * What SQL knows by a name and keeps in the driver's memory only: lists it, writes it, and puts it back in another driver.
- * Of a session: settings, temporary views and functions, variables, the current database. Of a context: global views, and the
- * databases, tables and functions of its catalog.
+ * Lists, serializes and restores the SQL definitions that exist only in the driver's memory. Those of a Livy session come from
+ * SqlSessionState.java. Those of a context are its global views, and the databases, tables and functions of its catalog.
  *
  * Compiled like JobCalls.java. SavedPlans, PlanWriter and PlanReader come from the parent loaders.
  */
@@ -19,11 +18,10 @@ import scala.Option;
 import scala.Tuple2;
 
 public final class Definitions {
-    private static final String[] OF_SESSIONS = {"function", "table function", "variable", "view"};
-
     private final SavedPlans plans;
     private final String folder;
-    private final Map atFirst;
+    /** Null for the definitions of a context. */
+    private final SqlSessionState session;
     /** By [kind, name], as of the last `list`: the parts of each definition, and a number that changes with them. */
     private Map known = new HashMap();
     private Map serials = new HashMap();
@@ -33,7 +31,7 @@ public final class Definitions {
     public Definitions(Object session, Object updates, Object python, Object folder) throws Exception {
         this.plans = new SavedPlans(session, updates, python);
         this.folder = (String) folder;
-        this.atFirst = folder == null ? this.ofSession() : new HashMap();
+        this.session = folder == null ? new SqlSessionState(session) : null;
     }
 
     public PlanWriter writer() {
@@ -51,11 +49,9 @@ public final class Definitions {
         List lines = new ArrayList();
         for (Iterator i = found.keySet().iterator(); i.hasNext();) {
             List key = (List) i.next();
-            if (!found.get(key).equals(this.atFirst.get(key))) {
-                boolean same = this.serials.containsKey(key) && found.get(key).equals(this.known.get(key));
-                numbers.put(key, same ? this.serials.get(key) : (Object) Long.valueOf(++this.serial));
-                lines.add(new Object[] {key.get(0), key.get(1), numbers.get(key)});
-            }
+            boolean same = found.get(key).equals(this.known.get(key));
+            numbers.put(key, same ? this.serials.get(key) : (Object) Long.valueOf(++this.serial));
+            lines.add(new Object[] {key.get(0), key.get(1), numbers.get(key)});
         }
         this.known = found;
         this.serials = numbers;
@@ -67,7 +63,7 @@ public final class Definitions {
         List parts = (List) this.known.get(pair(kind, name));
         URI location = location(parts.get(0));
         if (location != null && ("" + location.getPath()).startsWith(this.folder + "/")) {
-            return "{\"why\": \"it lies in the folder of the driver\", \"reads\": []}";
+            return "{\"why\": \"its files are in the driver's local directory\", \"reads\": []}";
         }
         return this.writer().write(parts, limit);
     }
@@ -76,13 +72,8 @@ public final class Definitions {
     public void restore(String kind, String data) throws Exception {
         List parts = (List) this.reader().read(data);
         Object first = parts.get(0);
-        if (kind.equals("setting") && parts.get(1) == null) {
-            this.plans.state.conf().unsetConf((String) first);
-        } else if (kind.equals("setting")) {
-            this.plans.state.conf().setConfString((String) first, (String) parts.get(1));
-        } else if (kind.equals("current database")) {
-            this.plans.state.catalogManager().setCurrentCatalog((String) first);
-            this.plans.state.catalogManager().setCurrentNamespace((String[]) ((List) parts.get(1)).toArray(new String[0]));
+        if (this.session != null) {
+            this.session.put(kind, first, parts.get(1));
         } else if (kind.equals("database")) {
             this.catalog().createDatabase((CatalogDatabase) first, true);
         } else if (kind.equals("table")) {
@@ -90,8 +81,8 @@ public final class Definitions {
         } else if (kind.equals("permanent function")) {
             this.catalog().createFunction((String) parts.get(1), (CatalogFunction) first);
         } else {
-            synchronized (this.holder(kind)) {
-                this.entries(kind).update(first, parts.get(1));
+            synchronized (this.plans.session.sharedState().globalTempViewManager()) {
+                this.globalViews().update(first, parts.get(1));
             }
         }
     }
@@ -141,7 +132,7 @@ public final class Definitions {
         if (table.tableType().name().equals("MANAGED")) {
             Path path = new Path(table.location());
             if (!this.files(path).exists(path)) {
-                throw new IOException("its files are gone: it may have been dropped or renamed");
+                throw new IOException("its files no longer exist; it may have been dropped or renamed");
             }
         }
         // each type exists once in a JVM, and may be compared by identity
@@ -156,25 +147,13 @@ public final class Definitions {
 
     private Map ofSession() throws Exception {
         Map found = new LinkedHashMap();
-        for (Iterator i = SavedPlans.list(this.plans.state.conf().getAllConfs()).iterator(); i.hasNext();) {
-            Tuple2 setting = (Tuple2) i.next();
-            found.put(pair("setting", setting._1()), pair(setting._1(), setting._2()));
-        }
-        for (Iterator i = (this.atFirst == null ? found : this.atFirst).keySet().iterator(); i.hasNext();) {
-            List key = (List) i.next();
-            if (key.get(0).equals("setting") && !found.containsKey(key)) { // it was unset, and the next session begins with it
-                found.put(key, pair(key.get(1), null));
+        Map changes = this.session.changes();
+        for (Object id : changes.keySet()) {
+            Object kind = ((List) id).get(0), key = ((List) id).get(1), value = changes.get(id);
+            Object name = key instanceof FunctionIdentifier ? (Object) ((FunctionIdentifier) key).funcName() : key;
+            if (value != null || kind.equals("setting")) { // the stored format has no other removals
+                found.put(pair(kind, kind.equals(SqlSessionState.SCHEMA) ? (Object) String.join(".", (List) value) : name), pair(key, value));
             }
-        }
-        for (int i = 0; i < OF_SESSIONS.length; i++) {
-            this.addEntries(OF_SESSIONS[i], found);
-        }
-        try {
-            String[] database = this.plans.state.catalogManager().currentNamespace();
-            String catalog = this.plans.state.catalogManager().currentCatalog().name();
-            found.put(pair("current database", String.join(".", database)), pair(catalog, Arrays.asList(database)));
-        } catch (Exception undefined) {
-            return found; // the default catalog is named, and a later statement will define it
         }
         return found;
     }
@@ -187,7 +166,11 @@ public final class Definitions {
                 this.addCatalog(found);
             }
         }
-        this.addEntries("global view", found);
+        synchronized (this.plans.session.sharedState().globalTempViewManager()) {
+            for (Object view : SavedPlans.list(this.globalViews())) {
+                found.put(pair("global view", ((Tuple2) view)._1()), pair(((Tuple2) view)._1(), ((Tuple2) view)._2()));
+            }
+        }
         return found;
     }
 
@@ -214,38 +197,9 @@ public final class Definitions {
         }
     }
 
-    private void addEntries(String kind, Map found) throws Exception {
-        if (kind.equals("variable") && this.plans.session.version().startsWith("3.")) {
-            return;
-        }
-        synchronized (this.holder(kind)) {
-            for (Iterator i = SavedPlans.list(this.entries(kind)).iterator(); i.hasNext();) {
-                Tuple2 entry = (Tuple2) i.next();
-                Object name = entry._1() instanceof FunctionIdentifier ? (Object) ((FunctionIdentifier) entry._1()).funcName() : entry._1();
-                List parts = pair(entry._1(), entry._2());
-                // a temporary function may have the name of a built-in one
-                if (this.atFirst == null || !parts.equals(this.atFirst.get(pair(kind, name)))) {
-                    found.put(pair(kind, name), parts);
-                }
-            }
-        }
-    }
-
-    /** The object of Spark that has the definitions of a kind in a map, and guards that with its own lock. */
-    private Object holder(String kind) throws Exception {
-        switch (kind) {
-            case "view": return this.plans.state.catalog();
-            case "global view": return this.plans.session.sharedState().globalTempViewManager();
-            case "variable": return SavedPlans.call(this.plans.state.catalogManager(), "tempVariableManager");
-            case "function": return this.plans.state.functionRegistry();
-            default: return this.plans.state.tableFunctionRegistry();
-        }
-    }
-
-    private scala.collection.mutable.HashMap entries(String kind) throws Exception {
-        String field = kind.equals("view") ? "tempViews" : kind.equals("global view") ? "viewDefinitions"
-            : kind.equals("variable") ? "variables" : "functionBuilders";
-        return (scala.collection.mutable.HashMap) SavedPlans.get(this.holder(kind), field);
+    /** Spark guards this map with the lock of its manager. */
+    private scala.collection.mutable.HashMap globalViews() throws Exception {
+        return (scala.collection.mutable.HashMap) SavedPlans.get(this.plans.session.sharedState().globalTempViewManager(), "viewDefinitions");
     }
 
     private ExternalCatalog catalog() {

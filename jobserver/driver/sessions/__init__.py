@@ -1,1 +1,1 @@
-"""Livy sessions as the driver sees them: a job process for each, and what is saved of them and of the catalog."""
+"""The driver's side of Livy, JDBC and Spark Connect sessions: their jobs, endpoints and saved state."""

@@ -1,7 +1,13 @@
-"""Spark's own server of Spark Connect, on loopback. Servers open and close its sessions, and pass the calls of clients on."""
+"""Runs Spark's own Spark Connect server on loopback. Servers open and close its sessions and forward client calls to it.
+
+Before a server sends a statement that changes the session, it sends a `watch` request. The result of the statement's job is then
+the JSON of the changes (see `state.py`), which the server stores and sends to later drivers in a `restore` request.
+"""
 
 from __future__ import annotations
 
+import json
+import logging
 import time
 from dataclasses import dataclass, field
 from typing import Any
@@ -9,10 +15,14 @@ from typing import Any
 import pyspark
 
 from jobserver.driver.catalog.names import Names
+from jobserver.driver.sessions.state import SPARK_ERRORS, SessionState
 from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import MAJOR, Spark
 from jobserver.model.operations import Operation
+from jobserver.model.session_state import MAX_STATE_SIZE
 from jobserver.model.sql_effects import Effect
+
+log = logging.getLogger(__name__)
 
 _PACKAGE = "org.apache.spark.sql.connect.service"
 SERVER_SETTINGS = {
@@ -30,10 +40,14 @@ SILENCE = 10.0
 
 @dataclass(slots=True)
 class _Client:
-    """`holders`: its sessions in Spark; only one, unless two servers began at once. `waited`: when last, by operation."""
+    """`holders`: its sessions in Spark; only one, unless two servers began at once. `waited`: when last, by operation.
+
+    `watched`: by operation, the session's state with a baseline from just before that operation.
+    """
 
     holders: list[Any] = field(default_factory=list)
     waited: dict[str, float] = field(default_factory=dict)
+    watched: dict[str, SessionState] = field(default_factory=dict)
 
 
 class ConnectEndpoint:
@@ -42,8 +56,8 @@ class ConnectEndpoint:
     def __init__(self, spark: Spark, secret: str, names: Names) -> None:
         if MAJOR < 4:
             raise RuntimeError(
-                f"Spark Connect needs pyspark 4 on the servers, and this context runs Spark {pyspark.__version__}, which "
-                "comes without its jar: upgrade pyspark, or use JDBC, Livy or the REST API."
+                f"Spark Connect needs pyspark 4 on the servers, but this context runs Spark {pyspark.__version__}. "
+                "Upgrade pyspark, or use JDBC, Livy or the REST API."
             )
         jvm, context = spark.context._jvm, spark.java.scala_context
         for key, value in {**SERVER_SETTINGS, "spark.connect.authenticate.token": secret}.items():
@@ -57,7 +71,7 @@ class ConnectEndpoint:
         self._service.start(context)
         self.port: int = self._service.localPort()
 
-    def answer(self, question: dict[str, Any]) -> None:
+    def answer(self, question: dict[str, Any]) -> list[str] | None:
         """See `forwarded.Listening`."""
         session = question["session"]
         match question["do"]:
@@ -69,8 +83,27 @@ class ConnectEndpoint:
                 self._clients.setdefault(session, _Client()).waited[question["operation"]] = time.monotonic()
             case "cancel":
                 self._cancel(session, question["operation"])
+            case "watch":
+                self._watch(session, question["spark"], question["operation"])
+            case "restore":
+                holder = self._holder(session, question["spark"])
+                return SessionState(self._spark, holder.session()).restore(question["changes"])
             case other:
-                raise ValueError(f"this driver cannot {other} a session of Spark Connect")
+                raise ValueError(f"unsupported Spark Connect endpoint request {other!r}")
+        return None
+
+    def changes(self, operation: Operation) -> str:
+        """See `forwarded.Listening`."""
+        watched = self._clients.get(operation.session, _Client()).watched.pop(operation.details["id"], None)
+        if watched is None:
+            return "null"
+        try:
+            state, opaque = watched.capture()
+        except SPARK_ERRORS:
+            log.exception("could not capture the state of Spark Connect session %s", operation.session)
+            return "null"
+        text = json.dumps({key: value for key, value in state.items() if value})
+        return "null" if opaque or len(text) > MAX_STATE_SIZE else text
 
     def refresh(self, session: str) -> None:
         """See `forwarded.Listening`."""
@@ -84,8 +117,7 @@ class ConnectEndpoint:
             return True
         if operation.details["effect"] != Effect.WRITE:
             return False
-        keys = (self._key(holder.userId(), holder.sessionId(), operation_id) for holder in client.holders)
-        found = (self._service.executionManager().getExecuteHolder(key) for key in keys)
+        found = (self._execution(holder, operation_id) for holder in client.holders)
         return any(one.isDefined() and not one.get().responseObserver().completed() for one in found)
 
     def cancel(self, operation: Operation) -> None:
@@ -100,6 +132,20 @@ class ConnectEndpoint:
             holder.session().conf().set(key, value)
         self._names.attach(holder.session(), session)
         self.refresh(session)
+
+    def _watch(self, session: str, spark_id: str, operation_id: str) -> None:
+        holder = self._holder(session, spark_id)
+        baseline = SessionState(self._spark, holder.session())
+        # if another server has sent the operation already, this baseline may include its changes
+        if not self._execution(holder, operation_id).isDefined():
+            self._clients[session].watched.setdefault(operation_id, baseline)
+
+    def _holder(self, session: str, spark_id: str) -> Any:
+        return {holder.sessionId(): holder for holder in self._clients[session].holders}[spark_id]
+
+    def _execution(self, holder: Any, operation_id: str) -> Any:
+        key = self._key(holder.userId(), holder.sessionId(), operation_id)
+        return self._service.executionManager().getExecuteHolder(key)
 
     def _close(self, session: str) -> None:
         for holder in self._clients.pop(session, _Client()).holders:

@@ -1,4 +1,4 @@
-"""Starts each endpoint of a driver when its first client comes, and makes the jobs of their operations."""
+"""Starts the driver's JDBC and Spark Connect endpoints on first use, and creates the jobs for their operations."""
 
 from __future__ import annotations
 
@@ -68,11 +68,11 @@ class Endpoints:
 
     def _with_port(self, name: str) -> Listening:
         if name not in LISTENING:
-            raise EndpointRefused(f"this driver has no endpoint {name}")
+            raise EndpointRefused(f"this driver does not support the endpoint {name}")
         try:
             return self._once(name, lambda: LISTENING[name](self._spark, self.secret, self._names))
         except Exception as error:  # Spark's failures have no common class
-            log.exception("endpoint %s could not start", name)
+            log.exception("could not start endpoint %s", name)
             raise EndpointRefused(str(error)) from error
 
     def job(self, attempt: RunningAttempt, order: RunOrder) -> OperationJob:
@@ -87,9 +87,12 @@ class Endpoints:
             else:
                 endpoint = self._with_port(order.main_class)
                 endpoint.refresh(operation.session)
-                self.forwarded.run(endpoint, attempt, operation)
+                try:
+                    self.forwarded.run(endpoint, attempt, operation)
+                finally:
+                    changes = endpoint.changes(operation)
                 endpoint.refresh(operation.session)  # requests for a schema come without a job
-                yield "null"
+                yield changes
         if operation.details.get("effect") == Effect.WRITE:
             names.save_tables()
 

@@ -1,7 +1,7 @@
-"""The job that stands for an operation which a server forwards to one of Spark's own ports.
+"""The job that represents an operation which a server forwards to one of Spark's own ports.
 
-Spark does the work; the job holds the slot, and passes a kill on. The server says how the operation has ended. If no server does,
-because it has died and the client has not come back, the job ends by itself once Spark has nothing of it running.
+Spark does the work; the job occupies a slot and passes on a kill request. The server reports how the operation ended. If the
+server fails and the client does not reconnect, the job ends by itself once Spark is no longer running the operation.
 """
 
 from __future__ import annotations
@@ -40,6 +40,9 @@ class Listening(Endpoint, Protocol):
 
     def refresh(self, session: str) -> None:
         """Let the session see all writes up to now."""
+
+    def changes(self, operation: Operation) -> str:
+        """The JSON of what a finished operation has changed in its session, or `null` if unknown. Call it once."""
 
     def is_running(self, operation: Operation) -> bool:
         """Whether Spark works on the operation, or its client still reads the rows."""
@@ -95,6 +98,6 @@ class Forwarded:
             if endpoint.is_running(operation):
                 seen_at = self._clock()
             elif self._clock() - seen_at > ABANDONED:
-                text = f"The client has not come back for this operation within {ABANDONED:g} s; it may have been done"
+                text = f"The client did not reconnect within {ABANDONED:g} s; the operation may or may not have completed"
                 return ErrorInfo(text, "jobserver.OperationAbandoned")
         return ErrorInfo("the job was killed")

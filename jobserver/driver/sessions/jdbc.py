@@ -1,7 +1,7 @@
-"""Runs the statements and listings of JDBC connections; `jobserver/model/jdbc.py` says what comes and what is returned.
+"""Runs the statements and metadata calls of JDBC connections. `jobserver/model/jdbc.py` defines their input and result.
 
-This endpoint has no port: servers speak the protocol, and the rows are the job's result, which outlives the driver. Each job
-brings the state of its connection, so the sessions here are only a cache.
+This endpoint has no port: servers implement the protocol, and the rows are the job's result, which outlives the driver. Each job
+carries the state of its connection, so the Spark sessions here are only a cache.
 """
 
 from __future__ import annotations
@@ -16,8 +16,9 @@ from jobserver.driver.catalog.names import Names
 from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.sessions.jdbc_metadata import listing
-from jobserver.driver.sessions.jdbc_session import SPARK_ERRORS, JdbcSession, message_of
+from jobserver.driver.sessions.jdbc_session import JdbcSession
 from jobserver.driver.sessions.session_cache import KeptSessions
+from jobserver.driver.sessions.state import SPARK_ERRORS, message_of
 from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt, set_entered
@@ -25,12 +26,11 @@ from jobserver.job_process.loading import MESSAGE_LIMIT, error_info
 from jobserver.model import ErrorInfo
 from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.operations import Operation
+from jobserver.model.session_state import MAX_STATE_SIZE, loss_report
 from jobserver.model.sql_effects import Effect
 
 KEPT_SESSIONS = 128
 """Sessions of so many connections are kept; that of another one is made again from its state."""
-LARGEST_STATE = 500_000
-"""Characters of JSON. The state is stored with each job of its connection."""
 
 
 class JdbcEndpoint:
@@ -54,7 +54,7 @@ class JdbcEndpoint:
     def answer(self, question: dict[str, Any]) -> None:
         """See `forwarded.Endpoint`."""
         if question["do"] != "close":
-            raise ValueError(f"this driver cannot {question['do']} a JDBC connection")
+            raise ValueError(f"unsupported JDBC endpoint request {question['do']!r}")
         self._sessions.drop(question["session"])
 
     def run(self, attempt: RunningAttempt, operation: Operation) -> Iterator[str]:
@@ -95,9 +95,9 @@ class JdbcEndpoint:
         state = session.state
         if state["version"] == operation.details["state"]["version"]:
             return {}
-        if len(json.dumps(state)) > LARGEST_STATE:
+        if len(json.dumps(state)) > MAX_STATE_SIZE:
             self._sessions.drop(operation.session)
-            text = f"The views and settings of this connection would take over {LARGEST_STATE} characters: drop some first"
+            text = f"The connection's state would exceed {MAX_STATE_SIZE} characters. Drop some views or variables first."
             raise JobFailed(ErrorInfo(text, "jobserver.StateTooLarge"))
         return {"state": state}
 
@@ -116,8 +116,8 @@ class JdbcEndpoint:
         if not attempt.killing:  # a kill makes steps fail that the next statement can do
             self._sessions.keep(operation.session, session)
         if lost:
-            text = f"The statement did not run, because the connection lacks what could not be set up: {'; '.join(lost)}"
-            raise JobFailed(ErrorInfo(text, "jobserver.StateLost"))
+            text = loss_report(lost) if state["version"] else f"Could not apply {', '.join(lost)}."
+            raise JobFailed(ErrorInfo(f"The statement did not run. {text}", "jobserver.StateLost"))
         return session
 
     def _new_session(self, key: str) -> JdbcSession:

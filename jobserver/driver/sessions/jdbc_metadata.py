@@ -1,4 +1,4 @@
-"""The answers to JDBC's questions about schemas, tables and columns, with the columns that `java.sql.DatabaseMetaData` names."""
+"""Responses to JDBC metadata calls for schemas, tables and columns, in the layout of `java.sql.DatabaseMetaData`."""
 
 from __future__ import annotations
 

@@ -1,33 +1,25 @@
-"""The Spark session of one JDBC connection, and its state: what another driver needs to make the same session.
+"""The Spark session of one JDBC connection, and the state from which another driver rebuilds it.
 
-The state is read from the session, not collected from statements. So it does not grow with their number, a variable keeps its
-value, and no write can be among what is repeated. It is JSON:
+The state is the JSON of `state.py`, with these additional keys:
 
-* ``version`` counts the changes. ``settings``: those that differ from a new session's. ``schema``: the parts of the current one.
-* ``views``: temporary views with their texts. ``variables``: the default, type and value of each.
-* ``made``: pairs of what cannot be read back (jars, functions, views of files) and the statement that made it, in their order.
-* ``made_under``: for each of those, the ``settings`` and ``schema`` that its statement ran with. Older states lack this.
+* ``version`` counts the changes.
+* ``made``: ordered pairs of an object that cannot be captured (a jar, function or file view) and the statement that created it.
+* ``made_under``: for each of those, the ``settings`` and ``schema`` that its statement ran with. Older states lack this key.
 """
 
 from __future__ import annotations
 
 import contextlib
-import json
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
-from itertools import chain
 from typing import Any
 
-from py4j.protocol import Py4JJavaError
-from pyspark.errors import PySparkException
-
-from jobserver.driver.spark.root import MAJOR, Spark
+from jobserver.driver.sessions.state import SPARK_ERRORS, SessionState, State, message_of
+from jobserver.driver.spark.root import Spark
 from jobserver.job_process.statements import paths_in
+from jobserver.model.session_state import describe_loss
 from jobserver.model.sql_effects import Effect, effect_of
-
-State = dict[str, Any]
-SPARK_ERRORS = (PySparkException, Py4JJavaError)
 
 
 class JdbcSession:
@@ -38,7 +30,7 @@ class JdbcSession:
         self.java = java
         self.catalog = catalog
         self._lock = threading.Lock()
-        self._defaults = json.loads(catalog.held())[0]
+        self._state = SessionState(spark, java)
         self._made: dict[str, str | None] = {}
         self._made_under: dict[str, State] = {}
         self._last = threading.local()  # `under`: the settings and schema of this thread's last statement
@@ -58,8 +50,7 @@ class JdbcSession:
         return frame
 
     def _in_force(self) -> State:
-        settings, schema, *_ = json.loads(self.catalog.held())
-        return {"settings": dict(settings.items() - self._defaults.items()), "schema": schema}
+        return {"settings": self._state.capture()[0]["settings"], "schema": self._state.schema()}
 
     def _record(self, what: str, text: str | None) -> None:
         self._made[what] = text
@@ -86,110 +77,42 @@ class JdbcSession:
                 self.state = {**found, "version": self.state["version"] + 1}
 
     def restore(self, state: State) -> list[str]:
-        """Make the session as the state says. Returns what could not be made, each with the reason; that leaves the state."""
-        lost = []
-        for what, make in self._steps(state):
+        """Restores a state. Returns a description of each item that failed, and removes those items from `state`."""
+        lost = self._state.restore(state)
+        for what, text in state.get("made", []):
             try:
-                make()
+                self._repeat(text, state.get("made_under", {}).get(what))
             except (*SPARK_ERRORS, ValueError) as error:
-                reason = message_of(error).partition("\n")[0]
-                lost.append(f"{what} ({reason})")
+                lost.append(describe_loss(what, message_of(error)))
         self.state = {**self._read(None), "version": state["version"] + bool(lost)}
         return lost
 
-    def _steps(self, state: State) -> Iterator[tuple[str, Callable[[], Any]]]:
-        for key, value in state.get("settings", {}).items():
-            yield f"setting {key}", partial(self.java.conf().set, key, value)
-        if schema := state.get("schema"):
-            yield f"schema {schema[-1]}", partial(self._use, schema)
-        for name, (columns, text, properties) in state.get("views", {}).items():
-            yield (
-                f"view {name}",
-                partial(self.catalog.restoreView, name, columns, text, [*chain(*properties.items())]),
-            )
-        for name, parts in state.get("variables", {}).items():
-            yield f"variable {name}", partial(self._declare, name, *parts)
-        for what, text in state.get("made", []):
-            yield what, partial(self._repeat, text, state.get("made_under", {}).get(what))
-
-    def _use(self, schema: list[str]) -> None:
-        self.java.sql(f"USE {'.'.join(map(_quoted, schema))}")
-
     def _repeat(self, text: str | None, under: State | None) -> None:
         if text is None:
-            raise ValueError("it was made by a statement that may not run twice")
+            raise ValueError("the statement that created it is not safe to run twice")
         now = self._in_force()
         then = under or now
         try:
-            self._switch(now, then)
+            self._switch(then)
             self.sql(text)
         finally:
-            self._switch(self._in_force(), now)
+            self._switch(now)
         self._last.under = then
         self._read(text)
 
-    def _switch(self, old: State, new: State) -> None:
-        """Replace the session's settings and schema."""
-        conf = self.java.conf()
-        for key in old["settings"].keys() - new["settings"].keys():
-            if key in self._defaults:
-                conf.set(key, self._defaults[key])
-            else:
-                conf.unset(key)
-        for key, value in new["settings"].items() - old["settings"].items():
-            conf.set(key, value)
-        if new["schema"] != old["schema"]:
-            # the schema may have been dropped since, which matters only to a statement that reads from it
-            with contextlib.suppress(*SPARK_ERRORS):
-                self._use(new["schema"])
-
-    def _declare(self, name: str, default: str, kind: str, value: str) -> None:
-        """The default is not computed again: what it reads may be gone."""
-        literal = self.catalog.unpacked(kind, value)
-        self.java.sql(f"DECLARE {_quoted(name)} INT")
-        variables = self._variable_map()
-        blank = variables.apply(name)
-        variables.update(name, blank.copy(blank.identifier(), default, literal))
+    def _switch(self, target: State) -> None:
+        """Replaces the settings and schema. A schema that was dropped matters only if the statement reads from it."""
+        for key in self._in_force()["settings"].keys() - target["settings"].keys():
+            self._state.reset(key)
+        self._state.restore(target)
 
     def _read(self, maker: str | None) -> State:
         """The state without its version. `maker`: the statement that has made whatever is new."""
-        settings, schema, views, functions = json.loads(self.catalog.held())
-        identities = {f"view {name}": view for name, view in views.items() if isinstance(view, int)}
-        identities |= {f"function {name}": identity for name, identity in functions.items()}
+        state, identities = self._state.capture()
         for what in self._identities.keys() - identities.keys():
             del self._made[what], self._made_under[what]
         for what, _ in identities.items() - self._identities.items():
             self._record(what, maker)
         self._identities = identities
-        return {
-            "settings": dict(settings.items() - self._defaults.items()),
-            "schema": schema,
-            "views": {name: view for name, view in views.items() if not isinstance(view, int)},
-            "variables": dict(self._variables()) if MAJOR >= 4 else {},
-            "made": [[what, text] for what, text in self._made.items()],
-            "made_under": dict(self._made_under),
-        }
-
-    def _variables(self) -> Iterator[tuple[str, list[str]]]:
-        pairs = self._variable_map().iterator()
-        while pairs.hasNext():
-            pair = pairs.next()
-            value = json.loads(self.catalog.packed(pair._2().currentValue()))
-            yield pair._1(), [pair._2().defaultValueSQL(), *value]
-
-    def _variable_map(self) -> Any:
-        manager = self.java.sessionState().catalogManager().tempVariableManager()
-        field = manager.getClass().getDeclaredField("variables")
-        field.setAccessible(True)
-        return field.get(manager)
-
-
-def message_of(error: Exception) -> str:
-    """What Spark says of an error, without its plan and its stack."""
-    if not isinstance(error, Py4JJavaError):
-        return str(error).partition(";\n'")[0].partition("\n\nJVM stacktrace")[0].strip()
-    return str(error.java_exception.getMessage() or error.java_exception.toString()).partition("\n\tat ")[0]
-
-
-def _quoted(name: str) -> str:
-    return f"`{name.replace('`', '``')}`"
+        made = [[what, text] for what, text in self._made.items()]
+        return {**state, "schema": self._state.schema(), "made": made, "made_under": dict(self._made_under)}

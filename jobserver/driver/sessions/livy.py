@@ -1,4 +1,4 @@
-"""All Livy sessions of the driver's context, and their two kinds of job: a cell, and the end of a session."""
+"""Manages the Livy sessions of the driver's context, and creates the jobs that run a statement or close a session."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ class Sessions:
             self.catalog.use()
             self.catalog_waits = False
         except (CheckpointError, JobFailed, Py4JError) as error:
-            log.warning("the catalog cannot be restored now: %s", error)
+            log.warning("could not restore the catalog; the job runs without it: %s", error)
 
     def saving_catalog(self, job: RunnableJob, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         """The job, which also saves the catalog if it may have changed it."""
@@ -101,7 +101,7 @@ class Sessions:
         try:
             self.save_catalog(attempt)
         except CheckpointError as error:
-            text = f"The job ran to its end, but its changes to the catalog could not be saved: {error}."
+            text = f"The job completed, but its changes to the catalog could not be saved: {error}."
             raise JobFailed(ErrorInfo(text, "NotSaved")) from error
 
     def unsaved(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""One Livy session in the driver: its process, and the way of a cell there and back. `job_process/livy/session.py` answers."""
+"""Controls the process of one Livy session and sends statements to it. The other side is `job_process/livy/session.py`."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class Session:
             except Ended:
                 raise JobFailed(self._lost_process()) from None
             except CheckpointError as error:
-                text = f"The statement did not run, because the session's names cannot be read now: {error}. Run it again."
+                text = f"The statement did not run, because the session's saved state could not be read: {error}. Run it again."
                 raise JobFailed(ErrorInfo(text, "StoreUnavailable")) from error
             failure = done["error"] and self._shared.catalog.explained(ErrorInfo(**done["error"]))
             self._seal(done, parts, failure)
@@ -86,7 +86,7 @@ class Session:
     def unsaved(self) -> list[str]:
         """What would be lost with the driver."""
         if self._unsealed or self._turn.locked():
-            return ["those of a last statement"]
+            return ["changes of the last statement"]
         return [one.name for one in self.store.saved.unsaved] if self._process else []
 
     def _ready(self, cell: Cell, attempt: RunningAttempt) -> JobProcess:
@@ -104,7 +104,8 @@ class Session:
         saved, parts = self.store.load()
         if self._deaths >= DEATHS:
             saved = saved.without(
-                {item.part for item in saved.items if item.kind == NAME}, "restoring ended the process"
+                {item.part for item in saved.items if item.kind == NAME},
+                "the session's process crashed while restoring it",
             )
         process = self._process = self._shared.processes.take("session")
         process.attempt = attempt
@@ -164,8 +165,8 @@ class Session:
             self._shared.catalog.save()
             self.store.save(saved_of(done["saved"]), parts)
         except CheckpointError as error:
-            how = f"failed ({failure.message})" if failure else "ran to its end"
-            text = f"The statement {how}, but what it has changed could not be saved: {error}. The next statement saves it."
+            how = f"failed ({failure.message})" if failure else "completed"
+            text = f"The statement {how}, but its changes could not be saved: {error}. The next statement will save them."
             raise JobFailed(ErrorInfo(text, "NotSaved")) from error
         self._unsealed = False
 

@@ -1,4 +1,4 @@
-"""The most recently used sessions, each of which is released once it is neither kept nor in use."""
+"""An LRU cache of sessions that releases each session once it is neither cached nor in use."""
 
 from __future__ import annotations
 

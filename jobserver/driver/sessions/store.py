@@ -1,10 +1,10 @@
-"""Keeps the state of a session, or of the catalog, in the checkpoint. The driver copies its parts and never opens them.
+"""Stores the state of a Livy session or of the catalog in the checkpoint. The driver never deserializes its parts.
 
-    <context>/cells/<key>/<epoch>-<seq>   a part, or an index: JSON with the state, and where each of its parts is
-    <context>/cells/<key>/sealed          a state was sealed here
+    <context>/cells/<key>/<epoch>-<seq>   a part, or an index: JSON with the state and the location of each part
+    <context>/cells/<key>/sealed          marks that a state has been committed here
 
-The manifest names the index and its digest, in an entry like a job's progress. So a state counts only behind the fence, and the
-manifest's proof covers every byte of it.
+The manifest records the index and its digest in an entry like a job's progress. A state is therefore committed only through the
+fence, and the manifest's signature covers all of its bytes.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ class StateStore:
                 partial(journal.folder.files.names, journal.folder.path(self._folder))
             )
             self._lose_all(
-                "an older release has served the context, or a manifest was damaged" if dropped else ""
+                "an older release served the context, or a manifest was damaged" if dropped else ""
             )
             return
         told = json.loads(entry.inline)

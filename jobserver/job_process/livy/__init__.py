@@ -1,1 +1,1 @@
-"""What runs in the process of a Livy session: its cells, and the saving and restoring of what they leave."""
+"""The process of a Livy session, which runs its statements and saves and restores its state."""

@@ -1,4 +1,4 @@
-"""Saves and restores what SQL knows by a name, through `java_source/Definitions.java`. Only what has changed is written again."""
+"""Saves and restores SQL definitions through `java_source/Definitions.java`. Only changed definitions are serialized again."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Runs Python code by Livy's rules: the answer is what it prints, and the `repr` of its last expression unless that is None.
+"""Runs Python code as Livy does: the output is what it prints, and the `repr` of its last expression unless that is None.
 
-A line `%json x`, `%table x` or `%matplot plt` gives an answer of another media type. Only `sys.stdout` is part of an answer,
-because clients parse it; all other output goes to the log.
+The magics `%json x`, `%table x` and `%matplot plt` produce other media types. Only `sys.stdout` is part of the output, because
+clients parse it; everything else goes to the session's log.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ class UnknownMagic(Exception):
 def too_large(limit: int) -> ResultTooLarge:
     """The error for an answer over its limit."""
     return ResultTooLarge(
-        f"The output of the statement has more than {limit} bytes (contexts.result_limit), and none of it is shown: ask for "
-        "less, or write a file, as with df.write.parquet(…)"
+        f"The statement produced more than {limit} bytes (contexts.result_limit), so no output is shown. "
+        "Print less, or write a file, for example with df.write.parquet(…)."
     )
 
 
@@ -136,7 +136,7 @@ def parsed(code: str, file: str) -> ast.Module:
         indent, name, value = magic[1], magic[2], magic[3].partition(" #")[0].strip()
         if name not in _MAGICS or not value:
             raise UnknownMagic(
-                f"{lines[at].strip()[:100]!r} is none of %json NAME, %table NAME and %matplot plt"
+                f"{lines[at].strip()[:100]!r} is not a supported magic; use %json NAME, %table NAME or %matplot plt"
             )
         lines[at] = f"{indent}__magic__({name!r}, {value})"
         code = "\n".join(lines)

@@ -1,4 +1,4 @@
-"""Decides which statement fails for what its session has lost. Each loss fails one statement. Pure."""
+"""Decides which statement fails because of state that could not be restored. Each loss fails one statement. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Callable, Container
 
 from jobserver.job_process.livy.saved import NAME, Loss
 from jobserver.job_process.statements import words_in
+from jobserver.model.session_state import loss_report
 
 IN_SQL = ("view", "function", "table function", "variable")
 _DEFINED = re.compile(
@@ -55,7 +56,7 @@ class Losses:
     def _tell(self, needed: Callable[[Loss], bool]) -> None:
         if told := list(filter(needed, self.untold)):
             self.untold = [one for one in self.untold if one not in told]
-            raise NameLost(" ".join(one.sentence for one in told))
+            raise NameLost(loss_report([one.description for one in told]))
 
 
 def _only_read(tree: ast.AST) -> set[str]:

@@ -1,8 +1,8 @@
-"""Saves and restores the Python names of a session.
+"""Saves and restores the Python variables of a session.
 
-Any statement may change any value, so after each one all are pickled and compared by their digests. Names that share an object
-go into one pickle, else two names of one list would become two lists. All others have their own: so only what has changed is
-stored, and a value that fails takes no other with it.
+Any statement may change any value, so all variables are pickled after each statement and compared by digest. Variables that share
+an object go into one pickle, which preserves the sharing. Every other variable has its own pickle, so only changes are stored,
+and a value that fails does not affect the others.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Saves and restores what cells have changed of their process: environment, folder, import path, imported submodules."""
+"""Saves and restores changes to a session's process: environment, working directory, import path and imported submodules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The answer of an SQL cell in Livy's form: Spark's schema, and all rows as arrays."""
+"""Formats the result of a SQL statement as Livy does: Spark's schema, and all rows as arrays."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is saved of a session or of a catalog, and the sentences for what is not. Pure."""
+"""The stored state of a Livy session or a catalog, including what could not be saved or restored. Pure."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import hashlib
 from collections.abc import Collection, Iterable
 from dataclasses import asdict, dataclass, field
 from typing import Any
+
+from jobserver.model.session_state import describe_loss, loss_report
 
 LIMIT = "spark.jobserver.saveLimit"
 """The Spark setting with the most bytes that are saved of a session."""
@@ -39,25 +41,23 @@ class Loss:
 
     @property
     def what(self) -> str:
-        """Its kind and name, to begin a sentence."""
-        if self.kind == ALL:
-            return "All that was saved"
-        if self.kind == SCALA:
-            return "The state of the Scala interpreter"
-        return f"`{self.name}`" if self.kind == NAME else f"The {self.kind} `{self.name}`"
+        """Its kind and name, for messages."""
+        special = {
+            ALL: "any saved state",
+            SCALA: "the Scala variables, classes and imports",
+            NAME: f"`{self.name}`",
+        }
+        return special.get(self.kind, f"{self.kind} {self.name}")
+
+    @property
+    def description(self) -> str:
+        """Its item in a loss report."""
+        return describe_loss(self.what, self.why)
 
     @property
     def sentence(self) -> str:
-        """What the user is told once it is lost."""
-        if self.kind == SCALA:
-            return (
-                "The session's Scala variables, classes and imports were lost when its driver or process ended. Named "
-                "objects are intact. Run the statements that define them again, and then this one."
-            )
-        return (
-            f"{self.what} was lost when the session's driver or process ended, and cannot be restored ({self.why}): "
-            "run the statement that makes it again."
-        )
+        """The report of this loss alone."""
+        return loss_report([self.description])
 
 
 @dataclass(slots=True)
@@ -120,7 +120,7 @@ class Saving:
 
     def leave_out(self, kind: str, names: list[str], why: str = "") -> None:
         """Note names that cannot be saved; without a reason, for their size."""
-        why = why or f"there is no room for it in the {self.limit} bytes of {LIMIT}"
+        why = why or f"the saved state would exceed {LIMIT}, which is {self.limit} bytes"
         self.saved.unsaved += [Loss(kind, name, why) for name in names]
 
     def finish(self, lost: Iterable[Loss]) -> Saved:

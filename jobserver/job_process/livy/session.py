@@ -1,4 +1,4 @@
-"""The process of one Livy session: restores what was saved, then runs cell after cell, and tells after each what to save.
+"""The main loop of a Livy session's process: restores the saved state, then runs statements and reports the state after each.
 
 driver                                   process
 `session`, a `part` for each saved one   `restored`, or `refused`
@@ -54,7 +54,7 @@ def serve(control: Channel, spark: SparkObjects, driver: Driver, opening: Messag
                 session.run(order)
         except Exception:
             # not as a program ends: the driver would wait for the threads that cells have left
-            logging.exception("the session cannot be saved, and goes on from its last saved state")
+            logging.exception("could not save the session; it will resume from its last saved state")
             os._exit(1)
 
 
@@ -91,8 +91,8 @@ class Session:
             *self._names.restore([item for item in saved.items if item.kind == NAME], parts),
         ]
         if saved.items or lost:
-            _log("The session goes on in a new process, with what it saved after its last statement.")
-            _log("Threads, cached tables and the state inside modules, such as a random seed, begin anew.")
+            _log("The session was restored in a new process from the state saved after its last statement.")
+            _log("Threads, cached tables and module state, such as a random seed, are not restored.")
         for one in lost:
             _log(one.sentence)
 
@@ -163,7 +163,7 @@ class Session:
         self._losses.untold = saving.finish(self._losses.untold).lost
         for one in saving.saved.unsaved:
             if one.what not in self._warned:
-                _log(f"{one.what} is not saved, and would be lost with the driver: {one.why}.")
+                _log(f"Cannot save {one.description}. This state would be lost in a failover.")
         self._warned = {one.what for one in saving.saved.unsaved}
         return saving
 

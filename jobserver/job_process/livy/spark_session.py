@@ -1,4 +1,4 @@
-"""Spark as the cells of a session have it: one SparkSession for all of them, and what they leave in it."""
+"""Provides the SparkSession that all statements of a Livy session share, and saves and restores its SQL state."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class SessionSpark:
         try:
             self.values.limit = DEFAULT_LIMIT if text is None else 0 if text == "0" else bytes_of(text)
         except ValueError as expected:
-            to_log(f"{LIMIT} is {text!r} and is not used; it must be 0, or {expected}\n".encode())
+            to_log(f"Ignoring the invalid value {text!r} of {LIMIT}; expected 0 or {expected}\n".encode())
         return self.values.limit
 
     def save(self, saving: Saving) -> None:

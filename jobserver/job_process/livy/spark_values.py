@@ -63,11 +63,11 @@ class SparkValues:
             and value is not ours
             and not ours._jsparkSession.equals(value._jsparkSession)
         ):
-            raise Unsavable("it belongs to another SparkSession than `spark`")
+            raise Unsavable("it belongs to a SparkSession other than `spark`")
 
     def _written(self, java: Any) -> Written:
         if type(java) is not JavaObject:
-            raise Unsavable("it holds an object of the JVM")
+            raise Unsavable("it holds a JVM object")
         written = self.written.get(java)
         if written is None or not written.holds_for(self.limit):
             name = java.getClass().getName()

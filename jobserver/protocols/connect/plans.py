@@ -1,6 +1,7 @@
-"""What a plan or another call does, as far as a server must know: may it run twice, and must a new driver repeat it? Pure.
+"""Classifies Spark Connect requests: whether each may run twice, and how a new driver restores its effect. Pure.
 
-In doubt a plan is a write. Numbers are fields of Spark's messages; the first one is mostly the name of a thing, or its input.
+A plan that is not recognized counts as a write. Numbers are field numbers in Spark's protobuf messages; field 1 is usually a name
+or an input relation.
 """
 
 from __future__ import annotations
@@ -103,7 +104,12 @@ _COMPUTES_VARIABLE = re.compile(
     r"(?:declare|set\s+var(?:iable)?)\s(?>.*?(?:=|\bdefault\b)).*?(?:\(|\bcurrent_)",
     re.IGNORECASE | re.DOTALL,
 )
-"""By a function or a query, which may give another value in a new driver."""
+"""A function or query may return another value in a new driver, so only the captured value can be restored."""
+_NOT_CAPTURED = re.compile(
+    r"^add\b|\b(?:add\s+(?:jar|file|archive)|(?:un)?cache\s+(?:lazy\s+)?table|clear\s+cache|set\s+path\b)",
+    re.IGNORECASE,
+)
+"""Statements, also within scripts, whose effects the driver's `SessionState` does not see."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +117,7 @@ class Meaning:
     """`text`: for people. `is_job`: Spark works for it; else it only analyses, or tells of something that runs.
 
     `tells_losses`: somebody will see its error, which is not so where a client only tidies up.
+    `captured`: the driver captures its changes, which a new driver restores instead of replaying the step.
     """
 
     effect: Effect
@@ -118,6 +125,7 @@ class Meaning:
     step: Step | None = None
     is_job: bool = True
     tells_losses: bool = True
+    captured: bool = False
 
 
 def meaning(request: Message) -> Meaning:
@@ -129,7 +137,7 @@ def meaning(request: Message) -> Meaning:
         kind = plan[Plan.COMMAND].choice()
         return _of_command(kind, plan[Plan.COMMAND][kind])
     raise BadRequest(
-        "The plan is empty or compressed: leave spark.connect.session.planCompression.threshold at -1."
+        "The plan is empty or compressed. Keep spark.connect.session.planCompression.threshold set to -1."
     )
 
 
@@ -160,11 +168,14 @@ def _of_sql(sql: str) -> Meaning:
     # only up to a value, which may be a password
     quoted = f'"{" ".join(bare[:200].partition("=")[0].split())[:60]}"'
     if view := _VIEW.match(bare):
-        return Meaning(effect, text, _view(view[2] or view[3], removes=bool(view[1])))
-    if _MAY_CHANGE_SESSION.match(bare):
-        return Meaning(effect, text, Step(f"what {quoted} may have changed in it", repeatable=False))
-    step = Step(quoted, repeatable=not _COMPUTES_VARIABLE.match(bare))
-    return Meaning(effect, text, step if effect is Effect.STATE else None)
+        step = _view(view[2] or view[3], removes=bool(view[1]))
+    elif _MAY_CHANGE_SESSION.match(bare):
+        step = Step(f"the effects of {quoted}", repeatable=False)
+    elif effect is Effect.STATE:
+        step = Step(quoted, repeatable=not _COMPUTES_VARIABLE.match(bare))
+    else:
+        return Meaning(effect, text)
+    return Meaning(effect, text, step, captured=not (step.removes or _NOT_CAPTURED.search(bare)))
 
 
 def _of_catalog(kind: int, name: str) -> Meaning:
@@ -173,9 +184,9 @@ def _of_catalog(kind: int, name: str) -> Meaning:
             effect = Effect.STATE if kind == Catalog.DROP_TEMP_VIEW else Effect.WRITE
             return Meaning(effect, f"drop {name}", _view(name.strip("`"), removes=True))
         case Catalog.SET_CURRENT_DATABASE:
-            return Meaning(Effect.STATE, f"use {name}", Step("its current database"))
+            return Meaning(Effect.STATE, f"use {name}", Step("the current schema"), captured=True)
         case Catalog.SET_CURRENT_CATALOG:
-            return Meaning(Effect.STATE, f"set catalog {name}", Step("its current catalog"))
+            return Meaning(Effect.STATE, f"set catalog {name}", Step("the current catalog"), captured=True)
         case Catalog.CACHE_TABLE:
             return Meaning(Effect.STATE, f"cache table {name}", Step(f"the cache of {name}"))
         case Catalog.UNCACHE_TABLE:
@@ -227,13 +238,13 @@ def _of_handle(kind: int, command: Message) -> Meaning:
             return replace(asks, step=_checkpoint(command[1].text(1), removes=True), tells_losses=False)
         case Command.CREATE_RESOURCE_PROFILE_COMMAND:
             return Meaning(
-                Effect.STATE, "create a resource profile", Step("its resource profiles", repeatable=False)
+                Effect.STATE, "create a resource profile", Step("resource profiles", repeatable=False)
             )
         case Command.ML_COMMAND:
             fit, delete, read, clean_cache = 1, 3, 5, 7
             if command.choice() in (delete, clean_cache):
                 return replace(asks, tells_losses=False)
-            models = Step("its models of spark.ml", repeatable=False)
+            models = Step("spark.ml models", repeatable=False)
             return Meaning(Effect.WRITE, "spark.ml", models if command.choice() in (fit, read) else None)
     return Meaning(Effect.WRITE, f"command {kind} of Spark Connect")
 

@@ -1,12 +1,11 @@
-"""Steps: the calls that have made a session what it is, and what is lost where a new driver cannot repeat one. Pure."""
+"""The steps that have changed a Spark Connect session, and what is lost if a new driver cannot restore them. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 
-NAMED = 6
-"""Most losses that the sentence names."""
+from jobserver.model.session_state import describe_loss
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,18 +27,5 @@ def losses(outcomes: Iterable[tuple[int, Step, str | None]]) -> dict[str, str]:
     for number, step, why in outcomes:
         lost.pop(step.subject, None)
         if not step.removes and (why is not None or not step.repeatable):
-            lost[step.subject] = str(number), f"{step.subject} ({_short(why)})" if why else step.subject
+            lost[step.subject] = str(number), describe_loss(step.subject, why)
     return dict(lost.values())
-
-
-def loss_sentence(lost: Sequence[str]) -> str:
-    """What the first operation in a new driver fails with."""
-    more = f" and {len(lost) - NAMED} more" if len(lost) > NAMED else ""
-    return (
-        f"The context has a new driver, in which this session goes on without {', '.join(lost[:NAMED])}{more}: make "
-        "again what you still need, and repeat this call, which was not run."
-    )
-
-
-def _short(why: str) -> str:
-    return why.partition("\n")[0].partition(" SQLSTATE")[0][:100].rstrip(".")

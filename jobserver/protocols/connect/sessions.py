@@ -1,8 +1,11 @@
-"""Brings a client's session into the driver that its context has now, and records the steps that this takes.
+"""Records the steps that change a Spark Connect session, and restores the session in the context's current driver.
 
-The session's entries are in one order for all servers. An *arrival* says that a driver begins with all steps before it. A server
-repeats them in a Spark session of its own, and only then writes that session's id into the arrival; the first id counts. So
-no client ever sees a half-made session, whether two servers do this at once or one dies on the way.
+A step holds its request, and the `changes` that the driver captured, if any. A new driver applies them, and replays only the
+requests of other steps, such as artifacts and DataFrame views. Version 0.1.0 ignores `changes`, so the request is always stored.
+
+Entries have one order for all servers. An *arrival* entry states that a driver starts with all steps before it. A server restores
+them in a private Spark session and then writes that session's ID into the arrival; the first ID wins. A client therefore never
+sees a partly restored session, even if two servers restore it at once or one of them fails.
 """
 
 from __future__ import annotations
@@ -21,14 +24,15 @@ from grpclib.exceptions import GRPCError
 
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.submissions import usual_submission
-from jobserver.model.errors import NotFound
+from jobserver.model.errors import BadRequest, NotFound
 from jobserver.model.operations import CONNECT
+from jobserver.model.session_state import loss_report
 from jobserver.model.sessions import Document, Entry, Session
 from jobserver.protocols.connect import stored_requests
 from jobserver.protocols.connect.driver_channels import DriverChannel, SparkSession
 from jobserver.protocols.connect.messages import EXECUTE, METHODS, Method
 from jobserver.protocols.connect.plans import dropping_view
-from jobserver.protocols.connect.replay import Step, loss_sentence, losses
+from jobserver.protocols.connect.replay import Step, losses
 from jobserver.protocols.connect.statuses import failure
 from jobserver.service.endpoints import Way
 from jobserver.service.service import Service
@@ -69,7 +73,9 @@ class SparkSessions:
             try:
                 return await work(await self._in_driver(session, way))
             except LinkBroken as error:
-                log.info("a call of session %s waits for a driver: %s", session.label, error.message)
+                log.info(
+                    "session %s lost its driver connection and will retry: %s", session.label, error.message
+                )
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(way.gone.wait(), PAUSE)
         text = f"The connection to the driver of context {session.context_name} broke {TRIES} times during this call."
@@ -96,10 +102,7 @@ class SparkSessions:
             if later.id == spark.id:
                 raise LinkBroken("the context has another driver")
             if later.arrival.number < entry.number and losses([await self._repeat(session, later, entry)]):
-                raise failure(
-                    Status.ABORTED,
-                    f"The context has a new driver, and {step.subject} was lost: make it again.",
-                )
+                raise failure(Status.ABORTED, loss_report([step.subject]))
 
         await self.using(session, catch_up)
 
@@ -110,12 +113,12 @@ class SparkSessions:
         if "told" not in spark.arrival.document:
             spark.arrival = await self._complete(spark.arrival, {"told": operation_id})
         if spark.arrival.document["told"] == operation_id:
-            raise failure(Status.DATA_LOSS, loss_sentence(list(lost.values())))
+            raise failure(Status.DATA_LOSS, f"The statement did not run. {loss_report(list(lost.values()))}")
 
     async def copy(self, session: Session, clone: Session) -> None:
         """Gives a new session the steps of another."""
         for entry in await self._records.entries(session, kind=STEP):
-            if entry.document["step"]["repeatable"]:
+            if entry.document["step"]["repeatable"] or "changes" in entry.document:
                 requests = stored_requests.read(self._records, session, entry.document)
                 kept = await stored_requests.keep(self._records, clone, requests)
                 await self._records.append(clone, {**entry.document, **kept}, kind=STEP, key=entry.key)
@@ -158,7 +161,7 @@ class SparkSessions:
             return {}
         lost = losses([await self._repeat(session, spark, entry) for entry in steps])
         log.info(
-            "session %s has repeated %d steps in a new driver, %d are lost",
+            "restored session %s in a new driver: %d steps, %d lost",
             session.label,
             len(steps),
             len(lost),
@@ -171,6 +174,11 @@ class SparkSessions:
         self, session: Session, spark: SparkSession, entry: Entry
     ) -> tuple[int, Step, str | None]:
         step = Step(**entry.document["step"])
+        if "changes" in entry.document:
+            request = {"session": session.id, "spark": spark.id, "changes": entry.document["changes"]}
+            with contextlib.suppress(BadRequest):  # a driver of version 0.1.0 can only replay
+                if await spark.channel.way.ask(do="restore", **request) == []:
+                    return entry.number, replace(step, repeatable=True), None
         try:
             if step.repeatable:
                 requests = stored_requests.read(self._records, session, entry.document)

@@ -1,0 +1,25 @@
+"""The error that Livy, JDBC and Spark Connect report for session state that could not be restored. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+MAX_LISTED = 6
+"""Maximum number of losses that a report lists."""
+MAX_STATE_SIZE = 500_000
+"""Maximum size, in characters of JSON, of session state that is stored in the database."""
+
+
+def describe_loss(subject: str, reason: str | None) -> str:
+    """One item of a report, such as `view recent (its files no longer exist)`."""
+    summary = (reason or "").partition("\n")[0].partition(" SQLSTATE")[0][:300].rstrip(".")
+    return f"{subject} ({summary})" if summary else subject
+
+
+def loss_report(losses: Sequence[str]) -> str:
+    """The error message for losses that `describe_loss` has described."""
+    more = f" and {len(losses) - MAX_LISTED} more" if len(losses) > MAX_LISTED else ""
+    return (
+        f"Could not restore {', '.join(losses[:MAX_LISTED])}{more} after a failover or restart. "
+        "Recreate what you still need, then run the statement again."
+    )
