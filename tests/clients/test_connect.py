@@ -190,7 +190,7 @@ def test_what_dies_with_the_driver_is_told_once(live, shop, python):
     with pytest.raises(ClientError, match="after part of this result had been read"):
         python.run("sum(1 for _ in rows)")
     with pytest.raises(
-        ClientError, match=r"without view gone \(.PATH_NOT.*, checkpointed DataFrame .*, streaming query"
+        ClientError, match=r"not restore view gone \(.PATH_NOT.*, checkpointed DataFrame .*, streaming query"
     ):
         python.run("spark.table('kept').count()")
     assert python.run("spark.table('kept').count()") == 3

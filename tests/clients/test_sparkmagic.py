@@ -89,7 +89,7 @@ def test_a_notebook_goes_on_with_its_names_after_its_server_and_its_driver(
     assert cell(notebook, "n += 1; n, north.count()") == (True, "(42, 7)")
     good, text = cell(notebook, "lock.locked()")
     assert not good
-    assert "`lock` was lost" in text
+    assert "Could not restore `lock`" in text
     assert gate.arrivals == 1
 
 

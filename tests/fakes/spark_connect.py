@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import uuid
 from functools import partial
 
@@ -69,6 +70,7 @@ class ConnectDriver(FakeDriver):
         self.pool = None
         self.failing = {"nonsense"}
         self.refusal = None
+        self.changes = None  # what it captures of every operation; None is a driver of version 0.1.0
         self.go = asyncio.Event()
         self._operations = {}
         self._grpc = Server([self], **CODECS)
@@ -97,6 +99,11 @@ class ConnectDriver(FakeDriver):
         self.asked.append(message.get("question", {}).get("do"))
         if self.asked[-1] == "open":
             self.pool = message["question"]["pool"]
+        if self.asked[-1] in ("watch", "restore") and self.changes is None:
+            return {"refused": Refused.FAILED, "message": "unknown request"}
+        if self.asked[-1] == "restore":
+            self.ran.setdefault(message["question"]["spark"], []).append(message["question"]["changes"])
+            return {"secret": self.record.driver_id, "answer": []}
         return {"secret": self.record.driver_id, "answer": None}
 
     def _running(self, message):
@@ -112,7 +119,7 @@ class ConnectDriver(FakeDriver):
             if message["error"]:
                 self._end(attempt, OutcomeKind.FAILED, error=ErrorInfo(**message["error"]))
             else:
-                self._end(attempt, OutcomeKind.FINISHED, "null")
+                self._end(attempt, OutcomeKind.FINISHED, json.dumps(self.changes))
         return {}
 
     def __mapping__(self):

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import contextlib
+import json
 import ssl
 import uuid
 from types import SimpleNamespace
@@ -23,6 +24,7 @@ from jobserver.settings import settings_of
 from tests.fakes import cluster as fakes
 from tests.fakes.driver import FakeLauncher
 from tests.fakes.spark_connect import Client, ConnectDriver, nested
+from tests.frozen import FOLDER
 
 OPERATION = str(uuid.UUID(int=1))
 VIEW = "create or replace temp view v as select 1"
@@ -112,6 +114,22 @@ async def test_a_new_driver_repeats_what_made_the_session_in_its_order_and_nothi
     assert driver.all_ran == ["set zone", "add 150000 bytes", VIEW, "dropTempView v", "select 2"]
 
 
+async def test_a_driver_restores_captured_changes_and_one_of_version_0_1_0_replays_or_reports_them(shop):
+    stored = json.loads((FOLDER / "connect_step_changes_1.json").read_text())
+    shop.driver.changes = stored["changes"]
+    for sql in ("use shop", "declare n = abs(7)"):
+        await shop.client.run(sql)
+    session = await shop.service.store.sessions.by_id(shop.client.server_id)
+    assert (await shop.service.sessions.entries(session, kind=sessions.STEP))[-1].document == stored
+    old = await shop.next_driver()
+    await refused(shop.client.run("select 1"), Status.DATA_LOSS, 'Could not restore "declare n" after')
+    assert old.all_ran == ["use shop"]
+    new = await shop.next_driver()
+    new.changes = {}
+    await shop.client.run("select 1")
+    assert new.all_ran == [stored["changes"], stored["changes"], "select 1"]
+
+
 async def test_two_servers_that_restore_a_session_at_once_end_with_the_same_whole_one(shop):
     shop.driver.go.set()
     await shop.client.run("use early")
@@ -143,7 +161,7 @@ async def test_a_loss_is_told_to_one_operation_and_no_older_view_answers_in_its_
     driver = await shop.next_driver()
     driver.failing.add("files")
     for _ in range(2):
-        words = "without view v ([PATH_NOT_FOUND] It is not there):"
+        words = "Could not restore view v ([PATH_NOT_FOUND] It is not there) after"
         await refused(shop.client.run("select 1", OPERATION), Status.DATA_LOSS, words)
         shop.client.port = await shop.listen()
     assert driver.all_ran[-1] == "dropTempView v"

@@ -1,5 +1,5 @@
 /*
- * Reads what the session of a JDBC connection holds and sees, as JSON: by Py4J that would take a call for every value.
+ * Lists the schemas, tables and functions of a JDBC connection as JSON, which avoids a Py4J call for every value.
  */
 package jobserver;
 
@@ -7,10 +7,6 @@ import java.util.*;
 import org.apache.spark.sql.catalyst.FunctionIdentifier;
 import org.apache.spark.sql.catalyst.TableIdentifier;
 import org.apache.spark.sql.catalyst.catalog.*;
-import org.apache.spark.sql.catalyst.expressions.GenericInternalRow;
-import org.apache.spark.sql.catalyst.expressions.Literal;
-import org.apache.spark.sql.catalyst.expressions.UnsafeProjection;
-import org.apache.spark.sql.catalyst.expressions.UnsafeRow;
 import org.apache.spark.sql.connector.catalog.CatalogExtension;
 import org.apache.spark.sql.connector.catalog.Identifier;
 import org.apache.spark.sql.internal.SessionState;
@@ -25,53 +21,6 @@ public final class JdbcCatalog {
     public JdbcCatalog(SessionState state) {
         this.state = state;
         this.catalog = state.catalog();
-    }
-
-    /** Settings, the current catalog and schema, temporary views, and a number for each temporary function. */
-    public String held() {
-        List schema = new ArrayList(Arrays.asList(this.state.catalogManager().currentNamespace()));
-        schema.add(0, this.state.catalogManager().currentCatalog().name());
-        Map views = new HashMap();
-        for (Object name : list(this.catalog.getTempViewNames())) {
-            TemporaryViewRelation view = (TemporaryViewRelation) this.catalog.getRawTempView((String) name).get();
-            CatalogTable table = view.tableMeta();
-            if (view.plan().isDefined()) { // it has no text: the number tells it from another of its name
-                views.put(name, Integer.valueOf(System.identityHashCode(view.plan().get())));
-            } else {
-                Map properties = JavaConverters.mapAsJavaMap(table.properties());
-                views.put(name, new Object[] {table.schema().json(), table.viewText().get(), properties});
-            }
-        }
-        Map functions = new HashMap();
-        for (Object one : list(this.catalog.listTemporaryFunctions())) {
-            Object info = this.catalog.lookupFunctionInfo((FunctionIdentifier) one);
-            functions.put(((FunctionIdentifier) one).funcName(), Integer.valueOf(System.identityHashCode(info)));
-        }
-        Map settings = JavaConverters.mapAsJavaMap(this.state.conf().getAllConfs());
-        return NamedTables.json(new Object[] {settings, schema, views, functions});
-    }
-
-    /** Puts back a view that `held` has told. Spark looks at its text only when it is read, so the order does not matter. */
-    public void restoreView(String name, String columns, String text, List properties) {
-        String[] pairs = (String[]) properties.toArray(new String[0]);
-        CatalogTable view = NamedTables.view(null, name, (StructType) DataType.fromJson(columns), text, pairs);
-        this.catalog.createTempView(name, new TemporaryViewRelation(view, Option.empty()), true);
-    }
-
-    /** A value's type and bytes. Its SQL would not do: that of a time lacks the offset, and Spark has none for some structs. */
-    public String packed(Literal value) {
-        StructType type = new StructType().add("value", value.dataType());
-        UnsafeRow row = (UnsafeRow) UnsafeProjection.create(type).apply(new GenericInternalRow(new Object[] {value.value()}));
-        return NamedTables.json(new String[] {type.json(), Base64.getEncoder().encodeToString(row.getBytes())});
-    }
-
-    /** The value that `packed` was given. */
-    public Literal unpacked(String typeJson, String base64) {
-        DataType type = ((StructType) DataType.fromJson(typeJson)).fields()[0].dataType();
-        byte[] bytes = Base64.getDecoder().decode(base64);
-        UnsafeRow row = new UnsafeRow(1);
-        row.pointTo(bytes, bytes.length);
-        return new Literal(row.get(0, type), type);
     }
 
     /** The text with the present values of its `${names}`, in the calling thread's active session. */

@@ -13,7 +13,6 @@ package jobserver;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.lang.ref.WeakReference;
-import java.lang.reflect.Constructor;
 import java.util.*;
 import java.util.concurrent.*;
 import org.apache.spark.SparkContext;
@@ -54,8 +53,6 @@ public final class NamedTables {
     /** Precedes the name of a hidden global view. */
     static final String HIDDEN = "named:";
     static final ObjectMapper JSON = new ObjectMapper();
-    /** Places among the parameters of CatalogTable's constructor, whose number differs between releases. */
-    static final int PROPERTIES = 11, VIEW_TEXT = 13;
 
     final String global;
     /** By name: whether the catalog below has a table of a named DataFrame's name. A metastore is too slow to ask each time. */
@@ -174,28 +171,6 @@ public final class NamedTables {
         boolean first = !asker.equals(this.announced.get());
         this.announced.set(asker);
         return first;
-    }
-
-    /** `properties`: keys and values in turns. */
-    public static CatalogTable view(String schema, String name, StructType columns, String text, String[] properties) {
-        try {
-            Constructor constructor = CatalogTable.class.getConstructors()[0];
-            Object[] given = new Object[constructor.getParameterCount()];
-            given[0] = new TableIdentifier(name, Option.apply(schema));
-            given[1] = CatalogTableType.VIEW();
-            given[2] = CatalogStorageFormat.empty();
-            given[3] = columns;
-            for (int i = 4; i < given.length; i++) {
-                given[i] = CatalogTable.class.getMethod("apply$default$" + (i + 1), new Class[0]).invoke(null, new Object[0]);
-            }
-            for (int i = 0; i < properties.length; i += 2) {
-                given[PROPERTIES] = ((scala.collection.immutable.Map) given[PROPERTIES]).updated(properties[i], properties[i + 1]);
-            }
-            given[VIEW_TEXT] = Option.apply(text);
-            return (CatalogTable) constructor.newInstance(given);
-        } catch (ReflectiveOperationException error) {
-            throw new IllegalStateException("this Spark version does not support named DataFrames as tables", error);
-        }
     }
 
     /**
@@ -321,7 +296,7 @@ public final class NamedTables {
             };
             StructType columns = exact ? ((LogicalPlan) found).schema() : ((StructType) DataType.fromJson((String) found)).asNullable();
             String text = "TABLE " + this.names.global + ".`" + NamedTables.HIDDEN + name.replace("`", "``") + "`";
-            return NamedTables.view(schema, name, columns, text, properties);
+            return SqlSessionState.view(schema, name, columns, text, properties);
         }
 
         /** The given names, and those of all named DataFrames that match the pattern. */
@@ -732,7 +707,7 @@ public final class NamedTables {
                 return NamedTables.keepingCache(this.below.get(name));
             }
             String[] properties = {"view.storingAnalyzedPlan", "true"};
-            CatalogTable view = NamedTables.view(this.lookup.names.global, name, plan.schema(), null, properties);
+            CatalogTable view = SqlSessionState.view(this.lookup.names.global, name, plan.schema(), null, properties);
             return NamedTables.unfreeable(view, plan);
         }
 

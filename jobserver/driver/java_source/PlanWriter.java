@@ -126,7 +126,9 @@ public final class PlanWriter {
                 for (Iterator i = list(get(value, "rootPaths")).iterator(); i.hasNext();) {
                     this.reads.add(i.next().toString());
                 }
-                return new StandIn("files", fields(value, "rootPaths parameters userSpecifiedSchema"));
+                // the types of partition columns must not be inferred again, because settings may have changed since
+                Object partitions = Option.apply(((FileIndex) value).partitionSchema());
+                return new StandIn("files", new Object[] {get(value, "rootPaths"), get(value, "parameters"), partitions});
             } else if (value instanceof Broadcast && ((Broadcast) value).value() instanceof SerializableConfiguration) {
                 return new StandIn("broadcast", new Object[] {((Broadcast) value).value()});
             } else if (value instanceof RDD && ((RDD) value).checkpointData().isDefined()) {

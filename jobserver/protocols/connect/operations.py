@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import json
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
@@ -22,9 +23,9 @@ from ha.clock import now
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.submissions import usual_submission
 from jobserver.model import ErrorInfo, JobRecord, JobState, OnFailover
-from jobserver.model.errors import JobServerError, KeyReused
+from jobserver.model.errors import BadRequest, JobServerError, KeyReused
 from jobserver.model.operations import CONNECT, Operation
-from jobserver.model.sessions import Session
+from jobserver.model.sessions import Document, Session
 from jobserver.model.sql_effects import Effect
 from jobserver.protocols.connect import plans, stored_requests
 from jobserver.protocols.connect.driver_channels import SparkSession
@@ -147,8 +148,17 @@ class Execution:
         if step := plans.step_done(self._meaning, held):
             again = plans.repetition(step, self._request)
             kept = await stored_requests.keep(self._service.sessions, self._session, again)
+            kept = {**kept, **await self._captured_changes()}
             await self._sparks.record(self._session, spark, step, EXECUTE, kept, f"step/{self._id}")
         await self._pass_on(spark, held)
+
+    async def _captured_changes(self) -> Document:
+        """The `changes` of the operation's step. They are its job's result, unless the driver could not capture them."""
+        if not self._meaning.captured or self._job is None:
+            return {}
+        result = await self._service.watch.result(await self._service.jobs.find(self._job.id))
+        changes = json.loads(b"".join([piece async for piece in result.read(0, result.size)]))
+        return {} if changes is None else {"changes": changes}
 
     async def _await_turn(self, spark: SparkSession) -> None:
         if self._job is None:
@@ -171,6 +181,11 @@ class Execution:
             return False, ""
         if self._meaning.tells_losses:
             await self._sparks.tell_losses(spark, self._id)
+        if self._meaning.captured:
+            with contextlib.suppress(BadRequest):  # a driver of version 0.1.0 captures nothing
+                await spark.channel.way.ask(
+                    do="watch", session=self._session.id, spark=spark.id, operation=self._id
+                )
         if self._writes:
             try:
                 key, ours = f"sent/{self._id}", uuid.uuid4().hex

@@ -1,12 +1,10 @@
-"""Values arrive intact over REST and Livy, and the state of a JDBC connection is the same after a failover.
+"""Values arrive intact over REST, Livy and JDBC.
 
 A timestamp must come back as the literal that Spark was given. Other expected values follow from the literals, too.
 """
 
 import base64
 import json
-import os
-import signal
 
 import pytest
 
@@ -161,31 +159,3 @@ async def test_superset_finds_the_names_of_views_in_the_first_column(live, conte
     described = await pyhive.call("GetResultSetMetadata", {1: await pyhive.start("SHOW VIEWS")})
     assert [column.text(1) for column in described[2][1]] == ["viewName"]
     assert await other.rows("SHOW VIEWS IN `marts`") == [("marts", "recent", False)]
-
-
-async def test_jdbc_state_is_restored_under_the_settings_that_made_it(live, context, tmp_path):
-    client = await HiveClient(f"{live.cluster.url(live.ids[0])}/jdbc/{context}").open()
-    (tmp_path / "p=007").mkdir()
-    (tmp_path / "p=007" / "a.csv").write_text("1\n")
-    inference = "spark.sql.sources.partitionColumnTypeInference.enabled"
-    view = f"create temp view {{}} using csv options (path '{tmp_path}')"
-    await client.rows(view.format("inferred"))
-    await client.rows(view.format("own_settings"), settings={inference: "false"})
-    await client.rows(f"set {inference} = false")
-    await client.rows(view.format("as_text"))
-    query, expected = "select a.p, b.p, c.p", [7, "007", "007"]
-    if MAJOR >= 4:
-        await client.rows("set time zone 'Asia/Tokyo'")
-        await client.rows(
-            "create temp function noon() returns bigint return unix_seconds(timestamp'2026-01-01 12:00:00')"
-        )
-        query, expected = f"{query}, noon()", [*expected, 1767236400]
-    await client.rows("set time zone 'UTC'")
-    await client.rows(f"reset {inference}")
-    query += ", current_timezone() from inferred a, own_settings b, as_text c"
-    assert await client.rows(query) == [(*expected, "UTC")]
-    old = live.running(context)["driver"]
-    os.kill(old["jvm_pid"], signal.SIGKILL)
-    live.eventually(lambda: live.running(context, 180)["driver"], lambda new: new != old, 180)
-    assert await client.rows(query) == [(*expected, "UTC")]
-    assert await client.rows(f"set {inference}") == [(inference, "true")]

@@ -153,7 +153,7 @@ def test_after_a_failover_the_session_keeps_its_named_data_and_reports_its_lost_
     driver = live.driver(context)
     send(driver, signal.SIGKILL)
     live.eventually(lambda: live.running(context)["driver"]["pid"], lambda pid: pid != driver.pid)
-    assert "Scala variables, classes and imports were lost" in session.output(read)["evalue"]
+    assert "Could not restore the Scala variables, classes and imports" in session.output(read)["evalue"]
     assert session.text(read) == before
     assert "not found: value level" in json.dumps(session.output("level"))
     live.ask("DELETE", f"/contexts/{context}")
