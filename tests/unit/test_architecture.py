@@ -137,7 +137,7 @@ def durations() -> dict[str, float | None]:
 
 def test_every_make_target_is_told_and_every_told_one_exists() -> None:
     targets = set(re.search(r"^\.PHONY: (.+)$", document("Makefile"), re.MULTILINE)[1].split())
-    assert set(re.findall(r"`make (\w+)`", document("docs/contributing.md"))) == targets
+    assert set(re.findall(r"`make ([\w-]+)`", document("docs/contributing.md"))) == targets
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)
