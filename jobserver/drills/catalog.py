@@ -44,20 +44,20 @@ def _local(fault: Fault, breaks: str, promise: str, words: str, excused: str = N
     return Drill(fault.value, f"{breaks} (local clusters)", promise, strike, needs=fault, excused=excused)
 
 
-_RESTORED = "named data, jobs and waiting clients come through"
-_FENCED = "whoever was superseded acknowledges nothing"
-_PLANNED = "no request fails, no job is lost"
+_RESTORED = "named objects, jobs and waiting clients survive"
+_FENCED = "a superseded server or driver cannot acknowledge writes"
+_PLANNED = "no request fails and no job is lost"
 _FAILED = (Why.LATER, Why.BROKEN)
-_GOES_ON = "contexts go on"
+_GOES_ON = "contexts keep running"
 
 DRILLS = (
-    Drill("kill-server", "kills the owner", "its driver and running jobs go on", Nemesis.kill_owner),
+    Drill("kill-server", "kills the owner", "the driver and its jobs keep running", Nemesis.kill_owner),
     Drill("kill-driver", "kills the driver", _RESTORED, Nemesis.kill_driver),
     Drill("kill-both", "kills the owner and the driver", _RESTORED, Nemesis.kill_both),
     Drill(
         "kill-writer",
         "kills the driver while it writes named objects",
-        "what was acknowledged is whole",
+        "acknowledged writes are intact",
         Nemesis.kill_driver,
         clients=("rewrite", "update"),
         steps=25,
@@ -65,15 +65,15 @@ DRILLS = (
     Drill(
         "kill-standby",
         "kills the hot standby, then the driver",
-        "a new standby comes, and has the data",
+        "a new standby starts and has the data",
         Nemesis.kill_standby,
         settings={"standby": "hot"},
     ),
-    Drill("kill-leader", "kills the leader", "another server leads", Nemesis.kill_leader),
+    Drill("kill-leader", "kills the leader", "another server becomes the leader", Nemesis.kill_leader),
     Drill(
         "kill-sleeper",
         "kills the owner while its context falls asleep, sleeps and wakes",
-        "it sleeps on, and wakes with its data",
+        "the context stays asleep and wakes with its data",
         Nemesis.kill_sleepers_owner,
         clients=(),
         settings={"idle-timeout": f"{IDLE:g}s"},
@@ -83,7 +83,7 @@ DRILLS = (
     Drill(
         "cut-servers",
         "partitions the servers from each other",
-        "requests wait, nothing is lost",
+        "requests wait and nothing is lost",
         Nemesis.cut_servers,
     ),
     Drill(
@@ -104,23 +104,23 @@ DRILLS = (
     Drill(
         "out-of-memory",
         "fills the driver's heap",
-        "the job is told why, and no data is lost",
+        "the job's error states the cause and no data is lost",
         Nemesis.fill_heap,
         excused="OutOfMemory",
     ),
-    _local(Fault.KILL_ZOOKEEPER, "kills ZooKeeper", _GOES_ON, "ZooKeeper killed and started"),
+    _local(Fault.KILL_ZOOKEEPER, "kills ZooKeeper", _GOES_ON, "ZooKeeper killed and restarted"),
     _local(Fault.FREEZE_ZOOKEEPER, "freezes ZooKeeper", _GOES_ON, "ZooKeeper frozen for {seconds}"),
     _local(
         Fault.FREEZE_DATABASE,
         "freezes the database",
-        "requests wait, nothing is lost",
+        "requests wait and nothing is lost",
         "database frozen for {seconds}",
     ),
     _local(
         Fault.STOP_STORE,
         "makes the checkpoint store unavailable",
-        "updates wait or say why they fail",
-        "checkpoint store away for {seconds}",
+        "updates wait or fail with an error that states the cause",
+        "checkpoint store unavailable for {seconds}",
         excused="(?i)checkpoint|StoreUnavailable",
     ),
 )

@@ -74,10 +74,10 @@ class Operation:
 class Why(StrEnum):
     """Why a request had to be sent again."""
 
-    UNSENT = "no connection"
-    BROKEN = "the connection broke"
-    SLOW = "no answer in time"
-    LATER = "told to ask later"
+    UNSENT = "connection failed"
+    BROKEN = "connection lost"
+    SLOW = "timed out"
+    LATER = "temporarily unavailable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,17 +127,17 @@ def judged(name: str, good: str, failed: Sequence[str] = (), unknown: Sequence[s
 def answers(history: Sequence[Operation], excused: str = NO_ERROR) -> Check:
     """Every client got its answer, and the right one. `excused`: a pattern of the errors that this fault may cause."""
     errors = [one for one in history if one.error is not None]
-    failed = [f"{one} was answered {one.error}" for one in errors if not re.search(excused, one.error or "")]
+    failed = [f"{one} failed with {one.error}" for one in errors if not re.search(excused, one.error or "")]
     failed += [
-        f"{one} was answered {one.result!r}, not {one.expected!r}"
+        f"{one} returned {one.result!r} instead of {one.expected!r}"
         for one in history
         if one.sync and one.acknowledged and not _fits(one.result, one.expected)
     ]
     unknown = [
-        f"{one} had no answer after {one.ended - one.begun:.0f} s" for one in history if not one.answered
+        f"{one} had no response after {one.ended - one.begun:.0f} s" for one in history if not one.answered
     ]
-    good = f"{len(history) - len(errors)} answers were right"
-    good += f", {len(errors)} named the fault as their error" if errors else ""
+    good = f"{len(history) - len(errors)} responses were correct"
+    good += f", {len(errors)} failed with the expected error" if errors else ""
     return judged("answers", good, failed, unknown if history else ["no request was made"])
 
 
@@ -160,7 +160,7 @@ def jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen], excused: str
     """Each acknowledged job is final and right, and there once. `seen`: all jobs of the workload on record, by id."""
     failed = [*_wrong_jobs(history, seen, excused), *_doubled_jobs(history, seen)]
     unknown = [f"job {job.id} is still {job.status}" for job in seen.values() if job.status not in FINAL]
-    return judged("jobs", f"{len(seen)} jobs are final, one for each key", failed, unknown)
+    return judged("jobs", f"{len(seen)} jobs ended, one per idempotency key", failed, unknown)
 
 
 def _wrong_jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen], excused: str) -> Iterator[str]:
@@ -171,22 +171,30 @@ def _wrong_jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen], excus
                 yield f"{one} was acknowledged as job {one.job_id} and is lost"
         elif one.error is not None:
             if job.status == "FINISHED":
-                yield f"{one} was answered with an error, and its job {job.id} is FINISHED"
+                yield f"{one} returned an error, but its job {job.id} is FINISHED"
         elif job.status != "FINISHED" or not _fits(job.result, one.expected):
             may_be = job.status not in FINAL or (
                 job.status == "ERROR" and re.search(excused, str(job.result))
             )
             if one.sync or not may_be:
-                yield f"{one} should give {one.expected!r}, and its job {job.id} is {job.status} with {job.result!r}"
+                yield (
+                    f"{one} should return {one.expected!r}, but its job {job.id} is {job.status} with "
+                    f"{job.result!r}"
+                )
 
 
 def _doubled_jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen]) -> Iterator[str]:
     given = Counter(one.job_id for one in history)
     without_id = given.pop(None, 0)
-    yield from (f"{count} keys were given the same job {job}" for job, count in given.items() if count > 1)
+    yield from (
+        f"{count} idempotency keys refer to the same job {job}" for job, count in given.items() if count > 1
+    )
     strangers = sorted(job for job in seen if job not in given)
     if len(strangers) > without_id:
-        yield f"a key has made two jobs: no client knows of {strangers}, and {without_id} requests were told no id"
+        yield (
+            f"an idempotency key created two jobs: no client received the IDs {strangers}, and {without_id} "
+            "requests returned no ID"
+        )
     for job in seen.values():
         if (ends := sum(state in FINAL for state, _ in job.moves)) > 1:
             yield f"job {job.id} has ended {ends} times"
@@ -197,9 +205,11 @@ def updates(history: Sequence[Operation], found: Sequence[int]) -> Check:
     there, sent = Counter(found), {one.number for one in history}
     acknowledged = [one for one in history if one.acknowledged]
     failed = [f"{one} was acknowledged and is lost" for one in acknowledged if one.number not in there]
-    failed += [f"update {number} is there {count} times" for number, count in there.items() if count > 1]
-    failed += [f"update {number} is there and was never sent" for number in there if number not in sent]
-    return judged("updates", f"all {len(acknowledged)} acknowledged updates are there, once", failed)
+    failed += [f"update {number} was applied {count} times" for number, count in there.items() if count > 1]
+    failed += [f"update {number} was applied but never sent" for number in there if number not in sent]
+    return judged(
+        "updates", f"all {len(acknowledged)} acknowledged updates were applied exactly once", failed
+    )
 
 
 def rdd(
@@ -237,14 +247,14 @@ def rewrites(history: Sequence[Operation], found: int | None) -> Check:
     """The named object is the one that was acknowledged last, or one whose outcome is unknown."""
     last = max((one.number for one in history if one.acknowledged), default=None)
     may_be = last is None or found in {last, *(one.number for one in history if not one.acknowledged)}
-    failed = [] if may_be else [f"rewrite {last} was acknowledged and is lost: the object holds {found}"]
-    return judged("rewrites", f"the object is that of rewrite {found}, the last one", failed)
+    failed = [] if may_be else [f"rewrite {last} was acknowledged and is lost: the object contains {found}"]
+    return judged("rewrites", f"the object contains the last rewrite, {found}", failed)
 
 
 def progress(job: JobSeen, output: str) -> Check:
     """Each step that the long job was told is saved is in its result, as saved by that attempt."""
     if job.status != "FINISHED":
-        return judged("progress", "", [f"the long job {job.id} is {job.status}: {job.result}"])
+        return judged("progress", "", [f"the long-running job {job.id} is {job.status}: {job.result}"])
     told = [(int(step), int(by)) for step, by in re.findall(r"step (\d+) saved by attempt (\d+)\.", output)]
     failed = [
         f"step {step} was acknowledged to attempt {attempt} and is lost"
@@ -252,9 +262,12 @@ def progress(job: JobSeen, output: str) -> Check:
         if job.result[step - 1 : step] != [attempt]
     ]
     good = (
-        f"the long job kept all its {len(job.result)} steps, the last by attempt {max(job.result, default=1)}"
+        f"the long-running job kept all {len(job.result)} steps, the last saved by attempt "
+        f"{max(job.result, default=1)}"
     )
-    return judged("progress", good, failed, [] if told else ["the output of the long job names no step"])
+    return judged(
+        "progress", good, failed, [] if told else ["the output of the long-running job reports no saved step"]
+    )
 
 
 def superseded(history: Sequence[Operation], seen: Mapping[str, JobSeen]) -> Check:
@@ -265,7 +278,7 @@ def superseded(history: Sequence[Operation], seen: Mapping[str, JobSeen]) -> Che
         for state, epoch in moves:
             begun = max(one.epoch, *(other for _, other in moves)) if state in FINAL else one.epoch
             if epoch < begun:
-                failed.append(f"epoch {epoch} made job {one.job_id} {state} after epoch {begun} had begun")
+                failed.append(f"epoch {epoch} set job {one.job_id} to {state} after epoch {begun} had begun")
     writes = sum(len(job.moves) for job in seen.values())
     return judged("superseded", f"none of {writes} writes came from a superseded owner", failed)
 
@@ -286,9 +299,13 @@ def owner(owning: Sequence[str], named: Mapping[str, str | None]) -> Check:
     failed = [f"{' and '.join(owning)} each own the context"] if len(owning) > 1 else []
     agreed = bool(owning) and set(named.values()) == set(owning)
     unknown = (
-        [] if agreed else [f"{''.join(owning) or 'nobody'} owns the context; the servers name {dict(named)}"]
+        []
+        if agreed
+        else [f"{''.join(owning) or 'no server'} owns the context, but the servers report {dict(named)}"]
     )
-    return judged("owner", f"{''.join(owning)} alone, as all {len(named)} servers say", failed, unknown)
+    return judged(
+        "owner", f"all {len(named)} servers report {''.join(owning)} as the only owner", failed, unknown
+    )
 
 
 def leftovers(traces: Mapping[str, Mapping[str, Any]], replaced: Collection[str], *, ended: bool) -> Check:
@@ -298,13 +315,15 @@ def leftovers(traces: Mapping[str, Mapping[str, Any]], replaced: Collection[str]
         for driver, left in found["drivers"].items():
             if driver in replaced:
                 what = f"processes {left['processes']}" if left["processes"] else "Spark's files"
-                failed.append(f"{what} of driver {driver} are left on {server}")
+                failed.append(f"{what} of driver {driver} remain on {server}")
         of_context = {
             "owns": f"{server} still owns the context",
-            "standby": f"a hot standby is left on {server}",
-            "node": "the context's node is left in ZooKeeper",
-            "checkpoint": "the context's checkpoint is left in the store",
+            "standby": f"a hot standby remains on {server}",
+            "node": "the context's znode remains in ZooKeeper",
+            "checkpoint": "the context's checkpoint remains in the store",
         }
         failed += [words for key, words in of_context.items() if ended and found[key]]
-    good = f"no process or file of an earlier driver ({len(replaced)} so far)"
-    return judged("leftovers", good + ", no node, no checkpoint" * ended, list(dict.fromkeys(failed)))
+    good = f"no processes or files remain from earlier drivers ({len(replaced)} so far)"
+    return judged(
+        "leftovers", good + ", and the znode and checkpoint were deleted" * ended, list(dict.fromkeys(failed))
+    )

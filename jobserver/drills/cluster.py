@@ -50,7 +50,7 @@ class Cluster:
         response = self.exchange(Send(self.urls[server], method, path, body, headers or {}, seconds))
         if response is None or not response.status:
             raise Unavailable(
-                f"server {server} at {self.urls[server]} gave no answer to {method} {path} within {seconds:g} s"
+                f"server {server} at {self.urls[server]} did not respond to {method} {path} within {seconds:g} s"
             )
         return checked(response)
 
@@ -64,7 +64,7 @@ class Cluster:
     ) -> Response:
         """Sends a request that may be repeated, until a server answers it. Raises Refused, TimedOut."""
         return self.until(
-            f"an answer to {method} {path}", lambda: self.send(self.anybody(), method, path, body, headers)
+            f"a response to {method} {path}", lambda: self.send(self.anybody(), method, path, body, headers)
         )
 
     def read(self, path: str, **query: Any) -> Any:
@@ -101,7 +101,7 @@ class Cluster:
             except (Unavailable, TimedOut) as error:
                 trouble = f" ({error.message})"
             if time.monotonic() > deadline:
-                raise TimedOut(f"waited {self.patience + longer:g} s for {what}{trouble}")
+                raise TimedOut(f"timed out after {self.patience + longer:g} s waiting for {what}{trouble}")
             time.sleep(LOOK)
 
 

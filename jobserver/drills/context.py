@@ -50,7 +50,7 @@ class Context:
         self.full_name = cluster.until("the context", lambda: self.shown(cluster.anybody()))["name"]
         built = self.run("build", {"rows": jobs.ROWS, "parts": jobs.PARTS})
         if built.status != "FINISHED":
-            raise ContextInitFailed(f"the data of the drill could not be made: {built.result}")
+            raise ContextInitFailed(f"the drill's test data could not be created: {built.result}")
         if self.scala:
             self._fingerprints = built.result
 
@@ -63,7 +63,7 @@ class Context:
                 self.cluster.send(self.cluster.anybody(), "DELETE", f"/contexts/{self.name}")
             return found is None or found["state"] in FINAL
 
-        self.cluster.until(f"the end of context {self.name}", ended)
+        self.cluster.until(f"context {self.name} to stop", ended)
 
     def switchover(self, grace: str) -> None:
         """Moves it to another server."""
@@ -109,7 +109,7 @@ class Context:
             over = job["status"] in (*FINAL, checker.LOST)
             return JobSeen(job_id, job["status"], job.get("result")) if over else None
 
-        return self.cluster.until(f"the end of job {job_id}", look)
+        return self.cluster.until(f"job {job_id} to end", look)
 
     def _query(self, function: str) -> dict[str, str]:
         binary, main = BINARY, f"{BINARY}:{function}"

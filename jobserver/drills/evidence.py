@@ -36,7 +36,7 @@ def of_jobs(context: Context, history: Sequence[Operation], excused: str) -> lis
     # The first reading must be whole: a job that could not be read would count as lost.
     if not all_final():
         with contextlib.suppress(TimedOut):
-            cluster.until("the end of all jobs", all_final)
+            cluster.until("all jobs to end", all_final)
     context.accounted |= ids
     return [checker.jobs(history, seen, excused), checker.superseded(history, seen)]
 
@@ -58,7 +58,7 @@ def of_data(context: Context, history: Sequence[Operation]) -> list[Check]:
     rewrites = [one for one in history if one.kind == "rewrite"]
     job = context.run("read", {"latest": bool(rewrites)})
     if job.status != "FINISHED":
-        return [checker.judged("updates", "", [f"the named data cannot be read: {job.result}"])]
+        return [checker.judged("updates", "", [f"the named objects cannot be read: {job.result}"])]
     found = job.result
     checks = [checker.updates(context.updates, found["updates"])]
     if context.scala:

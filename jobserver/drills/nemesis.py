@@ -48,12 +48,12 @@ class Nemesis:
         """Where the context runs now."""
         self.places.append(self.context.place())
         self.load.epoch = self.places[-1].epoch
-        self.cluster.until("all servers to answer", self.context.traces)
+        self.cluster.until("all servers to respond", self.context.traces)
         return self.places[-1]
 
     def heal(self) -> Place:
         """Waits until every fault is over, all servers are back and reach each other, and the context runs."""
-        self.cluster.until("all servers to be back", self._whole, self.outage)
+        self.cluster.until("all servers to recover", self._whole, self.outage)
         self.cluster.away.clear()
         self._ended.clear()
         return self.look()
@@ -91,7 +91,7 @@ class Nemesis:
         self.cluster.until(
             "another leader", lambda: self.cluster.read("/cluster")["leader"] not in (None, leader)
         )
-        self.checks.append(judged("leader", f"another server than {leader} leads"))
+        self.checks.append(judged("leader", f"another server replaced {leader} as the leader"))
 
     def kill_standby(self) -> None:
         """Kills the hot standby and, once there is another, the driver: so the new standby is put to use."""
@@ -134,7 +134,7 @@ class Nemesis:
         """Cuts all links between servers."""
         for server in self.cluster.urls:
             self._order(server, Fault.CUT_SERVER)
-        self.broken.append(f"all links between servers cut for {self.outage:g} s")
+        self.broken.append(f"servers partitioned from each other for {self.outage:g} s")
         self._went_on(self.places[-1])
 
     def take_away(self, fault: Fault, words: str) -> None:
@@ -171,7 +171,7 @@ class Nemesis:
     def restart_all(self) -> None:
         """Stops one server after the other, each when the one before is back."""
         servers = self.random.sample(sorted(self.cluster.urls), len(self.cluster.urls))
-        self.broken.append(f"{', '.join(servers)} stopped and started in turn")
+        self.broken.append(f"{', '.join(servers)} restarted one at a time")
         for server in servers:
             self._end(server, Fault.STOP_SERVER)
             self.heal()
@@ -180,7 +180,7 @@ class Nemesis:
 
     def end_process(self) -> None:
         """Runs a job that ends its process."""
-        self.broken.append("a job ended its process")
+        self.broken.append("a job exited its process")
         self._bad_job("end_process", "process")
         self._went_on(self.places[-1])
 
@@ -192,7 +192,7 @@ class Nemesis:
     def _bad_job(self, function: str, cause: str) -> None:
         job = self.context.run(function, onFailover="fail")
         said = str(job.result.get("message") if isinstance(job.result, dict) else job.result)
-        seen = f"it is {job.status}: {' '.join(said.split())[:300]}"
+        seen = f"the job is {job.status}: {' '.join(said.split())[:300]}"
         failed, unknown = [seen] * (job.status != "ERROR"), [seen] * (cause not in said.lower())
         self.checks.append(judged("bad job", seen, failed, unknown))
 
@@ -207,8 +207,12 @@ class Nemesis:
         self.cluster.until("the context to sleep", lambda: self.look().driver is None)
         self._kill_after(0.0, "asleep")
         after = self.heal()
-        woken = [] if after.driver is None else [f"the drill asked nothing, and something woke it: {after}"]
-        self.checks.append(judged("sleep", f"it slept on under {after.owner}", unknown=woken))
+        woken = (
+            [] if after.driver is None else [f"the context woke up without a request from the drill: {after}"]
+        )
+        self.checks.append(
+            judged("sleep", f"the context stayed asleep with owner {after.owner}", unknown=woken)
+        )
         waiting = [self._submitted("update"), self._submitted("query")]
         self._kill_after(self.random.uniform(0.0, 1.0), "waking")
         for client in waiting:
@@ -254,7 +258,7 @@ class Nemesis:
                 return False
             if said["miscarried"] and server in self._asked:
                 self._asked.discard(server)
-                raise FaultRefused(f"server {server} could not carry out its fault; its log says why")
+                raise FaultRefused(f"server {server} could not inject the fault; see its log")
             known = self.cluster.send(server, "GET", "/cluster").json()["servers"]
             if not self.cluster.urls.keys() <= {one["id"] for one in known if not trouble_of(one)}:
                 return False
@@ -269,12 +273,12 @@ class Nemesis:
 
     def _replaced(self, before: Place) -> None:
         after = self.heal()
-        same = [f"driver {before.driver} was back before it was replaced"] * (after.driver == before.driver)
+        same = [f"driver {before.driver} recovered before it was replaced"] * (after.driver == before.driver)
         self.checks.append(judged("driver", f"{after.driver} took over ({after.how})", unknown=same))
 
     def _went_on(self, before: Place) -> None:
         """A driver that is too slow is rightly given up, so another one proves no broken promise."""
         after = self.heal()
-        other = f"driver {before.driver} was not broken, and was replaced; the servers' logs say why"
+        other = f"driver {before.driver} was replaced although no fault targeted it; see the server logs"
         unknown = [other] * (after.driver != before.driver)
-        self.checks.append(judged("driver", f"{before.driver} went on, with its jobs", unknown=unknown))
+        self.checks.append(judged("driver", f"{before.driver} and its jobs kept running", unknown=unknown))

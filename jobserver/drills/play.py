@@ -96,7 +96,7 @@ class Play:
 
     def _answered(self, since: float) -> None:
         self._cluster.until(
-            "answers to all clients",
+            "responses to all clients",
             lambda: all(self._load.answered(since, kind) >= ANSWERS for kind in self._drill.clients),
             ANSWERS * self._load.pause,
         )

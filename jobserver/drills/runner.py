@@ -67,7 +67,7 @@ class Runner:
         self._outage = programme.outage or max(said["seconds"] for said in self._said)
         wanted = programme.drills or catalog.DRILLS
         self._drills = [one for one in wanted if all(one.needs in (None, *s["faults"]) for s in self._said)]
-        why = "it breaks only what `jobserver up` has made"
+        why = "it requires components that `jobserver up` manages"
         self._skipped = {one.name: why for one in wanted if one not in self._drills}
         if programme.drills and self._skipped:
             raise FaultRefused(f"The drill {next(iter(self._skipped))} cannot run on this cluster: {why}.")
@@ -91,7 +91,9 @@ class Runner:
             if self._programme.clean_up:
                 self._note(self._cleaned_up())
         except BaseException:
-            cut_short = [judged("run", "", unknown=["the command was ended before its last drill was over"])]
+            cut_short = [
+                judged("run", "", unknown=["the command was interrupted before its last drill finished"])
+            ]
             number = max((score.round for score in self._scores), default=1)
             self._scores.append(_unplayed("interrupted", number, "", time.monotonic(), cut_short))
             self._remove_in_haste()
@@ -163,7 +165,7 @@ class Runner:
             for context in self._contexts:
                 checks += evidence.of_leftovers(context, ended=True) if context.id else []
         return _unplayed(
-            "clean-up", self._scores[-1].round, "a deleted context leaves nothing", begun, checks
+            "clean-up", self._scores[-1].round, "a deleted context leaves no resources behind", begun, checks
         )
 
     def _remove(self) -> None:

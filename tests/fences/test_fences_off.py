@@ -29,9 +29,13 @@ from jobserver.local.up import LocalCluster, Plan
 ROUNDS = 5
 """A fault has to meet a write at the right moment. Drills end with the first round that fails."""
 AIMS = {
-    "SQL compares no epoch": ("freeze-both", "superseded", r"made job \S+ RUNNING after epoch \d+ had begun"),
+    "SQL compares no epoch": (
+        "freeze-both",
+        "superseded",
+        r"set job \S+ to RUNNING after epoch \d+ had begun",
+    ),
     "markers are not read": ("freeze-both", "progress", "was acknowledged to attempt 1 and is lost"),
-    "the sweep takes what is new": ("kill-writer", "answers", r"rewrite \d+ was answered"),
+    "the sweep takes what is new": ("kill-writer", "answers", r"rewrite \d+ (failed with|returned)"),
 }
 
 

@@ -24,13 +24,13 @@ def holds(check, verdict, words):
 @pytest.mark.parametrize(
     ("history", "verdict", "words"),
     [
-        ([SYNC, ASYNC], "ok", "2 answers were right"),
-        ([replace(SYNC, expected={"rows": [1]}, result={"rows": [1], "schema": []})], "ok", "right"),
-        ([SYNC, REFUSED], "ok", "1 named the fault"),
-        ([SYNC, SILENT], "unknown", "update 3 had no answer after 9 s"),
+        ([SYNC, ASYNC], "ok", "2 responses were correct"),
+        ([replace(SYNC, expected={"rows": [1]}, result={"rows": [1], "schema": []})], "ok", "correct"),
+        ([SYNC, REFUSED], "ok", "1 failed with the expected error"),
+        ([SYNC, SILENT], "unknown", "update 3 had no response after 9 s"),
         ([], "unknown", "no request"),
-        ([replace(SYNC, result=7), SILENT], "failed", "answered 7, not 1"),
-        ([replace(SYNC, expected={"rows": [1]}, result={})], "failed", "answered {}"),
+        ([replace(SYNC, result=7), SILENT], "failed", "returned 7 instead of 1"),
+        ([replace(SYNC, expected={"rows": [1]}, result={})], "failed", "returned {}"),
         ([replace(REFUSED, error="500 a bug")], "failed", "500 a bug"),
     ],
 )
@@ -68,19 +68,19 @@ def test_no_error_is_excused_unless_the_drill_says_so():
 @pytest.mark.parametrize(
     ("history", "jobs", "verdict", "words"),
     [
-        ([SYNC, ASYNC], [A, B], "ok", "2 jobs are final"),
-        ([SYNC, SILENT], [A], "ok", "final"),
-        ([SYNC, SILENT], [A, C], "ok", "final"),
-        ([ASYNC], [JobSeen("b", "ERROR", "the store is away")], "ok", "final"),
+        ([SYNC, ASYNC], [A, B], "ok", "2 jobs ended"),
+        ([SYNC, SILENT], [A], "ok", "jobs ended"),
+        ([SYNC, SILENT], [A, C], "ok", "jobs ended"),
+        ([ASYNC], [JobSeen("b", "ERROR", "the store is away")], "ok", "jobs ended"),
         ([ASYNC], [JobSeen("b", "RUNNING")], "unknown", "still RUNNING"),
         ([SILENT], [JobSeen("c", "QUEUED")], "unknown", "still QUEUED"),
         ([SYNC, ASYNC], [A], "failed", "acknowledged as job b and is lost"),
         ([SYNC], [JobSeen("a", "RUNNING")], "failed", "is RUNNING"),
         ([ASYNC], [replace(B, result=9)], "failed", "with 9"),
         ([ASYNC], [JobSeen("b", "ERROR", "a bug")], "failed", "is ERROR"),
-        ([REFUSED], [JobSeen("d", "FINISHED", 4)], "failed", "answered with an error"),
-        ([SYNC, replace(SYNC, number=5)], [A], "failed", "2 keys were given the same job a"),
-        ([SYNC, ASYNC], [A, B, C], "failed", "a key has made two jobs"),
+        ([REFUSED], [JobSeen("d", "FINISHED", 4)], "failed", "returned an error"),
+        ([SYNC, replace(SYNC, number=5)], [A], "failed", "2 idempotency keys refer to the same job a"),
+        ([SYNC, ASYNC], [A, B, C], "failed", "key created two jobs"),
         ([SYNC], [replace(A, moves=[("FINISHED", 2), ("FINISHED", 3)])], "failed", "has ended 2 times"),
     ],
 )
@@ -94,7 +94,7 @@ def test_each_job_is_final_and_there_once(history, jobs, verdict, words):
         ([1], "ok", "all 1 acknowledged"),
         ([1, 3, 4], "ok", "all 1 acknowledged"),
         ([3], "failed", "update 1 was acknowledged and is lost"),
-        ([1, 3, 3], "failed", "update 3 is there 2 times"),
+        ([1, 3, 3], "failed", "update 3 was applied 2 times"),
         ([1, 8], "failed", "never sent"),
     ],
 )
@@ -110,8 +110,8 @@ def test_a_frame_is_never_older_than_its_last_acknowledged_version(found, verdic
 @pytest.mark.parametrize(
     ("status", "told", "verdict", "words"),
     [
-        ("FINISHED", [(1, 1), (3, 2)], "ok", "all its 3 steps"),
-        ("FINISHED", [], "unknown", "names no step"),
+        ("FINISHED", [(1, 1), (3, 2)], "ok", "all 3 steps"),
+        ("FINISHED", [], "unknown", "reports no saved step"),
         ("FINISHED", [(3, 1), (3, 2)], "failed", "step 3 was acknowledged to attempt 1 and is lost"),
         ("FINISHED", [(4, 2)], "failed", "step 4"),
         ("LOST", [], "failed", "is LOST"),
@@ -126,8 +126,8 @@ def test_no_saved_step_of_the_long_job_is_lost(status, told, verdict, words):
     ("moves", "verdict", "words"),
     [
         ([("RUNNING", 2), ("FINISHED", 3)], "ok", "none of 2 writes"),
-        ([("RUNNING", 1), ("FINISHED", 2)], "failed", "epoch 1 made job a RUNNING after epoch 2"),
-        ([("RUNNING", 3), ("FINISHED", 2)], "failed", "epoch 2 made job a FINISHED after epoch 3"),
+        ([("RUNNING", 1), ("FINISHED", 2)], "failed", "epoch 1 set job a to RUNNING after epoch 2"),
+        ([("RUNNING", 3), ("FINISHED", 2)], "failed", "epoch 2 set job a to FINISHED after epoch 3"),
     ],
 )
 def test_a_superseded_owner_writes_nothing(moves, verdict, words):
@@ -161,7 +161,12 @@ def test_one_server_owns_the_context(owning, named, verdict):
     ("left", "ended", "verdict", "words"),
     [
         ({"owns": True, "node": True, "checkpoint": True}, False, "ok", "no process"),
-        ({"drivers": {"another's": {"processes": [5], "files": True}}}, True, "ok", "no node"),
+        (
+            {"drivers": {"another's": {"processes": [5], "files": True}}},
+            True,
+            "ok",
+            "znode and checkpoint were deleted",
+        ),
         (
             {"drivers": {"old": {"processes": [5], "files": True}}},
             False,
@@ -169,9 +174,9 @@ def test_one_server_owns_the_context(owning, named, verdict):
             "processes [5] of driver old",
         ),
         ({"drivers": {"old": {"processes": [], "files": True}}}, False, "failed", "files of driver old"),
-        ({"node": True}, True, "failed", "left in ZooKeeper"),
-        ({"checkpoint": True}, True, "failed", "left in the store"),
-        ({"standby": "d"}, True, "failed", "standby is left on s2"),
+        ({"node": True}, True, "failed", "remains in ZooKeeper"),
+        ({"checkpoint": True}, True, "failed", "remains in the store"),
+        ({"standby": "d"}, True, "failed", "standby remains on s2"),
         ({"owns": True}, True, "failed", "s2 still owns"),
     ],
 )
