@@ -82,6 +82,12 @@ def test_readers_get_the_cached_rdd_of_its_creator(live, request, context):
     assert shown["checkpointed"]
 
 
+def test_a_named_rdd_is_filtered_like_any_cached_rdd(jobs):
+    named, plain = jobs.rdd("filters", "filtered")
+    assert named == plain
+    assert [records for _, records in plain[1][1]] == [16, 17, 17]
+
+
 def test_an_rdd_without_classes_of_a_job_is_cached_once_for_all_jars(jobs):
     assert jobs.rdd("numbers", "numbers") == jobs.rdd("numbers", "numbers", "named2")
     assert jobs.rdd("double", "numbers", "named2") == [2, 4, 6, 8, 10]

@@ -8,6 +8,7 @@ import org.apache.hadoop.fs.Path
 import org.apache.spark.{InterruptibleIterator, Partition, Partitioner, SparkContext, TaskContext}
 import org.apache.spark.broadcast.Broadcast
 import org.apache.spark.rdd.RDD
+import org.apache.spark.rdd.jobserver.CachedScanRdd
 import org.apache.spark.util.SerializableConfiguration
 import scala.reflect.ClassTag
 
@@ -19,7 +20,7 @@ private[runtime] final class StoredRdd[T: ClassTag](
     @transient private val urls: IndexedSeq[String],
     override val partitioner: Option[Partitioner],
     hadoop: Broadcast[SerializableConfiguration]
-) extends RDD[T](sc, Nil) {
+) extends CachedScanRdd[T](sc) {
 
   protected def getPartitions: Array[Partition] = Array.tabulate(urls.size)(index => FilePartition(index, urls(index)))
 

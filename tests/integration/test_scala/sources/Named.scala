@@ -83,6 +83,9 @@ object Rdds extends SparkJob with NamedRddSupport {
       case "lookup"   => stored.lookup(5).map(_.id)
       case "numbers"  => namedRdds.getOrElseCreate(name, sc.parallelize(1 to 5)).id
       case "double"   => namedRdds.update(name, namedRdds.get[Int](name).get.map(_ * 2)).collect()
+      case "filters" =>
+        def numbers = sc.parallelize((1 to 50).map(n => if (n % 10 == 0) null else Integer.valueOf(n)), 3)
+        Seq(namedRdds.update(name, numbers), numbers.cache()).map(filtered)
       case "connections" =>
         namedRdds.getOrElseCreate(name, sc.parallelize(1 to 3).map(new Connection(_))).map(_.id).sum()
       case "slow" =>
@@ -118,6 +121,17 @@ object Rdds extends SparkJob with NamedRddSupport {
       case "release"   => Counters.released.countDown()
       case "names"     => namedRdds.getNames().toList
       case "persisted" => sc.getPersistentRDDs.values.count(_.name == name)
+    }
+  }
+
+  /** For each predicate and partition: the matches, and the input records that Spark has counted. */
+  private def filtered(rdd: RDD[Integer]): Any = {
+    rdd.count()
+    Seq[Integer => Boolean](_ => true, _ => false, _ == null, n => n != null && n % 7 == 0).map { matches =>
+      val found = rdd.filter(matches)
+      val counted =
+        found.glom().map(part => (part, org.apache.spark.TaskContext.get.taskMetrics.inputMetrics.recordsRead))
+      (found.take(2), counted.collect())
     }
   }
 
