@@ -41,6 +41,7 @@ from jobserver.job_process.values import Exchange
 from jobserver.model import ErrorInfo, ResultFormat
 from jobserver.pyspark_compat import catalog_errors
 from jobserver.pyspark_compat.application import Kind
+from jobserver.pyspark_compat.docstrings import keeping_docstrings
 from jobserver.pyspark_compat.spark_objects import SparkObjects
 from sparkjobserver.configuration import configuration
 
@@ -70,7 +71,8 @@ class JobProcess:
         _write_line_by_line()
         _renew_streams()
         self._driver = Driver(door)
-        self._spark = SparkObjects(self._first, self._driver.ask)
+        with keeping_docstrings():
+            self._spark = SparkObjects(self._first, self._driver.ask)
         AddedFileChecks(self._spark, self._driver).install()
         catalog_errors.install()
         self._exchange = Exchange(self._spark, Path(self._first["values"]), self._code_folder)

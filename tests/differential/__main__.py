@@ -8,6 +8,7 @@ import signal
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 from tests.differential import functions, programs, replay, sides
@@ -31,12 +32,12 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that both sides are stopped
     folder, report = Path(tempfile.mkdtemp(prefix="differential-")), Report()
     print(f"Seed {options.seed}. The logs are in {folder}, which is removed if the run passes.", flush=True)
-    with sides.started(folder) as both:
+    with sides.started(folder) as both, ExitStack() as at_exit:
+        at_exit.callback(lambda: print(f"\n{report.summary()}"))  # also if a part fails or is interrupted
         for part in options.only:
             began = time.monotonic()
             PARTS[part][0](both, report, options.seed, getattr(options, part))
             print(f"Compared the {part} in {time.monotonic() - began:.0f} s.", flush=True)
-    print(f"\n{report.summary()}")
     if report.passed:
         shutil.rmtree(folder)
     return 0 if report.passed else 1

@@ -29,6 +29,10 @@ spark = SparkSession.builder.getOrCreate()
 assert not spark.catalog.tableExists("old") and spark.conf.get("spark.own.key", None) is None
 assert spark.sparkContext.textFile(f"{folder}/text").collect() == ["a,b"]
 """,
+    "docstrings": """
+for method in (SparkSession.getActiveSession, SparkSession.stop, SparkContext.getOrCreate, SparkSession.Builder.getOrCreate):
+    assert ".. versionadded::" in method.__doc__, method
+""",
     "rdds": """
 from py4j.protocol import Py4JJavaError
 sc = SparkContext()
