@@ -94,7 +94,17 @@ def read(path: Path, find: Find) -> Any:
     return _Unpickler(io.BytesIO(buffers[0]), header, find, buffers[1:]).load()
 
 
-class _Unpickler(pickle.Unpickler):
+class CompatibleUnpickler(pickle.Unpickler):
+    """Also finds the modules of this package under the names that they had in version 0.1.0."""
+
+    def find_class(self, module_name: str, global_name: str) -> Any:
+        """See the base class."""
+        if module_name.startswith(_PREVIOUS_PACKAGE) and module_name not in sys.modules:
+            module_name = f"{__package__}.{module_name.removeprefix(_PREVIOUS_PACKAGE)}"
+        return super().find_class(module_name, global_name)
+
+
+class _Unpickler(CompatibleUnpickler):
     """Finds classes by their own names first, then in the code of the writer, and there by names of earlier releases, too."""
 
     def __init__(
@@ -105,8 +115,6 @@ class _Unpickler(pickle.Unpickler):
         self._find = find
 
     def find_class(self, module_name: str, global_name: str) -> Any:
-        if module_name.startswith(_PREVIOUS_PACKAGE) and module_name not in sys.modules:
-            module_name = f"{__package__}.{module_name.removeprefix(_PREVIOUS_PACKAGE)}"
         found = _ROOT.fullmatch(module_name)
         name = found[2] if found else module_name
         try:

@@ -42,6 +42,16 @@ def java_frame(frame: Any) -> Any:
     return frame._jdf
 
 
+def java_column(column: Any) -> Any:
+    """The Java Column of a Column."""
+    return column._jc
+
+
+def java_window(window: Any) -> Any:
+    """The Java WindowSpec of a WindowSpec."""
+    return window._jspec
+
+
 def java_rdd(rdd: Any) -> Any:
     """The JavaRDD of an RDD, with its elements in the context's default serialization format."""
     return rdd._reserialize()._jrdd
@@ -55,6 +65,16 @@ def java_storage_level(context: Any, level: Any) -> Any:
 def temp_dir(context: Any) -> str:
     """The temporary directory of a SparkContext, which Spark removes when it stops."""
     return str(context._temp_dir)
+
+
+def python_includes(context: Any) -> Any:
+    """The mutable list of the files that Python workers add to their import path."""
+    return context._python_includes
+
+
+def reserve_accumulator_id(number: int) -> None:
+    """Prevent PySpark from giving this ID to a new accumulator."""
+    SparkContext._next_accum_id = max(SparkContext._next_accum_id, number + 1)
 
 
 def sql_context(kind: Any, session: Any) -> Any:

@@ -6,7 +6,9 @@ from collections.abc import Iterator
 from contextlib import nullcontext
 from typing import Any
 
+from pyspark import RDD
 from pyspark.rdd import _load_from_socket
+from pyspark.serializers import UTF8Deserializer
 
 
 def fetch_partitions(rdd: Any, partitions: list[int]) -> Iterator[Any]:
@@ -16,3 +18,21 @@ def fetch_partitions(rdd: Any, partitions: list[int]) -> Iterator[Any]:
     opened = _load_from_socket(served, rdd._jrdd_deserializer)
     with nullcontext(opened) if isinstance(opened, Iterator) else opened as rows:  # Spark 3.5, Spark 4
         yield from rows
+
+
+def from_attributes(kind: type, attributes: dict[str, Any]) -> Any:
+    """Recreate an RDD from its saved `vars()`, in which the Java RDD has been replaced by a restored one with a new ID."""
+    made: Any = object.__new__(kind)
+    vars(made).update(attributes)
+    if made._id is not None:
+        made._id = made._jrdd.id()
+    return made
+
+
+def patch_to_json(frame_class: Any) -> None:
+    """Make `DataFrame.toJSON` return an RDD of strings. Livy clients rely on that, and Spark 4 is about to change it."""
+
+    def to_json(frame: Any, use_unicode: bool = True) -> Any:
+        return RDD(frame._jdf.toJSON().toJavaRDD(), frame._sc, UTF8Deserializer(use_unicode))
+
+    frame_class.toJSON = to_json

@@ -21,6 +21,7 @@ from jobserver.driver.spark.root import MAJOR, Spark
 from jobserver.model.operations import Operation
 from jobserver.model.session_state import MAX_STATE_SIZE
 from jobserver.model.sql_effects import Effect
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -59,7 +60,7 @@ class ConnectEndpoint:
                 f"Spark Connect needs pyspark 4 on the servers, but this context runs Spark {pyspark.__version__}. "
                 "Upgrade pyspark, or use JDBC, Livy or the REST API."
             )
-        jvm, context = spark.context._jvm, spark.java.scala_context
+        jvm, context = handles.jvm(spark.context), spark.java.scala_context
         for key, value in {**SERVER_SETTINGS, "spark.connect.authenticate.token": secret}.items():
             context.conf().set(key, value)
         self._spark = spark

@@ -28,6 +28,7 @@ from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.operations import Operation
 from jobserver.model.session_state import MAX_STATE_SIZE, loss_report
 from jobserver.model.sql_effects import Effect
+from jobserver.pyspark_compat import handles
 
 KEPT_SESSIONS = 128
 """Sessions of so many connections are kept; that of another one is made again from its state."""
@@ -41,7 +42,9 @@ class JdbcEndpoint:
         self._names = names
         self._rows = java_classes.compiled(spark.context, "JdbcRows")
         self._catalog = java_classes.compiled(spark.context, "JdbcCatalog", names.class_loader)
-        self._user = spark.context._jvm.org.apache.spark.sql.catalyst.CurrentUserContext.CURRENT_USER()
+        self._user = handles.jvm(
+            spark.context
+        ).org.apache.spark.sql.catalyst.CurrentUserContext.CURRENT_USER()
         self._sessions: KeptSessions[JdbcSession] = KeptSessions(
             KEPT_SESSIONS, lambda session: session_upkeep.release(spark, session.java)
         )

@@ -29,6 +29,7 @@ from jobserver.job_process.livy.saved import DEFINITIONS
 from jobserver.model import AttemptRef, ErrorInfo
 from jobserver.model.cells import OLDER_RELEASE, SAVED, Cell, cell_of
 from jobserver.model.sql_effects import Effect, effect_of
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +69,9 @@ class Sessions:
         if not order.in_turn:
             raise JobFailed(ErrorInfo(OLDER_RELEASE, "OlderRelease"))
         # so that a kill cancels the attempt's Spark jobs, also those that are submitted late
-        prepare_thread(self._spark, attempt, threading.get_ident(), self._spark.root._jsparkSession, None)
+        prepare_thread(
+            self._spark, attempt, threading.get_ident(), handles.java_session(self._spark.root), None
+        )
         return SessionJob(
             partial(self._run, cell_of(order.config), attempt), attempt, self._config.kill_grace / 3
         )

@@ -12,6 +12,7 @@ import datetime
 import decimal
 import enum
 import hashlib
+import io
 import pickle
 import types
 from collections.abc import Iterable, Mapping
@@ -20,6 +21,7 @@ from typing import Any
 
 from jobserver.job_process.livy.pickling import Pickler, Reducer, namespace
 from jobserver.job_process.livy.saved import NAME, Item, Loss, Saving, reason
+from jobserver.job_process.values import CompatibleUnpickler
 
 LARGE = 2**20
 """Bytes from which the objects in a value are looked for again only if it has changed: that takes longer than to pickle it."""
@@ -108,7 +110,7 @@ class Names:
             failed = []
             for item in items:
                 try:
-                    namespace().update(pickle.loads(parts[item.part]))
+                    namespace().update(CompatibleUnpickler(io.BytesIO(parts[item.part])).load())
                 except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's classes may raise anything
                     failed.append((item, reason(error)))
             if len(failed) == len(items):

@@ -14,8 +14,9 @@ from jobserver.job_process.driver_client import Driver
 from jobserver.job_process.livy.interpreter import to_log
 from jobserver.job_process.livy.saved import SCALA, Saving
 from jobserver.job_process.results import UnusableResult
-from jobserver.job_process.spark_objects import SparkObjects
 from jobserver.model import ErrorInfo
+from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat.spark_objects import SparkObjects
 
 POLL_MILLIS = 50
 """How long one call waits for a statement. A cancellation is noticed between two calls."""
@@ -53,7 +54,7 @@ class ScalaStatements:
         """Runs a statement and returns its output as JSON. Raises ScalaFailed, and KeyboardInterrupt if it was cancelled."""
         key = self._driver.ask("scala")["key"]
         if self._interpreter is None:
-            session = self._spark.session._jsparkSession
+            session = handles.java_session(self._spark.session)
             self._interpreter = self._spark.place.shared(key).interpreter(session, self._limit)
         outcome = json.loads(self._outcome(code))
         if outcome["error"] is not None:

@@ -28,9 +28,9 @@ from jobserver.job_process.livy.scala import ScalaFailed, ScalaStatements
 from jobserver.job_process.livy.spark_session import SessionSpark
 from jobserver.job_process.loading import error_info
 from jobserver.job_process.results import UnusableResult
-from jobserver.job_process.spark_objects import SparkObjects
 from jobserver.model import ErrorInfo
 from jobserver.model.cells import Language
+from jobserver.pyspark_compat.spark_objects import SparkObjects
 
 _FILE = "<statement "
 """The beginning of the file names of cells in tracebacks."""

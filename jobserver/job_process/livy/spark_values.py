@@ -16,6 +16,7 @@ from pyspark.sql import Column, DataFrame, SparkSession, SQLContext, WindowSpec
 from jobserver.job_process.livy.definitions import Written, written_of
 from jobserver.job_process.livy.pickling import keep_stored_names
 from jobserver.job_process.livy.saved import DEFAULT_LIMIT, Unsavable
+from jobserver.pyspark_compat import handles, rdds
 
 _UNCHANGING = (
     *("Dataset", "Column", "WindowSpec", "RelationalGroupedDataset"),
@@ -61,7 +62,7 @@ class SparkValues:
         if (
             isinstance(value, SparkSession)
             and value is not ours
-            and not ours._jsparkSession.equals(value._jsparkSession)
+            and not handles.java_session(ours).equals(handles.java_session(value))
         ):
             raise Unsavable("it belongs to a SparkSession other than `spark`")
 
@@ -83,11 +84,15 @@ class SparkValues:
 
 def _reduced(value: Any) -> Any:
     if isinstance(value, DataFrame):
-        return frame, (value._jdf, value.sparkSession, value.storageLevel if value.is_cached else None)
+        return frame, (
+            handles.java_frame(value),
+            value.sparkSession,
+            value.storageLevel if value.is_cached else None,
+        )
     if isinstance(value, Column):
-        return Column, (value._jc,)
+        return Column, (handles.java_column(value),)
     if isinstance(value, WindowSpec):
-        return WindowSpec, (value._jspec,)
+        return WindowSpec, (handles.java_window(value),)
     if isinstance(value, RDD):
         # with its Java object, like a UDF: that has the values which the function's names had at its first use
         return rdd, (type(value), vars(value), value.getStorageLevel() if value.is_cached else None)
@@ -118,10 +123,7 @@ def frame(java: Any, session: Any, level: Any) -> Any:
 
 def rdd(kind: type, attributes: dict[str, Any], level: Any) -> Any:
     """An RDD, likewise."""
-    made: Any = object.__new__(kind)
-    vars(made).update(attributes)
-    if made._id is not None:
-        made._id = made._jrdd.id()
+    made = rdds.from_attributes(kind, attributes)
     return made if level is None else made.persist(level)
 
 
@@ -132,7 +134,7 @@ def broadcast(value: Any) -> Any:
 
 def accumulator(number: int, value: Any, adding: Any) -> Any:
     """An accumulator with its old number, by which the functions in saved plans know it."""
-    SparkContext._next_accum_id = max(SparkContext._next_accum_id, number + 1)
+    handles.reserve_accumulator_id(number)
     return Accumulator(number, value, adding)
 
 
