@@ -234,5 +234,5 @@ async def test_an_archive_that_would_hurt_who_unpacks_it_is_refused(door: Door, 
     writer.write(head.encode() + b"Connection: close\r\n\r\n" + body)
     found = await answer(reader)
     assert found.startswith(b"HTTP/1.1 400")
-    assert b"an entry that leaves it" in found
+    assert b"an entry whose path points outside the archive" in found
     writer.close()
