@@ -137,6 +137,8 @@ def _methods(member: Any) -> Iterator[str]:
     for name, value in vars(member).items():
         if name.startswith("_") or not (inspect.isfunction(value) or isinstance(value, property)):
             continue
+        if inspect.isfunction(value) and value.__name__ != name and value.__name__ in vars(member):
+            continue  # an older name
         text = inspect.getdoc(value) or ""
         if alias := re.match(r"An alias of (`\w+`)", text):
             aliases.append(f"`{name}` for {alias[1]}")

@@ -139,9 +139,11 @@ class AsyncJobClient:
         """Creates an API token for the current user."""
         return await self._carry_out(self._talk.create_token(name, permissions, expires))
 
-    async def withdraw_token(self, token_id: str) -> None:
+    async def revoke_token(self, token_id: str) -> None:
         """Revokes an API token."""
-        await self._carry_out(self._talk.withdraw_token(token_id))
+        await self._carry_out(self._talk.revoke_token(token_id))
+
+    withdraw_token = revoke_token  # its name in version 0.1.0
 
     async def read(self, path: str, **query: Any) -> Any:
         """Sends a request to any `GET` endpoint and returns the parsed JSON response."""

@@ -395,7 +395,7 @@ class Conversations:
         path = _with_query(f"/tokens/{_quoted(name)}", query)
         return (yield from self.request("POST", path, repeatable=False)).json()
 
-    def withdraw_token(self, token_id: str) -> Conversation[None]:
+    def revoke_token(self, token_id: str) -> Conversation[None]:
         """Withdraws a token."""
         yield from self.request("DELETE", f"/tokens/{_quoted(token_id)}")
 

@@ -189,12 +189,14 @@ class JobClient:
         """
         return self._carry_out(self._talk.create_token(name, permissions, expires))
 
-    def withdraw_token(self, token_id: str) -> None:
+    def revoke_token(self, token_id: str) -> None:
         """Revokes an API token.
 
         Use `read("/tokens")` to list the tokens and their IDs.
         """
-        self._carry_out(self._talk.withdraw_token(token_id))
+        self._carry_out(self._talk.revoke_token(token_id))
+
+    withdraw_token = revoke_token  # its name in version 0.1.0
 
     def read(self, path: str, **query: Any) -> Any:
         """Sends a request to any `GET` endpoint and returns the parsed JSON response.

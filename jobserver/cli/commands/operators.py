@@ -283,5 +283,5 @@ def token_revoke(
     """Revoke a token on all servers."""
     from jobserver.cli.credentials import client
 
-    client(url).withdraw_token(token)
+    client(url).revoke_token(token)
     Told(f"Token {token} was revoked.", {"id": token}).show(as_json=as_json)
