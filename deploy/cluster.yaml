@@ -1,12 +1,12 @@
-# Settings of all servers of a cluster, the same on each machine: copy it to /etc/jobserver/cluster.yaml and change the addresses.
-# What differs from server to server comes from its environment, which the files beside this one fill.
+# The configuration of all servers in a cluster. On each machine, copy it to /etc/jobserver/cluster.yaml and change the addresses.
+# Values that differ between servers come from environment variables, which the deployment files set.
 server:
   id: "${SERVER_ID}"
   host: 0.0.0.0
   port: "${PORT0:-8090}"
   advertise: "${ADVERTISE}"
   dir: "${DATA_DIR}"
-  on_stop: "${ON_STOP:-leave}"    # drain: where drivers end with their server, as in a container
+  on_stop: "${ON_STOP:-leave}"    # use drain where drivers stop with their server, as in a container
 cluster:
   name: shop
   secret_file: /etc/jobserver/secret
@@ -19,4 +19,4 @@ database:
 checkpoint:
   root: hdfs://namenode:8020/jobserver
 ha:
-  standby: hot                    # a driver with the data of each context, on another machine where there is one
+  standby: hot                    # keeps a second driver with each context's data, on another machine if possible

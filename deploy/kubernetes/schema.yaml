@@ -1,11 +1,11 @@
-# Makes or upgrades the tables of the database; before the servers of a release that needs it.
+# Creates or upgrades the database schema. Run it before deploying a release that changes the schema.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: jobserver-schema
 spec:
   backoffLimit: 6
-  ttlSecondsAfterFinished: 600        # a job cannot be changed: the next release makes it anew
+  ttlSecondsAfterFinished: 600        # a Job is immutable, so the next release must create a new one
   template:
     spec:
       restartPolicy: OnFailure
@@ -15,7 +15,7 @@ spec:
         - name: upgrade
           image: jobserver:0.2.0
           command: [jobserver, db, upgrade, --config, /etc/jobserver/cluster.yaml]
-          env:                        # the settings ask for them; nothing is served here
+          env:                        # the configuration requires these, although no server runs here
             - {name: SERVER_ID, value: schema}
             - {name: ADVERTISE, value: "http://schema:8090"}
             - {name: DATA_DIR, value: /var/lib/jobserver}

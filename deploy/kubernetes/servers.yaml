@@ -1,4 +1,4 @@
-# Three servers, and the address at which clients reach them: http://jobserver:8090
+# Three servers and the Service that clients connect to: http://jobserver:8090
 apiVersion: v1
 kind: Service
 metadata:
@@ -8,7 +8,7 @@ spec:
   ports:
     - {name: api, port: 8090, targetPort: api}
 ---
-# Gives each server a name of its own. They have to find each other before they are ready.
+# Gives each server its own DNS name. The servers must reach each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: jobserver}
     spec:
-      # SIGTERM drains: server.stop_grace, then 30 s for requests under way
+      # SIGTERM starts a drain, which takes up to server.stop_grace, plus 30 s for requests in progress
       terminationGracePeriodSeconds: 150
       topologySpreadConstraints:
         - maxSkew: 1
@@ -51,7 +51,7 @@ spec:
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels: {app.kubernetes.io/name: jobserver}
-      automountServiceAccountToken: false   # jobs are code of others; `driver.master: k8s://…` needs it
+      automountServiceAccountToken: false   # jobs run user code; enable it only for `driver.master: k8s://…`
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
       containers:
         - name: server
@@ -75,13 +75,13 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 6
-          # Never /healthz: while the database is away it fails on all servers, and they would be ended with their drivers
+          # Do not use /healthz: it fails on all servers during a database outage, which would kill their drivers
           livenessProbe:
             tcpSocket: {port: api}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          resources:                  # 1 GiB for each driver, waiting ones included, and 1
+          resources:                  # 1 GiB for each driver, including standbys, plus 1 GiB
             requests: {cpu: "2", memory: 6Gi}
             limits: {memory: 6Gi}
           volumeMounts:
