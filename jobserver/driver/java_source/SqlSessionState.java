@@ -81,7 +81,7 @@ public final class SqlSessionState {
                 if (value == null) {
                     this.entries(kind).remove(key);
                 } else {
-                    this.entries(kind).put(key, value);
+                    this.entries(kind).update(key, value);
                 }
             }
         }
@@ -113,7 +113,7 @@ public final class SqlSessionState {
     /** Applies a change in JSON form. Spark analyzes a view only when it is read, so views can come in any order. */
     public void restore(String kind, String name, String json) throws Exception {
         Object value = JSON.readValue(json, Object.class);
-        if (kind.equals("view") && this.state.catalog().getRawTempView(name).isDefined()) {
+        if (kind.equals("view") && this.entries(kind).contains(name)) {
             this.session.catalog().dropTempView(name); // releases its cache
         }
         if (value == null) {
@@ -173,7 +173,7 @@ public final class SqlSessionState {
         for (String kind : REGISTERED) {
             if (!kind.equals("variable") || !this.session.version().startsWith("3.")) {
                 synchronized (this.registry(kind)) {
-                    addAll(kind, this.entries(kind), found);
+                    addAll(kind, JavaConverters.mutableMapAsJavaMap(this.entries(kind)), found);
                 }
             }
         }
@@ -205,15 +205,15 @@ public final class SqlSessionState {
         return call(this.state, kind.equals("function") ? "functionRegistry" : "tableFunctionRegistry");
     }
 
-    private Map entries(String kind) throws Exception {
+    /** Do not call `get` on the views: NamedTables.java overrides it to also return named DataFrames. */
+    private scala.collection.mutable.HashMap entries(String kind) throws Exception {
         String field = kind.equals("view") ? "tempViews" : kind.equals("variable") ? "variables" : "functionBuilders";
-        Object entries = SessionParts.get(this.registry(kind), field);
-        return JavaConverters.mutableMapAsJavaMap((scala.collection.mutable.Map) entries);
+        return (scala.collection.mutable.HashMap) SessionParts.get(this.registry(kind), field);
     }
 
     private static void addAll(String kind, Map values, Map found) {
-        for (Object key : values.keySet()) {
-            found.put(Arrays.asList(new Object[] {kind, key}), values.get(key));
+        for (Object entry : values.entrySet()) {
+            found.put(Arrays.asList(new Object[] {kind, ((Map.Entry) entry).getKey()}), ((Map.Entry) entry).getValue());
         }
     }
 

@@ -54,6 +54,9 @@ CASES = {
         "select n from ordered",
         "6",
     ),
+    "a view hides a table and a global view of its name": Case(
+        ["create temp view state_both as select 3 as n"], "select n from state_both", "3"
+    ),
     "the current schema": Case([], "select current_database()", "state_marts"),
     "a view keeps the settings that it was created under": Case(
         ["set time zone 'Asia/Tokyo'", "create temp view clock as select hour(timestamp_seconds(0)) as n"],
@@ -144,6 +147,8 @@ TABLES = [
     "create database state_raw",
     "create view state_marts.orders as select 5 as n",
     "create view state_raw.orders as select 6 as n",
+    "create table state_both (n int) using csv",
+    "create global temp view state_both as select 2 as n",
 ]
 
 
