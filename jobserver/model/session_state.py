@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-MAX_LISTED = 6
-"""Maximum number of losses that a report lists."""
+MAX_EXPLAINED = 6
+"""Maximum number of losses whose reason a report includes. It names all of them."""
 MAX_STATE_SIZE = 500_000
 """Maximum size, in characters of JSON, of session state that is stored in the database."""
 
@@ -18,8 +18,8 @@ def describe_loss(subject: str, reason: str | None) -> str:
 
 def loss_report(losses: Sequence[str]) -> str:
     """The error message for losses that `describe_loss` has described."""
-    more = f" and {len(losses) - MAX_LISTED} more" if len(losses) > MAX_LISTED else ""
+    listed = [*losses[:MAX_EXPLAINED], *(loss.partition(" (")[0] for loss in losses[MAX_EXPLAINED:])]
     return (
-        f"Could not restore {', '.join(losses[:MAX_LISTED])}{more} after a failover or restart. "
+        f"Could not restore {', '.join(listed)} after a failover or restart. "
         "Recreate what you still need, then run the statement again."
     )

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import functools
+import inspect
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 from pyspark import RDD, SparkContext, StatusTracker
 from pyspark.sql import SparkSession
@@ -13,12 +16,15 @@ _PATCHED = (SparkContext, SparkSession, SparkSession.Builder, StatusTracker, RDD
 
 @contextmanager
 def keeping_docstrings() -> Iterator[None]:
-    """Each method that is replaced inside the block gets the docstring of the method that it replaces."""
+    """Each method that is replaced inside the block gets the name, signature and docstring of the method that it replaces."""
     originals = [(owner, dict(vars(owner))) for owner in _PATCHED]
     yield
     for owner, methods in originals:
-        for name, original in methods.items():
-            patched = vars(owner)[name]
-            if patched is not original and (callable(original) or isinstance(original, classmethod)):
-                function = getattr(patched, "__func__", patched)
-                patched.__doc__ = function.__doc__ = original.__doc__
+        for name, method in methods.items():
+            patched, original = _function(vars(owner)[name]), _function(method)
+            if patched is not original and inspect.isfunction(patched) and inspect.isfunction(original):
+                functools.update_wrapper(patched, original)
+
+
+def _function(method: Any) -> Any:
+    return getattr(method, "__func__", method)

@@ -96,6 +96,8 @@ def test_a_computed_variable_is_never_replayed(text, repeatable):
         ("declare run = uuid()", True),
         ("create temp view v as select 1", True),
         ("execute immediate 'select 1' into n", True),
+        ("execute immediate statement", False),
+        ("execute immediate 'set pa' || 'th = system.builtin'", False),
         ("add jar /a.jar", False),
         ("cache table v as select 1", False),
         ("set path = shop", False),
@@ -123,7 +125,7 @@ def test_a_streaming_query_is_a_loss_unless_its_client_has_stopped_it():
 
 def test_what_was_replaced_is_no_loss_and_many_losses_are_counted():
     assert losses([(1, Step("view v"), "gone"), (2, Step("view v"), None)]) == {}
-    assert "restore a, b, c, d, e, f and 4 more after" in loss_report(list("abcdefghij"))
+    assert "e (why), f (why), g, h after" in loss_report([f"{name} (why)" for name in "abcdefgh"])
 
 
 @pytest.mark.parametrize(

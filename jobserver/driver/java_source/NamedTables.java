@@ -52,6 +52,8 @@ public final class NamedTables {
     static final String CATALOG = "spark_catalog", SCHEMA = "default";
     /** Precedes the name of a hidden global view. */
     static final String HIDDEN = "named:";
+    static final java.util.regex.Pattern UNCACHING = java.util.regex.Pattern.compile(
+        "org\\.apache\\.spark\\.sql\\..*\\.(uncacheTable\\w*|drop(Global)?TempView|Drop(TempView|Table)Command\\.run)");
     static final ObjectMapper JSON = new ObjectMapper();
 
     final String global;
@@ -174,15 +176,24 @@ public final class NamedTables {
     }
 
     /**
-     * Spark frees the cache of a plan when a view of it is dropped or replaced. If an optional view has the plan of a named
-     * DataFrame, which all jobs share, this returns one whose plan reads that cache and cannot free it.
+     * Spark frees the cache of a plan when a view of it is dropped, replaced or uncached. If an optional view has the plan of a
+     * named DataFrame, which all jobs share, those operations get a view with another plan. All others get the view itself.
      */
     static Option keepingCache(Option found) {
         Option plan = found.isEmpty() ? found : ((TemporaryViewRelation) found.get()).plan();
-        if (plan.isEmpty() || ((LogicalPlan) plan.get()).getTagValue(new TreeNodeTag("jobserver.named")).isEmpty()) {
+        if (plan.isEmpty() || ((LogicalPlan) plan.get()).getTagValue(new TreeNodeTag("jobserver.named")).isEmpty() || !isUncaching()) {
             return found;
         }
         return unfreeable(((TemporaryViewRelation) found.get()).tableMeta(), (LogicalPlan) plan.get());
+    }
+
+    private static boolean isUncaching() {
+        for (StackTraceElement frame : Thread.currentThread().getStackTrace()) {
+            if (UNCACHING.matcher(frame.getClassName() + "." + frame.getMethodName()).matches()) {
+                return true;
+            }
+        }
+        return false;
     }
 
     static Option unfreeable(CatalogTable view, LogicalPlan plan) {

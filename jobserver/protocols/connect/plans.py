@@ -106,7 +106,8 @@ _COMPUTES_VARIABLE = re.compile(
 )
 """A function or query may return another value in a new driver, so only the captured value can be restored."""
 _NOT_CAPTURED = re.compile(
-    r"^add\b|\b(?:add\s+(?:jar|file|archive)|(?:un)?cache\s+(?:lazy\s+)?table|clear\s+cache|set\s+path\b)",
+    r"^add\b|\b(?:add\s+(?:jar|file|archive)|(?:un)?cache\s+(?:lazy\s+)?table|clear\s+cache|set\s+path\b)"
+    r"|execute\s+immediate\s++(?!'[^']*'\s*(?:into\b|using\b|;|$))",  # a computed statement may be any of these
     re.IGNORECASE,
 )
 """Statements, also within scripts, whose effects the driver's `SessionState` does not see."""

@@ -68,6 +68,9 @@ def drop_views(spark, env, config):
         cached += [drop("naming_view"), frame.storageLevel.useMemory]
     frame.createOrReplaceTempView("naming_view")
     spark.sql("create or replace temp view naming_view as select 1")
+    frame.createOrReplaceTempView("naming_view")
+    cached += [spark.catalog.isCached("naming_view"), spark.table("naming_view").sameSemantics(frame)]
+    spark.sql("drop view naming_view")
     return [*cached, frame.storageLevel.useMemory]
 
 def refuse(spark, env, config):
@@ -106,7 +109,7 @@ def test_named_rows_stay_as_built_and_cannot_be_written(live: Live, context: str
 def test_dropping_a_view_of_a_named_dataframe_keeps_the_cache_that_jobs_share(
     live: Live, context: str
 ) -> None:
-    assert live.value(live.upload(CODE, name="naming"), "naming:drop_views", context) == [True] * 5
+    assert live.value(live.upload(CODE, name="naming"), "naming:drop_views", context) == [True] * 7
 
 
 def test_a_frame_that_cannot_be_stored_is_refused_with_the_remedy_first(live: Live, context: str) -> None:

@@ -31,7 +31,7 @@ assert spark.sparkContext.textFile(f"{folder}/text").collect() == ["a,b"]
 """,
     "docstrings": """
 for method in (SparkSession.getActiveSession, SparkSession.stop, SparkContext.getOrCreate, SparkSession.Builder.getOrCreate):
-    assert ".. versionadded::" in method.__doc__, method
+    assert ".. versionadded::" in method.__doc__ and method.__module__.startswith("pyspark."), method
 """,
     "rdds": """
 from py4j.protocol import Py4JJavaError
