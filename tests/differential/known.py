@@ -10,3 +10,4 @@ class Known(enum.Enum):
     JDBC_NESTED = "Nested values over JDBC"
     JDBC_INTERVALS = "Intervals over JDBC"
     DROP_NAMED = "Dropping a named DataFrame"
+    SECOND_CONTEXT = "A second `SparkContext`"

@@ -16,7 +16,8 @@ from typing import TypeVar
 import pyspark
 
 from tests.differential import doctests
-from tests.differential.report import EQUAL, Report, Verdict, different, not_judged
+from tests.differential.known import Known
+from tests.differential.report import EQUAL, Report, Verdict, different, known, not_judged
 from tests.differential.sides import HERE, Sides
 from tests.differential.ways import Outcome, Ways
 
@@ -150,9 +151,14 @@ def _add(report: Report, way: str, chosen: Sequence[Doctest], plain: Results, se
 
 def judge_doctest(plain: list[list[str]], seen: list[list[str]]) -> Verdict:
     """Every example that gives its documented output on plain Spark must do so on the service."""
+    second_context = False
     for (source, expected), (_, outcome) in zip(plain, seen, strict=True):
         if expected == doctests.AS_DOCUMENTED != outcome:
-            return different(f"{source.strip()} works as documented", outcome)
+            if not (source.startswith("sc2 = SparkContext(") and outcome == "printed "):
+                return different(f"{source.strip()} works as documented", outcome)
+            second_context = True
+    if second_context:
+        return known(Known.SECOND_CONTEXT)
     if any(expected != doctests.AS_DOCUMENTED for _, expected in plain):
         return not_judged("an example fails on plain Spark; the other examples of the docstring are equal")
     return EQUAL
