@@ -117,7 +117,7 @@ class JobWatch:
                 raise NotFound(f"the result of job {job.id} was removed")
             return Output(stored.size, lambda start, end: self._checked(folder, known, stored, start, end))
         if job.result is None:
-            raise NotFound(f"job {job.id} has no result; its status is {job.state.value}")
+            raise NotFound(f"job {job.id} has no result: it is {job.state.value}")
         whole = job.result.encode("utf-8", "replace")
 
         async def read(start: int, end: int) -> AsyncGenerator[bytes, None]:
