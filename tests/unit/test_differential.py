@@ -114,3 +114,10 @@ def test_a_run_passes_only_if_it_compared_something_and_nothing_differs():
     assert "1  part: it never ends" in report.summary()
     report.add("part", "way", "case", different(1, 2))
     assert not report.passed
+
+
+def test_only_a_second_context_that_succeeds_is_a_known_difference_of_a_doctest():
+    source = "sc2 = SparkContext('local', 'test2')\n"
+    plain = [[source, doctests.AS_DOCUMENTED]]
+    assert programs.judge_doctest(plain, [[source, "printed "]]) == known(Known.SECOND_CONTEXT)
+    assert programs.judge_doctest(plain, [[source, "raised KeyError: 1"]]).kind is Kind.DIFFERENT
