@@ -64,14 +64,16 @@ RELEASED := b4d756d
 release-check:
 	$(MAKE) quick
 	$(MAKE) deployment FROM=$(RELEASED)
+	$(MAKE) spark35 ALL=1
 	$(MAKE) hosts
 	$(MAKE) fences
 	$(MAKE) drill
 	$(MAKE) differential
 
-# What touches Spark, with Spark 3.5 in an environment of its own. Java 17 is needed.
+# Spark tests on Spark 3.5, in a separate environment. Java 17 is required. ALL=1 adds the slower ones, which CI does not run.
 SPARK35 := 3.5.9
-ON_SPARK := cells_on_spark.py driver driver_rehearsals.py executors_elsewhere.py job_kinds scala same_as_spark main_job.py failover object_strategies.py hdfs_cluster.py
+ON_SPARK := cells_on_spark.py driver executors_elsewhere.py scala same_as_spark \
+  $(if $(ALL),driver_rehearsals.py job_kinds main_job.py failover object_strategies.py hdfs_cluster.py)
 spark35:
 	@$(MAKE) --no-print-directory test VENV=.venv-spark35 SPARK=$(SPARK35) \
 	  TESTS="$(ON_SPARK:%=tests/integration/test_%)"
