@@ -39,10 +39,6 @@ then takes 2 to 9 ms in place of 0.3."""
 
 _PLAIN = Statement(insert(job_history).inline().values({name: bindparam(name) for name in _COLUMNS}))
 
-_CHECKED = Statement(insert(job_history).inline().values(_OF_JOB_THAT_CAME_TO))
-"""Like RECORD, but an error if the job has not made the move, or if that is on record already: then the step before it has not
-happened."""
-
 RECORD_END = Statement(
     ignoring_duplicates(insert(job_history)).from_select(
         _COLUMNS,
@@ -100,8 +96,7 @@ RECORD_END_OF_CONTEXT = Statement(
 def record(job_id: str, move: JobMove, *, inserted: JobState | None = None) -> Step:
     """Records a move if the step before made it: then the job's row has that state, and this very time.
 
-    `inserted`: the step before inserts the job, in this state. Inserting many jobs at once fails unless each is inserted, so
-    nothing is left to check.
+    `inserted`: the step before inserts the job, in this state.
     """
     values = {
         "job_id": job_id,
@@ -116,7 +111,7 @@ def record(job_id: str, move: JobMove, *, inserted: JobState | None = None) -> S
         "epoch": move.epoch,
         "reason": None if move.reason is None else json_text(move.reason),
     }
-    return Step(RECORD, values, plain=_PLAIN, many=_PLAIN if inserted else _CHECKED)
+    return Step(RECORD, values, plain=_PLAIN)
 
 
 def reason_of(error: ErrorInfo | None) -> str | None:

@@ -16,7 +16,7 @@ from jobserver.model import ContextState
 from jobserver.model.lifecycle import ACCEPTING_CONTEXT_STATES, UNFINISHED_JOB_STATES
 from jobserver.store.engine.change import ignoring_duplicates
 from jobserver.store.engine.statement import Statement
-from jobserver.store.guards import among, fenced, noted
+from jobserver.store.guards import among, fenced
 from jobserver.store.tables import binaries, contexts, jobs
 
 _UNSET_AT_FIRST: Final = ("started_at", "ended_at", "outcome", "error", "result", "reused", "warnings")
@@ -96,16 +96,12 @@ def _accepting(
     )
 
 
-def _gate(states: Collection[ContextState], *guards: ColumnElement[bool]) -> Statement:
-    """The conditions for all acceptances of a packet at once: the gate is open if there is room for all of them."""
-    room = _count().scalar_subquery() + bindparam("asked") <= bindparam("queue_limit")
-    return noted(_accepting(states, room, *guards))
+@dataclass(frozen=True, slots=True)
+class Insertions:
+    """The statements that insert a job of one kind: alone, and after a packet's COUNT."""
 
-
-def _insert_many(names: list[str]) -> Statement:
-    """Inserts many jobs. Fails if one of their gates is closed, or if an id or a key exists."""
-    values: dict[str, Any] = {name: bindparam(name) for name in names}
-    return Statement(insert(jobs).inline().values({**values, "context_id": bindparam("gate")}))
+    alone: Statement
+    counted: Statement
 
 
 INSERT = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES)
@@ -116,23 +112,7 @@ INSERT_STARTED_COUNTED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contex
 _ENDED = [*_INSERTED, *_UNSET_AT_FIRST]
 INSERT_ENDED = _insert(_ENDED, {ContextState.RUNNING}, fenced(contexts.c.id))
 INSERT_ENDED_COUNTED = _insert(_ENDED, {ContextState.RUNNING}, fenced(contexts.c.id), counted=True)
-ACCEPTING = _gate(ACCEPTING_CONTEXT_STATES)
-ACCEPTING_STARTED = _gate({ContextState.RUNNING}, fenced(contexts.c.id))
-INSERT_MANY = _insert_many(_INSERTED)
-INSERT_MANY_STARTED = _insert_many(_STARTED)
-INSERT_MANY_ENDED = _insert_many(_ENDED)
 
-
-@dataclass(frozen=True, slots=True)
-class Insertions:
-    """The ways to insert a job of one kind: alone, after a packet's COUNT, or with many others behind a gate."""
-
-    alone: Statement
-    counted: Statement
-    many: Statement
-    gate: Statement
-
-
-WAITING = Insertions(INSERT, INSERT_COUNTED, INSERT_MANY, ACCEPTING)
-BEGUN = Insertions(INSERT_STARTED, INSERT_STARTED_COUNTED, INSERT_MANY_STARTED, ACCEPTING_STARTED)
-ENDED = Insertions(INSERT_ENDED, INSERT_ENDED_COUNTED, INSERT_MANY_ENDED, ACCEPTING_STARTED)
+WAITING = Insertions(INSERT, INSERT_COUNTED)
+BEGUN = Insertions(INSERT_STARTED, INSERT_STARTED_COUNTED)
+ENDED = Insertions(INSERT_ENDED, INSERT_ENDED_COUNTED)

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import hashlib
 from datetime import datetime
-from functools import cache, partial
+from functools import cache
 from typing import Any, Final
 
-from sqlalchemy import ColumnElement, Connection, Select, Update, bindparam, func, null, select, update
+from sqlalchemy import Connection, Select, bindparam, func, null, select, update
 
 from jobserver.model import AttemptOutcome, BinaryRef, ErrorInfo, Fence, JobRecord, JobState, OutcomeKind
 from jobserver.model.history import JobMove
@@ -23,10 +23,10 @@ from jobserver.model.lifecycle import (
     job_end_sources,
 )
 from jobserver.store import history
-from jobserver.store.engine.change import Change, Gate, Step, changed_one
+from jobserver.store.engine.change import Change, Step, changed_one
 from jobserver.store.engine.statement import Statement
 from jobserver.store.engine.transaction import Work
-from jobserver.store.guards import among, context_in, fence_gate, fence_values, fenced
+from jobserver.store.guards import among, context_in, fence_values, fenced
 from jobserver.store.insertions import BEGUN, COUNT, ENDED, TURN, WAITING, Insertions
 from jobserver.store.rows import (
     JOB_COLUMNS,
@@ -44,32 +44,19 @@ LISTED: Final = JOB_COLUMNS[:-1]
 """All columns of a job except its result."""
 
 _OWN_JOB = (jobs.c.id == bindparam("job"), fenced(jobs.c.context_id))
-_OWN_JOBS = (jobs.c.id.in_([bindparam("job")]), jobs.c.context_id == bindparam("gate"))
-"""The conditions for many jobs at once, behind the gates of their contexts. If a job does not meet them, the next step fails,
-which records its move (`history.record`)."""
 
-
-_UPDATE_MANY: Final = update(jobs).with_hint("FORCE INDEX (PRIMARY)", dialect_name="mysql")
-"""Finds the jobs by their ids. If it went by their states, it would lock other servers' jobs on the way."""
-
-
-def _start(updated: Update, *own: ColumnElement[bool]) -> Statement:
-    return Statement(
-        updated.where(
-            *own, among(jobs.c.state, WAITING_JOB_STATES), jobs.c.attempt == bindparam("attempt_before")
-        ).values(
-            state=JobState.RUNNING.value,
-            attempt=bindparam("new_attempt"),
-            # clients see only the start of the first attempt
-            started_at=func.coalesce(jobs.c.started_at, bindparam("at")),
-            changed_at=bindparam("at"),
-            error=null(),
-        )
+START = Statement(
+    update(jobs)
+    .where(*_OWN_JOB, among(jobs.c.state, WAITING_JOB_STATES), jobs.c.attempt == bindparam("attempt_before"))
+    .values(
+        state=JobState.RUNNING.value,
+        attempt=bindparam("new_attempt"),
+        # clients see only the start of the first attempt
+        started_at=func.coalesce(jobs.c.started_at, bindparam("at")),
+        changed_at=bindparam("at"),
+        error=null(),
     )
-
-
-START = _start(update(jobs), *_OWN_JOB)
-START_MANY = _start(_UPDATE_MANY, *_OWN_JOBS)
+)
 
 RESTART = Statement(
     update(jobs)
@@ -165,13 +152,9 @@ def _insertion(
     # hashed, as names of session variables ignore case and accents
     unfinished = hashlib.blake2b(context.encode(), digest_size=16).hexdigest()
     known = {**values, **conditions, "unfinished": unfinished}
-    insertion = Step(ways.alone, known, turn=(TURN, COUNT), after_turn=ways.counted, many=ways.many)
+    insertion = Step(ways.alone, known, turn=(TURN, COUNT), after_turn=ways.counted)
     steps = (insertion, *[history.record(values["id"], move, inserted=moves[-1].state) for move in moves])
-    return Change(steps, changed_one, gate=partial(_gate, ways, conditions))
-
-
-def _gate(ways: Insertions, conditions: dict[str, Any]) -> Gate:
-    return Gate(conditions["this_context"], ways.gate, tuple(conditions.items()), TURN)
+    return Change(steps, changed_one)
 
 
 def by_id(job_id: str) -> Work[JobRecord | None]:
@@ -195,7 +178,7 @@ def unfinished_of(context_id: str) -> Select[Any]:
 def start(fence: Fence, job_id: str, attempt: int, at: datetime, server: str) -> Change[bool]:
     values = {"attempt_before": attempt - 1, "new_attempt": attempt, "at": micros(at)}
     move = JobMove(attempt, JobState.RUNNING, at, server, fence.epoch)
-    return _change(START, fence, job_id, values, move, many=START_MANY)
+    return _change(START, fence, job_id, values, move)
 
 
 def finish(fence: Fence, outcome: AttemptOutcome, state: JobState, at: datetime, server: str) -> Change[bool]:
@@ -210,8 +193,7 @@ def finish(fence: Fence, outcome: AttemptOutcome, state: JobState, at: datetime,
         "new_result": storable_json(outcome.result) if state is JobState.FINISHED else None,
     }
     move = JobMove(outcome.attempt, state, at, server, fence.epoch, history.reason_of(outcome.error))
-    many = finish_statement(state, many=True)
-    return _change(finish_statement(state), fence, outcome.job_id, values, move, many=many)
+    return _change(finish_statement(state), fence, outcome.job_id, values, move)
 
 
 def restart(
@@ -259,17 +241,11 @@ def _past(at: datetime, server: str, epoch: int | None, error: ErrorInfo | None)
 
 
 def _change(
-    statement: Statement,
-    fence: Fence,
-    job_id: str,
-    values: dict[str, Any],
-    move: JobMove,
-    *,
-    many: Statement | None = None,
+    statement: Statement, fence: Fence, job_id: str, values: dict[str, Any], move: JobMove
 ) -> Change[bool]:
     parameters = {"job": job_id, **fence_values(fence), **values}
-    steps = (Step(statement, parameters, many=many), history.record(job_id, move))
-    return Change(steps, changed_one, gate=None if many is None else partial(fence_gate, fence))
+    steps = (Step(statement, parameters), history.record(job_id, move))
+    return Change(steps, changed_one)
 
 
 def _one(query: Select[Any]) -> Work[JobRecord | None]:
@@ -289,11 +265,12 @@ def _starting_order(job: JobRecord) -> tuple[int, datetime, str]:
 
 
 @cache
-def finish_statement(state: JobState, *, many: bool = False) -> Statement:
+def finish_statement(state: JobState) -> Statement:
     sources = job_end_sources(state, ENDABLE_JOB_STATES)
-    updated, own = (_UPDATE_MANY, _OWN_JOBS) if many else (update(jobs), _OWN_JOB)
     return Statement(
-        updated.where(*own, among(jobs.c.state, sources), jobs.c.attempt == bindparam("this_attempt")).values(
+        update(jobs)
+        .where(*_OWN_JOB, among(jobs.c.state, sources), jobs.c.attempt == bindparam("this_attempt"))
+        .values(
             **_ended(state),
             outcome=bindparam("new_outcome"),
             result=bindparam("new_result"),

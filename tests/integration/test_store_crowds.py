@@ -36,13 +36,13 @@ async def store(mariadb_url: str) -> AsyncIterator[Metadata]:
 
 
 @pytest.fixture
-def tried(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
-    """Of each packet that was sent, whether it was one in bulk."""
+def shared(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
+    """Of each packet that was sent, whether it had several changes of jobs."""
     seen: list[bool] = []
     send = packets._send
 
     def noted(engine: Any, texts: Sequence[str]) -> Any:
-        seen.append(any("INTO @'gate" in text for text in texts))
+        seen.append(sum("INTO job_history" in text for text in texts) > 1)
         return send(engine, texts)
 
     monkeypatch.setattr(packets, "_send", noted)
@@ -78,7 +78,7 @@ def ends(job_id: str, kind: OutcomeKind, result: str | None = None) -> AttemptOu
 
 @pytest.mark.parametrize("started", [False, True], ids=["accepted", "accepted and started"])
 async def test_one_new_key_several_times_in_a_packet_makes_one_job(
-    store: Metadata, tried: list[bool], started: bool
+    store: Metadata, shared: list[bool], started: bool
 ) -> None:
     fence = await owned(store)
 
@@ -87,10 +87,10 @@ async def test_one_new_key_several_times_in_a_packet_makes_one_job(
             return store.insert_started_job(fence, record, queue_limit=9, at=T0)
         return store.insert_job(record, queue_limit=9)
 
-    tried.clear()
+    shared.clear()
     keyed = [job(f"j{n}", idempotency_key="k", request_digest="a" if n < 3 else "b") for n in range(4)]
     answers = await together(store, *(insert(record) for record in (*keyed, job("other"))))
-    assert True in tried, "no packet was tried in bulk: the test shows nothing"
+    assert True in shared, "no packet had several changes: the test shows nothing"
     assert {one.id for one in answers[:3]} == {"j0"}
     assert [type(one) for one in answers[3:]] == [KeyReused, JobRecord]
     assert {one.id for one in await store.unfinished_jobs("c1")} == {"j0", "other"}
@@ -98,18 +98,18 @@ async def test_one_new_key_several_times_in_a_packet_makes_one_job(
 
 
 async def test_a_queue_that_fills_up_in_the_middle_of_a_packet_refuses_the_rest_of_its_context_only(
-    store: Metadata, tried: list[bool]
+    store: Metadata, shared: list[bool]
 ) -> None:
     await owned(store)
     await owned(store, "c2")
-    tried.clear()
+    shared.clear()
     calls = [
         store.insert_job(job(f"{context}-{n}", context), queue_limit=limit)
         for n in range(4)
         for context, limit in (("c1", 2), ("c2", 4))
     ]
     answers = await together(store, *calls)
-    assert True in tried, "no packet was tried in bulk: the test shows nothing"
+    assert True in shared, "no packet had several changes: the test shows nothing"
     refused = [answer for answer in answers if isinstance(answer, QueueFull)]
     assert [one.message for one in refused] == ["Too many running jobs (2) for job context 'name-c1'"] * 2
     counts = Counter({name: len(await store.unfinished_jobs(name)) for name in ("c1", "c2")})
@@ -117,12 +117,12 @@ async def test_a_queue_that_fills_up_in_the_middle_of_a_packet_refuses_the_rest_
 
 
 async def test_of_two_ends_of_a_job_in_one_packet_one_is_accepted_and_never_changes(
-    store: Metadata, tried: list[bool]
+    store: Metadata, shared: list[bool]
 ) -> None:
     fence = await owned(store)
     for name in ("twice", "same", "other"):
         await store.insert_started_job(fence, job(name), queue_limit=9, at=T0)
-    tried.clear()
+    shared.clear()
     finish = store.finish_job
     committed = await together(
         store,
@@ -132,7 +132,7 @@ async def test_of_two_ends_of_a_job_in_one_packet_one_is_accepted_and_never_chan
         finish(fence, ends("same", OutcomeKind.FINISHED, "3"), JobState.FINISHED, T0),
         finish(fence, ends("other", OutcomeKind.FINISHED, "4"), JobState.FINISHED, T0),
     )
-    assert True in tried, "no packet was tried in bulk: the test shows nothing"
+    assert True in shared, "no packet had several changes: the test shows nothing"
     assert committed == [True, False, True, False, True]
     found = [await store.job(name) for name in ("twice", "same", "other")]
     assert [one and one.result for one in found] == ["1", "2", "4"]
@@ -140,12 +140,12 @@ async def test_of_two_ends_of_a_job_in_one_packet_one_is_accepted_and_never_chan
 
 
 async def test_a_jobs_start_and_its_end_in_one_packet_are_both_on_record(
-    store: Metadata, tried: list[bool]
+    store: Metadata, shared: list[bool]
 ) -> None:
     fence = await owned(store)
     for name in ("a", "b"):
         await store.insert_job(job(name), queue_limit=9)
-    tried.clear()
+    shared.clear()
     calls = [
         call
         for name in ("a", "b")
@@ -155,7 +155,7 @@ async def test_a_jobs_start_and_its_end_in_one_packet_are_both_on_record(
         )
     ]
     assert await together(store, *calls) == [True] * 4
-    assert True in tried, "no packet was tried in bulk: the test shows nothing"
+    assert True in shared, "no packet had several changes: the test shows nothing"
     states = [[move.state for move in await store.job_history(name)] for name in ("a", "b")]
     assert states == [[JobState.QUEUED, JobState.RUNNING, JobState.FINISHED]] * 2
 

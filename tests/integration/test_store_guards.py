@@ -204,10 +204,9 @@ async def test_a_write_that_waits_for_a_grant_under_way_is_refused(
     assert await state_of(store, "j1") is JobState.RUNNING
 
 
-async def test_writes_in_bulk_that_wait_for_a_grant_under_way_are_refused(
+async def test_writes_in_one_packet_that_wait_for_a_grant_under_way_are_refused(
     store: Metadata, outsider: pymysql.Connection, databases: Databases
 ) -> None:
-    """Their fence is looked at once, for all of them, and is locked from then on."""
     fence, other = await owned(store), await owned(store, "c2")
     for number in range(3):
         await running(store, fence, f"j{number}")
@@ -233,26 +232,18 @@ async def test_jobs_that_end_do_not_wait_for_a_count_of_the_queue(
     """What SET reads is locked until the commit; the count must be read without."""
     fence = await owned(store)
     await running(store, fence, "j1")
-    for text in (
-        insertions.COUNT.written_out(
-            store._database.writing.dialect, {"unfinished": "n", "this_context": "c1"}, packets._literals
-        ),
-        insertions.ACCEPTING.written_out(
-            store._database.writing.dialect,
-            {"this_context": "c1", "queue_limit": 9, "latest_name": None, "latest_code": ""}
-            | {"asked": 1, "gate": "g"},
-            packets._literals,
-        ),
-    ):
-        counting, ending = connected(mariadb_url), connected(mariadb_url)
-        rows(counting, "BEGIN", text)
-        rows(ending, "SET SESSION innodb_lock_wait_timeout = 1", "BEGIN")
-        rows(ending, "UPDATE jobs SET priority = 1 WHERE id = 'j1'")
-        counting.close()
-        ending.close()
+    text = insertions.COUNT.written_out(
+        store._database.writing.dialect, {"unfinished": "n", "this_context": "c1"}, packets._literals
+    )
+    counting, ending = connected(mariadb_url), connected(mariadb_url)
+    rows(counting, "BEGIN", text)
+    rows(ending, "SET SESSION innodb_lock_wait_timeout = 1", "BEGIN")
+    rows(ending, "UPDATE jobs SET priority = 1 WHERE id = 'j1'")
+    counting.close()
+    ending.close()
 
 
-async def test_many_jobs_at_once_are_written_by_few_statements(
+async def test_many_jobs_at_once_are_written_in_one_packet(
     store: Metadata, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fence = await owned(store)
@@ -273,7 +264,7 @@ async def test_many_jobs_at_once_are_written_by_few_statements(
         *(store.finish_job(fence, finished(job.id), JobState.FINISHED, T0) for job in begun)
     )
     assert ended == [True] * 41
-    assert sent == [4, 4, 2, 3], "the first of each crowd alone, the others together"
+    assert sent == [4, 2 + 2 * 40, 2, 2 * 40], "the first of each crowd alone, the others together"
     assert {len(await store.job_history(job.id)) for job in begun} == {2}
 
 
@@ -328,10 +319,10 @@ async def test_an_acceptance_that_starts_its_job_and_waits_for_a_grant_under_way
     assert (await late).state is await state_of(store, "j1") is JobState.QUEUED
 
 
-async def test_a_full_queue_and_a_key_that_exists_cost_one_group_a_second_try_and_the_next_ones_none(
+async def test_a_full_queue_and_a_key_that_exists_cause_no_retry_of_their_group(
     store: Metadata, mariadb_url: str
 ) -> None:
-    """By themselves they are no errors of the database; only a packet in bulk is rolled back for them, seldom."""
+    """They change no row, which is not an error in the database."""
     await owned(store)
     job = JobRecord("j1", "c1", "name-c1", JobSpec("demo.Job", ()), JobState.QUEUED, T0, idempotency_key="k")
     await store.insert_job(job, queue_limit=2)
@@ -354,7 +345,7 @@ async def test_a_full_queue_and_a_key_that_exists_cost_one_group_a_second_try_an
             packets.append(bytes(proxy.requests).count(b"START TRANSACTION"))
         await watched.close()
     assert [job.id for job in await store.unfinished_jobs("c1")] == ["g01", "g11", "g21", "j1"]
-    assert packets == [2, 1, 1]
+    assert packets == [1, 1, 1]
 
 
 # Deadlocks, waits, killed connections

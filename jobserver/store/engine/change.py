@@ -32,9 +32,6 @@ class Step(NamedTuple):
 
     `after_turn` is then run in the place of `statement`. Its value `ahead` says how many steps of the same turn come before it in
     the packet.
-
-    `many` does the same for the jobs of many changes at once, behind the gates of their changes (`bulk.py`). If one of these does
-    not happen, it must fail as a whole, or a later step must.
     """
 
     statement: Statement
@@ -42,24 +39,6 @@ class Step(NamedTuple):
     plain: Statement | None = None
     turn: tuple[Statement, ...] = ()
     after_turn: Statement | None = None
-    many: Statement | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Gate:
-    """The conditions that the changes of a packet for one context have in common. They are checked before any row is written.
-
-    `noted` stores the context's id in the session's variable `gate`, or NULL if a condition does not hold. One of its values is
-    `asked`: how many changes of the packet wait behind the context's turn.
-
-    `noted`, or `turn` before it, locks the context's row, at least for reading. A job's change of state locks that row, too (by
-    its foreign key), and each packet must take these locks first, in one order.
-    """
-
-    context: str
-    noted: Statement
-    values: tuple[tuple[str, Any], ...]
-    turn: Statement | None = None
 
 
 Late = dict[Statement, list[Mapping[str, Any]]]
@@ -71,18 +50,16 @@ class Change(Generic[T]):
     """Steps that happen all or not at all, in their order. `conclude` makes the result from the number of rows that each changed.
 
     `duplicate` makes the result if the first step met a key that exists; nothing has changed then. Without it that is an error,
-    as it is in a later step. `gate` is called only when it is needed. With it, the steps that have `many` may be done together
-    with those of other changes.
+    as it is in a later step.
     """
 
     steps: tuple[Step, ...]
     conclude: Callable[[Sequence[int]], T]
     duplicate: Callable[[], T] | None = None
-    gate: Callable[[], Gate] | None = None
 
     def then(self, *steps: Step) -> Change[T]:
         """The same change with more steps behind it."""
-        return Change((*self.steps, *steps), self.conclude, self.duplicate, self.gate) if steps else self
+        return Change((*self.steps, *steps), self.conclude, self.duplicate) if steps else self
 
     def __call__(self, connection: Connection | PlainConnection, late: Late | None = None) -> T:
         """Runs the steps in the connection's transaction.

@@ -20,7 +20,6 @@ from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 from jobserver.model.errors import OutcomeUnknown, StoreUnavailable
 from jobserver.store.engine import mysql, packets, sqlite
 from jobserver.store.engine.address import READERS, MysqlAddress, SqliteAddress, parsed
-from jobserver.store.engine.bulk import Rest
 from jobserver.store.engine.transaction import RunTogether, T, Work, unavailable
 from jobserver.store.engine.writer import GroupWriter
 
@@ -183,7 +182,7 @@ def _mysql(address: MysqlAddress, timeout: float) -> Backend:
     return Backend(
         reading=reading,
         writing=writing,
-        run_together=partial(packets.run_together, patience=2 * timeout, rest=Rest()),
+        run_together=partial(packets.run_together, patience=2 * timeout),
         readers=address.readers,
         name=name,
         evict=partial(mysql.evict, but=name),

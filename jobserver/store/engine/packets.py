@@ -28,7 +28,6 @@ from sqlalchemy.engine import Dialect
 from sqlalchemy.exc import SQLAlchemyError
 
 from jobserver.model.errors import JobServerError, OutcomeUnknown, StoreUnavailable, TooLarge
-from jobserver.store.engine.bulk import LARGEST, Bulk, Piece, Rest, Variable
 from jobserver.store.engine.change import Change
 from jobserver.store.engine.mysql import READ_ONLY
 from jobserver.store.engine.transaction import Outcome, Work, run_alone, unavailable
@@ -72,20 +71,14 @@ class _Sent:
         return _number(self.error)
 
 
-def run_together(
-    engine: Engine, works: Sequence[Work[Any]], *, patience: float = math.inf, rest: Rest | None = None
-) -> list[Outcome]:
+def run_together(engine: Engine, works: Sequence[Work[Any]], *, patience: float = math.inf) -> list[Outcome]:
     """Runs changes in as few packets as fit, and every other work in a transaction of its own.
 
-    After `patience` seconds nothing more is begun: its callers have given up, and others wait for the next group. `rest` says
-    whether changes are tried in bulk; the caller keeps it from group to group. Without it none are.
+    After `patience` seconds nothing more is begun: its callers have given up, and others wait for the next group.
     """
     deadline = time.monotonic() + patience
     outcomes: dict[int, Outcome] = {}
     changes = [(n, work) for n, work in enumerate(works) if isinstance(work, Change)]
-    if rest is not None and rest.over() and not _run_in_bulk(engine, changes, outcomes, deadline):
-        rest.begin()
-    changes = [(n, change) for n, change in changes if n not in outcomes]
     for packet in _packets(changes, engine.dialect, outcomes):
         _run_packet(engine, packet, outcomes, deadline)
     for n, work in enumerate(works):
@@ -118,54 +111,6 @@ def _number(error: BaseException | None) -> int:
     """The database's number of an error; 0 for others."""
     arguments = error.args if isinstance(error, pymysql.MySQLError) else ()
     return arguments[0] if arguments and isinstance(arguments[0], int) else 0
-
-
-def _run_in_bulk(
-    engine: Engine,
-    changes: Sequence[tuple[int, Change[Any]]],
-    outcomes: dict[int, Outcome],
-    deadline: float,
-) -> bool:
-    """Runs changes that have others of their kind with few statements (`bulk.py`). A change without an outcome did not happen.
-
-    False: a packet was rolled back, because a change in it is refused, or for another server's lock.
-    """
-    writing = Bulk(engine.dialect, _literals)
-    packets: list[list[Piece]] = [[]]
-    length = 0
-    for place, change in changes:
-        if change.gate is None:
-            continue
-        try:
-            piece = writing.piece(place, change)
-        except (KeyError, TypeError, ValueError):  # the error comes again when it is written out by itself
-            continue
-        if (size := piece.size) > LARGEST:
-            continue
-        if length + size > LARGEST_PACKET:
-            packets.append([])
-            length = 0
-        packets[-1].append(piece)
-        length += size
-    return all(
-        _sent_in_bulk(engine, writing, pieces, outcomes)
-        for pieces in packets
-        if len(pieces) > 1 and time.monotonic() < deadline
-    )
-
-
-def _sent_in_bulk(
-    engine: Engine, writing: Bulk, pieces: Sequence[Piece], outcomes: dict[int, Outcome]
-) -> bool:
-    packet = writing.packet(pieces)
-    sent = _send(engine, packet.texts)
-    for piece in pieces if sent.end is not _End.FAILED else ():
-        if sent.end is _End.COMMITTED:
-            counts = packet.counts(piece, sent.counts)
-            outcomes[piece.place] = Outcome(value=piece.change.conclude(counts))
-        else:
-            outcomes[piece.place] = Outcome(error=_failure(sent))
-    return sent.end is not _End.FAILED
 
 
 @dataclass(frozen=True, slots=True)
@@ -380,8 +325,6 @@ def _literals(values: Sequence[Any]) -> tuple[str, ...]:
 def _literal(value: object) -> str:
     """A value in the text of a statement. `mysql.py` sets the SQL mode that this way of quoting needs."""
     if isinstance(value, str):
-        if isinstance(value, Variable):
-            return f"@{value}"
         if not value.isascii():
             value.encode()  # raises for what has no UTF-8
         return f"'{escape_string(value)}'"

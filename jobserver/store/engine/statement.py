@@ -79,10 +79,6 @@ class Statement(_Texts):
         prepared = self._prepared_for(connection.dialect)
         connection.exec_driver_sql(prepared.text, [prepared.parameters(row) for row in rows])
 
-    def in_order(self, dialect: Dialect, values: Mapping[str, Any]) -> tuple[Any, ...]:
-        """The values of its parameters, in the order of `parts`. Raises KeyError for one that is missing."""
-        return self._prepared_for(dialect).parameters(values)
-
     def written_out(
         self,
         dialect: Dialect,
@@ -92,11 +88,6 @@ class Statement(_Texts):
         """The text with its values in it, each made by the driver's own way to write a literal."""
         prepared = self._prepared_for(dialect)
         return prepared.text % literals(prepared.parameters(values))
-
-    def parts(self, dialect: Dialect) -> tuple[str, tuple[str, ...]]:
-        """The text with a place (%s) for each parameter, and the parameters' names in that order."""
-        prepared = self._prepared_for(dialect)
-        return prepared.text, prepared.names
 
 
 class _Prepared:
