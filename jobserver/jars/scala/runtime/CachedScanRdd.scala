@@ -1,63 +1,83 @@
 // In Spark's package, because the method that reads an RDD's cache can only be overridden there.
 package org.apache.spark.rdd.jobserver
 
-import org.apache.spark.{InterruptibleIterator, Partition, SparkContext, TaskContext}
+import org.apache.spark.{InterruptibleIterator, Partition, SparkContext, SparkEnv, TaskContext}
 import org.apache.spark.rdd.RDD
+import org.apache.spark.storage.RDDBlockId
+import org.apache.spark.util.CompletionIterator
 import scala.collection.AbstractIterator
 import scala.reflect.ClassTag
 
 /**
- * An RDD without parents whose cached elements are filtered by a loop of its own.
+ * An RDD without parents that reads its cached elements straight from the memory store.
  *
- * The JVM inlines a call only if it has seen few classes there. In a driver that also runs SQL, the loop of Scala's
- * `Iterator.filter` has seen many, and scans at about half the speed that it has in a new application.
+ * Spark wraps a cached block in several iterators, and the JVM inlines their calls only if it has seen few classes there. In a
+ * driver that also runs SQL it has seen many, and a scan runs at about half the speed that it has in a new application.
  */
 abstract class CachedScanRdd[T: ClassTag](sc: SparkContext) extends RDD[T](sc, Nil) {
   private[spark] override def getOrCompute(partition: Partition, task: TaskContext): Iterator[T] =
     super.getOrCompute(partition, task) match {
       // for a cache hit, Spark returns a subclass that counts the records
       case hit: InterruptibleIterator[T @unchecked] if hit.getClass != classOf[InterruptibleIterator[_]] =>
-        new Scan(hit)
+        scan(RDDBlockId(id, partition.index), hit).getOrElse(hit)
       case computed => computed
     }
+
+  /** A local hit holds the block's read lock until it is completed, so the block cannot be evicted or replaced. */
+  private def scan(block: RDDBlockId, hit: InterruptibleIterator[T]): Option[Iterator[T]] = {
+    val blocks = SparkEnv.get.blockManager
+    hit.delegate match {
+      case local: CompletionIterator[_, _] if blocks.getStatus(block).exists(_.storageLevel.deserialized) =>
+        blocks.memoryStore.getValues(block).map(values => new Scan(hit.context, values.asInstanceOf[Iterator[T]], local))
+      case _ => None
+    }
+  }
 }
 
-private final class Scan[T](cached: InterruptibleIterator[T]) extends AbstractIterator[T] {
-  def hasNext: Boolean = cached.hasNext
-
-  def next(): T = cached.next()
-
-  override def filter(matches: T => Boolean): Iterator[T] = new Matches(cached.context, cached.delegate, matches)
-}
-
-/** Like Spark's own iterator, it stops when the task is killed, and counts the elements as input records. */
-private final class Matches[T](task: TaskContext, elements: Iterator[T], matches: T => Boolean)
+/** Like Spark's own iterator, it stops when the task is killed, counts input records, and releases the lock at the end. */
+private final class Scan[T](task: TaskContext, elements: Iterator[T], lock: CompletionIterator[_, _])
     extends AbstractIterator[T] {
-  private[this] var head: T = _
-  private[this] var found = false
+  private[this] val metrics = task.taskMetrics().inputMetrics
+  private[this] var locked = true
 
   def hasNext: Boolean = {
-    if (!found) found = findNext()
-    found
+    task.killTaskIfInterrupted()
+    elements.hasNext || release()
   }
 
   def next(): T = {
-    if (!hasNext) throw new NoSuchElementException("next on empty iterator")
-    found = false
-    head
+    metrics.incRecordsRead(1)
+    elements.next()
   }
 
-  private def findNext(): Boolean = {
-    var read = 0L
-    var matched = false
-    while (!matched && elements.hasNext) {
-      task.killTaskIfInterrupted()
-      val element = elements.next()
-      read += 1
-      matched = matches(element)
-      if (matched) head = element
+  override def filter(matches: T => Boolean): Iterator[T] = new AbstractIterator[T] {
+    private[this] var head: T = _
+    private[this] var found = false
+
+    def hasNext: Boolean = {
+      var read = 0L
+      var matched = found
+      while (!matched && Scan.this.hasNext) {
+        val element = elements.next()
+        read += 1
+        matched = matches(element)
+        if (matched) head = element
+      }
+      metrics.incRecordsRead(read)
+      found = matched
+      matched
     }
-    task.taskMetrics().inputMetrics.incRecordsRead(read)
-    matched
+
+    def next(): T = {
+      if (!hasNext) throw new NoSuchElementException("next on empty iterator")
+      found = false
+      head
+    }
+  }
+
+  private def release(): Boolean = {
+    if (locked) lock.completion()
+    locked = false
+    false
   }
 }

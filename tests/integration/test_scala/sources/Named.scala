@@ -131,7 +131,9 @@ object Rdds extends SparkJob with NamedRddSupport {
       val found = rdd.filter(matches)
       val counted =
         found.glom().map(part => (part, org.apache.spark.TaskContext.get.taskMetrics.inputMetrics.recordsRead))
-      (found.take(2), counted.collect())
+      val scanned =
+        rdd.glom().map(part => (part, org.apache.spark.TaskContext.get.taskMetrics.inputMetrics.recordsRead))
+      (found.take(2), counted.collect(), scanned.collect(), found.cartesian(rdd).count())
     }
   }
 
