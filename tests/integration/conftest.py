@@ -110,8 +110,10 @@ def row_of_ports():
 
 
 def _row_of_ports(count: int) -> int:
-    # Each process of a parallel run has a range of its own: a port is free until its server listens.
-    mine = 18000 + 1000 * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    # A port is free until its server listens, so each worker of a parallel run has a range of its own. Suites that run beside
+    # the workers use other ranges.
+    worker = os.environ.get("PYTEST_XDIST_WORKER")
+    mine = 18000 + 1000 * (int(worker.removeprefix("gw")) if worker else 3 + os.getpid() % 7)
     rows = random.sample(
         range(mine, mine + 1000, 20), 50
     )  # by chance: another checkout may run its tests, too
