@@ -28,7 +28,9 @@ abstract class CachedScanRdd[T: ClassTag](sc: SparkContext) extends RDD[T](sc, N
     val blocks = SparkEnv.get.blockManager
     hit.delegate match {
       case local: CompletionIterator[_, _] if blocks.getStatus(block).exists(_.storageLevel.deserialized) =>
-        blocks.memoryStore.getValues(block).map(values => new Scan(hit.context, values.asInstanceOf[Iterator[T]], local))
+        blocks.memoryStore
+          .getValues(block)
+          .map(values => new Scan(hit.context, values.asInstanceOf[Iterator[T]], local))
       case _ => None
     }
   }
