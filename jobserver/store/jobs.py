@@ -243,8 +243,9 @@ def _past(at: datetime, server: str, epoch: int | None, error: ErrorInfo | None)
 def _change(
     statement: Statement, fence: Fence, job_id: str, values: dict[str, Any], move: JobMove
 ) -> Change[bool]:
-    parameters = {"job": job_id, **fence_values(fence), **values}
-    steps = (Step(statement, parameters), history.record(job_id, move))
+    """A job's change of state locks its context's row through the foreign key. The turn orders that lock, to avoid deadlocks."""
+    parameters = {"job": job_id, "this_context": fence.context_id, **fence_values(fence), **values}
+    steps = (Step(statement, parameters, turn=(TURN,)), history.record(job_id, move))
     return Change(steps, changed_one)
 
 

@@ -264,7 +264,7 @@ async def test_many_jobs_at_once_are_written_in_one_packet(
         *(store.finish_job(fence, finished(job.id), JobState.FINISHED, T0) for job in begun)
     )
     assert ended == [True] * 41
-    assert sent == [4, 2 + 2 * 40, 2, 2 * 40], "the first of each crowd alone, the others together"
+    assert sent == [4, 2 + 2 * 40, 3, 1 + 2 * 40], "the first of each crowd alone, the others together"
     assert {len(await store.job_history(job.id)) for job in begun} == {2}
 
 

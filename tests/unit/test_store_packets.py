@@ -12,7 +12,7 @@ import pytest
 from sqlalchemy import create_engine
 from sqlalchemy.exc import DBAPIError
 
-from jobserver.model import JobRecord, JobSpec, JobState
+from jobserver.model import Fence, JobRecord, JobSpec, JobState
 from jobserver.model.errors import StoreUnavailable
 from jobserver.store import contexts, jobs
 from jobserver.store.engine import mysql, packets
@@ -107,6 +107,29 @@ def test_the_turns_of_a_packet_are_taken_first_once_each_and_in_one_order(
     assert [text.split("contexts.id = ")[1] for text in statements[:4:2]] == ["'c1'", "'c2'"]
     assert [text.split()[0] for text in statements[:4]] == ["UPDATE", "SELECT"] * 2, "counted behind the turn"
     assert not any(text.startswith("UPDATE contexts SET state=contexts.state") for text in statements[4:])
+
+
+def test_changes_of_state_lock_their_contexts_in_the_same_order_as_acceptances(
+    locked: Locked, monkeypatch
+) -> None:
+    seen: list[Sequence[str]] = []
+    monkeypatch.setattr(
+        packets, "_send", lambda engine, texts: seen.append(texts) or locked.send(engine, texts)
+    )
+    for accepted, started in (("c1", "c2"), ("c2", "c1")):
+        run_works([*acceptances(accepted), jobs.start(Fence(started, 1, "t"), "j9", 1, THEN, "s1")])
+    for statements in seen:
+        locks = [text for text in statements[:3] if text.startswith("UPDATE contexts")]
+        assert [text.split("contexts.id = ")[1] for text in locks] == ["'c1'", "'c2'"]
+    assert len(seen) == 2
+
+
+def test_a_value_that_no_statement_holds_fails_its_change_and_no_other(locked: Locked) -> None:
+    works = acceptances("c1", "c1", "c1")
+    works[1].steps[0].values["spec"] = b"not a string"
+    outcomes = run_works(works)
+    assert [one.value for one in outcomes] == [True, None, True]
+    assert isinstance(outcomes[1].error, TypeError)
 
 
 def test_a_turn_that_the_database_refuses_fails_those_who_need_it_and_no_others(

@@ -31,7 +31,7 @@ class Step(NamedTuple):
     before.
 
     `after_turn` is then run in the place of `statement`. Its value `ahead` says how many steps of the same turn come before it in
-    the packet.
+    the packet. A step without `after_turn` uses its turn only to get its lock in the order that all packets follow.
     """
 
     statement: Statement

@@ -151,10 +151,11 @@ def _part(place: int, change: Change[Any], dialect: Dialect, ahead: Counter[Turn
     turns: set[Turn] = set()
     for step in change.steps:
         statement, values = step.statement, step.values
-        if step.after_turn is not None:
-            turn = tuple(one.written_out(dialect, values, _literals) for one in step.turn)
-            statement, values = step.after_turn, {**values, "ahead": ahead[turn]}
+        turn = tuple(one.written_out(dialect, values, _literals) for one in step.turn)
+        if turn:
             turns.add(turn)
+        if step.after_turn is not None:
+            statement, values = step.after_turn, {**values, "ahead": ahead[turn]}
         texts.append(statement.written_out(dialect, values, _literals))
     ahead.update(turns)
     return _Part(place, change, tuple(texts), frozenset(turns))
