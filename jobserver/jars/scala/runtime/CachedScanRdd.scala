@@ -37,10 +37,12 @@ abstract class CachedScanRdd[T: ClassTag](sc: SparkContext) extends RDD[T](sc, N
 }
 
 /** Like Spark's own iterator, it stops when the task is killed, counts input records, and releases the lock at the end. */
-private final class Scan[T](task: TaskContext, elements: Iterator[T], lock: CompletionIterator[_, _])
-    extends AbstractIterator[T] {
+private final class Scan[T](
+    task: TaskContext,
+    private[this] var elements: Iterator[T],
+    private[this] var lock: CompletionIterator[_, _]
+) extends AbstractIterator[T] {
   private[this] val metrics = task.taskMetrics().inputMetrics
-  private[this] var locked = true
 
   def hasNext: Boolean = {
     task.killTaskIfInterrupted()
@@ -59,15 +61,17 @@ private final class Scan[T](task: TaskContext, elements: Iterator[T], lock: Comp
     def hasNext: Boolean = {
       var read = 0L
       var matched = found
-      while (!matched && Scan.this.hasNext) {
-        val element = elements.next()
+      val remaining = elements
+      while (!matched && remaining.hasNext) {
+        task.killTaskIfInterrupted()
+        val element = remaining.next()
         read += 1
         matched = matches(element)
         if (matched) head = element
       }
       metrics.incRecordsRead(read)
       found = matched
-      matched
+      matched || release()
     }
 
     def next(): T = {
@@ -77,9 +81,11 @@ private final class Scan[T](task: TaskContext, elements: Iterator[T], lock: Comp
     }
   }
 
+  /** Drops the references to the block, because Spark counts its memory as free after an eviction. */
   private def release(): Boolean = {
-    if (locked) lock.completion()
-    locked = false
+    if (lock != null) lock.completion()
+    lock = null
+    elements = Iterator.empty
     false
   }
 }
