@@ -27,6 +27,7 @@ from jobserver.api import (
     history,
     job_views,
     jobs,
+    loads,
     metrics,
     objects,
     pages,
@@ -48,7 +49,7 @@ from jobserver.service.service import Service
 log = logging.getLogger(__name__)
 
 REST_MODULES = (
-    *(binaries, contexts, objects, jobs, job_views, history, clients, tokens, saved),
+    *(binaries, contexts, objects, loads, jobs, job_views, history, clients, tokens, saved),
     *(cluster, current_user, metrics, drills, pages),
 )
 """The modules that declare the routes of the REST API."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
 from typing import Any, BinaryIO, Self, TypeVar
@@ -21,6 +22,7 @@ from jobserver.client.core import (
     Conversations,
     Credentials,
     EndedJob,
+    FileBody,
     Pause,
     Response,
     Send,
@@ -28,6 +30,7 @@ from jobserver.client.core import (
     Work,
 )
 from jobserver.client.sync import trusting, unsent
+from jobserver.model.errors import BadRequest
 
 T = TypeVar("T")
 Progress = Callable[[Mapping[str, Any]], None]
@@ -92,6 +95,22 @@ class AsyncJobClient:
     ) -> EndedJob:
         """Submits a job, waits until it ends, and returns its outcome."""
         return await self._carry_out(self._talk.run(work, key or uuid.uuid4().hex, seconds, progress))
+
+    async def load(
+        self,
+        file: str | Path,
+        context: str,
+        name: str | None = None,
+        *,
+        key: str | None = None,
+        seconds: float | None = None,
+        progress: Progress | None = None,
+        **options: str | int | None,
+    ) -> EndedJob:
+        """Loads a CSV, TSV, JSON, JSON Lines, Parquet or xlsx file as a named DataFrame, and returns the job's outcome."""
+        return await self._carry_out(
+            self._talk.load(Path(file), context, name, options, key or uuid.uuid4().hex, seconds, progress)
+        )
 
     async def result(self, job_id: str, accept: str = JSON) -> bytes:
         """Returns the result of a finished job as bytes."""
@@ -177,7 +196,7 @@ class AsyncJobClient:
             answer = await self._session.request(
                 step.method,
                 url,
-                data=step.body or None,
+                data=_pieces(step.body) if isinstance(step.body, FileBody) else step.body or None,
                 headers=step.headers,
                 timeout=limit,
                 allow_redirects=False,
@@ -185,7 +204,9 @@ class AsyncJobClient:
             )
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
             return unsent(error.__cause__)
-        except _BROKEN:
+        except _BROKEN as error:
+            if isinstance(error.__cause__, BadRequest):  # from the file that is being sent
+                raise error.__cause__ from None
             return None
         async with answer:
             into = step.into if answer.status == 200 else None
@@ -198,6 +219,19 @@ class AsyncJobClient:
             return Response(
                 answer.status, body, {name.lower(): value for name, value in answer.headers.items()}
             )
+
+
+async def _pieces(body: FileBody) -> AsyncIterator[bytes]:
+    """Reads the file in a thread, and reports the progress in the event loop."""
+    loop, progress = asyncio.get_running_loop(), body.progress
+
+    def report(sent: Mapping[str, Any]) -> None:
+        if progress is not None:
+            loop.call_soon_threadsafe(progress, sent)
+
+    pieces = iter(replace(body, progress=report))
+    while piece := await asyncio.to_thread(next, pieces, b""):
+        yield piece
 
 
 async def _written(content: aiohttp.StreamReader, file: BinaryIO) -> bool:

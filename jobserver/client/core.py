@@ -11,13 +11,14 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Callable, Collection, Generator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 from urllib.parse import quote, unquote, urlencode, urlsplit, urlunsplit
 
 from jobserver.model.errors import BadRequest, CallerError, TimedOut, Unavailable
+from jobserver.model.loads import load_options
 
 PAUSE = 0.2
 """Seconds of pause after all servers were asked."""
@@ -63,6 +64,33 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
+class FileBody:
+    """A request body that is read from a file, from its start for each request. `progress` receives the share that was sent."""
+
+    path: Path
+    size: int
+    progress: Callable[[Mapping[str, Any]], None] | None = None
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Raises BadRequest, because another server cannot help if the file is unreadable or changes."""
+        try:
+            with self.path.open("rb") as file:
+                while (piece := file.read(PIECE)) and file.tell() <= self.size:
+                    # Checked before the last piece, so that a server never receives a complete request for a partial file.
+                    if file.tell() == self.size != self.path.stat().st_size:
+                        raise BadRequest(f"{self.path} changed while it was being uploaded")
+                    yield piece
+                    if self.progress is not None:
+                        self.progress(
+                            {"fraction": file.tell() / self.size, "message": f"Uploading {self.path.name}"}
+                        )
+                if file.tell() != self.size:
+                    raise BadRequest(f"{self.path} changed while it was being uploaded")
+        except OSError as error:
+            raise BadRequest(f"cannot read {self.path}: {error.strerror}") from error
+
+
+@dataclass(frozen=True, slots=True)
 class Send:
     """Send this request to this server, and return the Response, or None if there was none.
 
@@ -72,7 +100,7 @@ class Send:
     url: str
     method: str
     path: str
-    body: bytes = b""
+    body: bytes | FileBody = b""
     headers: Mapping[str, str] = field(default_factory=dict)
     timeout: float = 30.0
     into: BinaryIO | None = None
@@ -239,7 +267,7 @@ class Conversations:
         self,
         method: str,
         path: str,
-        body: bytes = b"",
+        body: bytes | FileBody = b"",
         headers: Mapping[str, str] | None = None,
         *,
         repeatable: bool = True,
@@ -340,6 +368,31 @@ class Conversations:
         """Submits a job and waits for its end."""
         job_id = yield from self.submit(work, key)
         return (yield from self.end(job_id, seconds, progress))
+
+    def load(
+        self,
+        file: Path,
+        context: str,
+        name: str | None,
+        options: Mapping[str, Any],
+        key: str,
+        seconds: float | None,
+        progress: Callable[[Mapping[str, Any]], None] | None,
+    ) -> Conversation[EndedJob]:
+        """Uploads a file and waits for the job that loads it. Raises BadRequest for an invalid option or path."""
+        load_options(options)
+        if not file.is_file():
+            raise BadRequest(f"{file} is not a regular file" if file.exists() else f"file not found: {file}")
+        body = FileBody(file, file.stat().st_size, progress)
+        query = {"file": file.name.encode(errors="replace").decode(), "name": name, **options}
+        path = _with_query(f"/contexts/{_quoted(context)}/objects", query)
+        headers = {
+            "Content-Type": "application/octet-stream",
+            "Content-Length": str(body.size),
+            "Idempotency-Key": key,
+        }
+        response = yield from self.request("POST", path, body, headers, wait=body.size / SLOWEST_UPLOAD)
+        return (yield from self.end(response.json()["jobId"], seconds, progress))
 
     def result(self, job_id: str, accept: str) -> Conversation[bytes]:
         """The value of a finished job, in a format in which it is kept. Raises Refused for any other."""

@@ -7,7 +7,7 @@ import ssl
 import time
 import uuid
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 from urllib.parse import urlsplit
@@ -103,6 +103,27 @@ class JobClient:
         This method combines `submit` and `end`, and takes the same arguments.
         """
         return self._carry_out(self._talk.run(work, key or uuid.uuid4().hex, seconds, progress))
+
+    def load(
+        self,
+        file: str | Path,
+        context: str,
+        name: str | None = None,
+        *,
+        key: str | None = None,
+        seconds: float | None = None,
+        progress: Progress | None = None,
+        **options: str | int | None,
+    ) -> EndedJob:
+        """Loads a CSV, TSV, JSON, JSON Lines, Parquet or xlsx file as a named DataFrame, and returns the job's outcome.
+
+        The outcome's `value` has the keys `name`, `rowCount`, `schema` and `notes`. If the file is malformed or
+        ambiguous, its `status` is `ERROR`. `name` defaults to a name derived from the file name. `options` are those of
+        `jobserver load`, such as `dates="dmy"`. The other arguments are the same as for `run`.
+        """
+        return self._carry_out(
+            self._talk.load(Path(file), context, name, options, key or uuid.uuid4().hex, seconds, progress)
+        )
 
     def result(self, job_id: str, accept: str = JSON) -> bytes:
         """Returns the result of a finished job as bytes.
@@ -261,7 +282,12 @@ def exchange(step: Send, tls: ssl.SSLContext | None = None) -> Response | None:
             return unsent(error)
         connection.sock.settimeout(step.timeout)
         try:
-            connection.request(step.method, target.path + step.path, step.body or None, dict(step.headers))
+            with suppress(
+                BrokenPipeError, ConnectionResetError
+            ):  # a server may reject a large body before it has all of it
+                connection.request(
+                    step.method, target.path + step.path, step.body or None, dict(step.headers)
+                )
             answer = connection.getresponse()
             into = step.into if answer.status == 200 else None
             body = answer.read() if into is None else b""

@@ -19,6 +19,7 @@ from jobserver.driver.jobs.applications import as_script
 from jobserver.driver.jobs.environment import JobNamedObjects, recipe_of, sealer
 from jobserver.driver.jobs.jar_jobs import JarJobs
 from jobserver.driver.jobs.jvm_requests import JvmServices
+from jobserver.driver.jobs.load_jobs import LoadJobs
 from jobserver.driver.jobs.orders import RunnableJob, RunOrder
 from jobserver.driver.jobs.processes import JobProcess, JobProcesses
 from jobserver.driver.jobs.python_jobs import PythonJobs, facts_of
@@ -49,6 +50,8 @@ from jobserver.job_process.statements import words_in
 from jobserver.model import BinaryType, ResultFormat, SqlQuery
 from jobserver.model.applications import APPLICATION
 from jobserver.model.cells import CELL, CLOSING
+from jobserver.model.launch_spec import LOCAL
+from jobserver.model.loads import LOAD
 from jobserver.model.operations import ENDPOINTS
 from jobserver.pyspark_compat import handles
 from sparkjobserver.api import JobEnvironment
@@ -118,9 +121,11 @@ class JobFactory:
             spark, lambda: self.served.registry, lambda: self.processes.places, self.exchange.share, data_file, {},
         )  # fmt: skip
         self._jars = JarJobs(spark, config, stored, services)
+        self._loads = LoadJobs(config.dir / LOCAL)
         self._desk = Desk(
             self.exchange, self.processes, spark.added, self._enter, self.code_folder,
             lambda attempt, name: self.streaming.checkpoint(attempt, self.served.folder, name), self._scala,
+            self._loads.running,
         )  # fmt: skip
 
     @property
@@ -205,7 +210,12 @@ class JobFactory:
             order = program
         if served.shared is not None:
             self.exchange.share_session(served.shared)
-        return self._python.begin(order, attempt, self._environment(attempt, order))
+        env = self._environment(attempt, order)
+        if not order.binaries and order.main_class == LOAD:
+            return self._loads.job(
+                order, served.folder, partial(self._python.begin_load, order, attempt, env)
+            )
+        return self._python.begin(order, attempt, env)
 
     def unsaved(self) -> list[str]:
         """What jobs have left here and the next driver would not have, in phrases. Waits for the JVM."""

@@ -20,7 +20,7 @@ import types
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, TextIO
+from typing import TYPE_CHECKING, Any, TextIO
 
 from py4j.protocol import Py4JError
 from pyhocon import ConfigFactory
@@ -37,6 +37,7 @@ from jobserver.job_process.module_isolation import has_late_numpy, put_first
 from jobserver.job_process.output import job_log_handler
 from jobserver.job_process.results import UnusableResult, to_json
 from jobserver.job_process.script import Script, ScriptFailed, arguments, end_as_program
+from jobserver.job_process.tabular.errors import UnreadableFile
 from jobserver.job_process.values import Exchange
 from jobserver.model import ErrorInfo, ResultFormat
 from jobserver.pyspark_compat import catalog_errors
@@ -44,6 +45,9 @@ from jobserver.pyspark_compat.application import Kind
 from jobserver.pyspark_compat.docstrings import keeping_docstrings
 from jobserver.pyspark_compat.spark_objects import SparkObjects
 from sparkjobserver.configuration import configuration
+
+if TYPE_CHECKING:
+    from jobserver.job_process.load_job import LoadJob
 
 _C = ctypes.CDLL(None)
 _LINE_BUFFERED = 1
@@ -128,7 +132,7 @@ class JobProcess:
 
     def _prepare(self, order: Message) -> None:
         """Use the job's code and the context's settings. The process gets both with its first job."""
-        if self._code != order["code"]:
+        if "code" in order and self._code != order["code"]:
             if not put_first(Path(order["folder"]), anew=self._anew):
                 restart.begin(self._control, self._door, self._first, order)
             self._code = order["code"]
@@ -157,7 +161,15 @@ class JobProcess:
             # a job may raise anything, even SystemExit and KeyboardInterrupt; all of it becomes the outcome
             return {"t": "failed", **_plain(_error_of(error))}, b""
 
-    def _job(self, order: Message) -> Script | CodeJob:
+    def _job(self, order: Message) -> Script | CodeJob | LoadJob:
+        if order.get("t") == "load":
+            from jobserver.job_process.load_job import (
+                LoadJob,
+            )  # its libraries would slow down the start of every process
+
+            self._spark.application.begin(Kind.JOB)
+            env = environment(self._driver, self._exchange, order, self._context_config)
+            return LoadJob(self._driver, self._spark.session, env, order["config"])
         wanted = main_class(order["main_class"])
         self._spark.application.begin(Kind.SCRIPT if wanted.is_script else Kind.JOB)
         if wanted.is_script:
@@ -250,7 +262,7 @@ def _error_of(error: BaseException) -> ErrorInfo:
         return ErrorInfo(message, info.error_class, info.stack)
     if isinstance(error, Killed):
         return ErrorInfo("the job was terminated by SIGTERM", "JobProcessEnded")
-    if isinstance(error, (UnusableResult, ScriptFailed)):
+    if isinstance(error, (UnusableResult, ScriptFailed, UnreadableFile)):
         return ErrorInfo(str(error), type(error).__name__)
     return info
 

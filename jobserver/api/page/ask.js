@@ -1,6 +1,6 @@
 // The query box. Its address holds all that was typed. Opening an address never runs it: a link could drop a table.
 
-import { namedData, savedQueries, saveQuery } from "./catalog.js";
+import { namedData, savedQueries, saveQuery, selectFrom } from "./catalog.js";
 import { connection } from "./connection.js";
 import { contextChoice } from "./contexts.js";
 import { action, tell } from "./dialogs.js";
@@ -8,6 +8,7 @@ import { fill, h } from "./dom.js";
 import { problem } from "./errors.js";
 import { count, duration, parse, path, withQuery } from "./format.js";
 import { reusedPill } from "./jobs.js";
+import { fileLoader } from "./load.js";
 import { parameterFields } from "./parameters.js";
 import { downloads, runQuery } from "./queries.js";
 import { request } from "./requests.js";
@@ -84,10 +85,19 @@ export async function askView({ query, signal }) {
   };
   load({ sql: given.sql, args: parse(given.args || "{}") });
   data.show(context.value);
+  const loader = fileLoader(context, signal, (name) => {
+    data.show(context.value);
+    if (!editor.value) load({ sql: selectFrom(name) });
+  });
   return h(
     "div.columns",
     h("div.stack", card("Query", box, field("Context", context)), card("Result", answer)),
-    h("aside.stack", may("contexts:read") && card("Named objects", data.element), may("jobs:read") && savedQueries(signal, load)),
+    h(
+      "aside.stack",
+      loader,
+      may("contexts:read") && card("Named objects", data.element),
+      may("jobs:read") && savedQueries(signal, load),
+    ),
   );
 }
 

@@ -24,7 +24,7 @@ export function namedData(write) {
       place,
       found.slice(0, SHOWN).map((object) => entry(context, object, write, found.length <= 3)),
       found.length > SHOWN && soft(`and ${found.length - SHOWN} more`),
-      !objects.length && nothing("No named objects yet. Jobs create them with env.named_objects."),
+      !objects.length && nothing("No named objects yet. Load a file, or create them in a job."),
     );
   }
 
@@ -61,10 +61,14 @@ export function namedData(write) {
   return { element: h("div.stack", filter, place), show };
 }
 
+export function selectFrom(name) {
+  const table = /^[a-z_]\w*$/i.test(name) ? name : `\`${name.replaceAll("`", "``")}\``;
+  return `select * from ${table} limit 100`;
+}
+
 function entry(context, { name, kind, rows, bytes: size, version, state }, write, open) {
   const columns = h("dl.schema");
   const isTable = kind === "dataframe";
-  const table = /^[a-z_]\w*$/i.test(name) ? name : `\`${name.replaceAll("`", "``")}\``;
   const facts = [Number.isInteger(rows) ? count(rows, "row") : kind, size && bytes(size)];
   const ontoggle = ({ target }) =>
     target.open &&
@@ -84,7 +88,7 @@ function entry(context, { name, kind, rows, bytes: size, version, state }, write
     columns,
     row(
       h("small.gap", `version ${version?.replace(/\b0+\B/g, "") ?? "not stored"}`),
-      isTable && button("Select", () => write(`select * from ${table} limit 100`), { "aria-label": `Select from ${name}` }),
+      isTable && button("Select", () => write(selectFrom(name)), { "aria-label": `Select from ${name}` }),
     ),
   );
 }

@@ -10,7 +10,7 @@ export class Refusal extends Error {
     const message = told.message ?? told;
     const invalid = /^(?:One|Many)\(SparkJobInvalid\((.*)\)\)$/s.exec(message); // the form that old clients expect
     super(invalid ? invalid[1].replaceAll("), SparkJobInvalid(", "\n") : message);
-    Object.assign(this, { status, kind: !invalid && told.errorClass, trace: told.stack });
+    Object.assign(this, { status, kind: !invalid && told.errorClass !== "UnreadableFile" && told.errorClass, trace: told.stack });
   }
 
   static of(status, body) {

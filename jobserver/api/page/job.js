@@ -92,7 +92,7 @@ function headOf(job, { principal, cp, sql, args, pool, onFailover, session }) {
   ];
 }
 
-function barsOf({ status, fraction, message, stages, tasks, activeStages }) {
+export function barsOf({ status, fraction, message, stages, tasks, activeStages }) {
   if (status === "QUEUED") return h("p.waiting", "The job is waiting for a free slot in its context.");
   if (status === "RESTARTING") return h("p.waiting", "The job is waiting to be retried.");
   const percent = Math.round(fraction * 100);

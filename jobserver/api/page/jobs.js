@@ -12,6 +12,7 @@ const TITLES = new Map([
   ["sql", "SQL query"],
   ["livy statement", "Livy statement"],
   ["livy session end", "End of a Livy session"],
+  ["file load", "File load"],
   ["jdbc statement", "JDBC statement"],
   ["connect operation", "Spark Connect operation"],
 ]);

@@ -21,6 +21,7 @@ from jobserver.cli.commands.options import (
     UrlsOption,
 )
 from jobserver.cli.told import Told
+from jobserver.model.loads import DESCRIPTIONS
 
 app = typer.Typer()
 
@@ -87,6 +88,52 @@ def submit(
         main, context=context, config=jobs.configuration(config, conf or [], context, arguments or [])
     )
     sys.exit(jobs.submit(client(url), code, work, key=key, sync=sync, seconds=timeout, as_json=as_json))
+
+
+def _load_option(name: str) -> Any:
+    return typer.Option(f"--{name}", help=DESCRIPTIONS[name], rich_help_panel="Overrides for detection")
+
+
+@app.command()
+def load(
+    file: Annotated[
+        Path,
+        typer.Argument(
+            help="The CSV, TSV, JSON, JSON Lines, Parquet or xlsx file.", exists=True, dir_okay=False
+        ),
+    ],
+    context: Annotated[
+        str, typer.Option(help="Name of a running context.", autocompletion=completion.contexts)
+    ],
+    name: Annotated[
+        str | None, typer.Option(help="Name of the DataFrame. Defaults to a name derived from the file name.")
+    ] = None,
+    file_format: Annotated[str | None, _load_option("format")] = None,
+    encoding: Annotated[str | None, _load_option("encoding")] = None,
+    separator: Annotated[str | None, _load_option("separator")] = None,
+    quote: Annotated[str | None, _load_option("quote")] = None,
+    decimal: Annotated[str | None, _load_option("decimal")] = None,
+    dates: Annotated[str | None, _load_option("dates")] = None,
+    header: Annotated[int | None, _load_option("header")] = None,
+    footer: Annotated[int | None, _load_option("footer")] = None,
+    sheet: Annotated[str | None, _load_option("sheet")] = None,
+    text: Annotated[str | None, _load_option("text")] = None,
+    timeout: TimeoutOption = None,
+    as_json: JsonOption = False,
+    url: UrlsOption = DEFAULT_URLS,
+) -> None:
+    """Load a file as a named DataFrame, which SQL can query as a table.
+
+    An existing DataFrame of that name is replaced only if the load succeeds.
+    """
+    from jobserver.cli import load as loading
+    from jobserver.cli.credentials import client
+
+    options = {
+        "name": name, "format": file_format, "encoding": encoding, "separator": separator, "quote": quote,
+        "decimal": decimal, "dates": dates, "header": header, "footer": footer, "sheet": sheet, "text": text,
+    }  # fmt: skip
+    sys.exit(loading.load(client(url), file, context, options, seconds=timeout, as_json=as_json))
 
 
 @app.command()

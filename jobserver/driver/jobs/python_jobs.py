@@ -60,6 +60,26 @@ class PythonJobs:
         wanted = main_class(order.main_class)
         code = self._uploads.of_job(wanted, order.binaries)
         message = {
+            "binary": order.binaries[0].name,
+            "code": code.source.name,
+            "source": [code.source.digest, code.source.type.value, code.source.module],
+            "folder": str(code.folder),
+            "includes": code.includes,
+            "compiled": code.compiled,
+        }
+        process = self._started(code.source.name, order, attempt, env, message)
+        return PythonJob(self._processes, process, is_script=wanted.is_script, fresh=self.context.fresh)
+
+    def begin_load(self, order: RunOrder, attempt: RunningAttempt, env: JobEnvironment) -> PythonJob:
+        """Begin a load, which needs no uploaded code. Its process ends with it, and so frees its memory."""
+        process = self._started("load", order, attempt, env, {"t": "load"})
+        return PythonJob(self._processes, process, is_script=False, fresh=True)
+
+    def _started(
+        self, code: str, order: RunOrder, attempt: RunningAttempt, env: JobEnvironment, details: Message
+    ) -> JobProcess:
+        """A process for this version of the code that has received the job."""
+        message = {
             **self._always,
             "job_id": order.ref.job_id,
             "attempt": order.ref.attempt,
@@ -69,15 +89,10 @@ class PythonJobs:
             "result_format": order.result_format.value,
             "group": attempt.group,
             "pool": attempt.pool,
-            "binary": order.binaries[0].name,
-            "code": code.source.name,
-            "source": [code.source.digest, code.source.type.value, code.source.module],
-            "folder": str(code.folder),
-            "includes": code.includes,
-            "compiled": code.compiled,
+            **details,
         }
         while True:
-            process = self._taken(code.source.name)
+            process = self._taken(code)
             process.env, process.attempt, attempt.process, process.again = env, attempt, process, False
             try:
                 process.control.send(
@@ -86,7 +101,7 @@ class PythonJobs:
             except Ended:  # it ended while it waited for a job
                 continue
             process.knows_context = True
-            return PythonJob(self._processes, process, is_script=wanted.is_script, fresh=self.context.fresh)
+            return process
 
     def _taken(self, code: str) -> JobProcess:
         try:

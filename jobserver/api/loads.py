@@ -1,0 +1,81 @@
+"""The route that loads a file as a named DataFrame."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+from checkpoint.files import digest_of
+from jobserver.api import job_answers
+from jobserver.api.envelopes import Answer, Streamed, exception
+from jobserver.api.job_views import valued
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import BYTES, ref
+from jobserver.api.requests.calls import Call, found_name, told_of
+from jobserver.api.requests.forms import SEND_THE_FILE, WITH_FILES, media_type
+from jobserver.api.requests.names import MAX_NAME, check_key, check_text
+from jobserver.api.requests.parameters import Word
+from jobserver.api.requests.submissions import SYNC, TIMEOUT, request_digest, usual_submission, waiting
+from jobserver.api.routing import Route
+from jobserver.model import Pool
+from jobserver.model.errors import BadRequest, UnsupportedBinaryType
+from jobserver.model.loads import CHOICES, DESCRIPTIONS, UNREADABLE, Load, default_name, load_options
+from jobserver.service.jobs import Submitted
+
+NAME = Word("name", "Name of the DataFrame. Defaults to a name derived from `file`.")
+FILE = Word("file", "Name of the uploaded file. Its extension helps to detect the format.")
+OPTIONS = [Word(name, text, CHOICES.get(name, ())) for name, text in DESCRIPTIONS.items()]
+
+
+@Route(
+    "POST",
+    "/contexts/{name}/objects",
+    "jobs:start",
+    [
+        Response(
+            200, "The row count and schema, or the job's error, if the request waited.", ref("JobValue")
+        ),
+        Response(202, "The file was stored durably, and its job was accepted.", ref("JobStarted")),
+    ],
+    tag="named objects",
+    parameters=[NAME, FILE, *OPTIONS, SYNC, TIMEOUT],
+    headers=["Idempotency-Key"],
+    body={"application/octet-stream": BYTES},
+    errors=[408, 409, 413, 415, 422],
+    audit="load file",
+)
+async def load_file(call: Call) -> Answer | Streamed:
+    """Submits a job that loads the CSV, TSV, JSON, JSON Lines, Parquet or xlsx file in the body as a named DataFrame."""
+    load, wait, key = _load(call), waiting(call.query, call.limits), check_key(call.idempotency_key)
+    context = await found_name(call, call.name)
+    submission = replace(
+        usual_submission(call.principal, call.limits),
+        context=context, sync=wait.sync, wait_seconds=wait.seconds, pool=Pool.BATCH, idempotency_key=key,
+    )  # fmt: skip
+    async with call.upload() as data:
+        if key is not None:
+            content = (await asyncio.to_thread(digest_of, data)).encode()
+            digest = request_digest("POST", f"/contexts/{context}/objects", call.query_text, content)
+            submission = replace(submission, request_digest=digest)
+        with told_of(call.name, context):
+            outcome = await call.service.loads.submit(load, data, submission)
+    error = outcome.job.error
+    if wait.sync and error is not None and error.error_class == UNREADABLE:
+        return exception(400, "VALIDATION FAILED", error)
+    if not wait.sync:  # also if the job has already failed, so that the response does not depend on timing
+        return job_answers.submitted(Submitted(outcome.job), sync=False)
+    return await valued(call, job_answers.submitted(outcome, sync=True), outcome.job)
+
+
+def _load(call: Call) -> Load:
+    """What the request asks for, checked before its body is read. Raises BadRequest, UnsupportedBinaryType."""
+    if media_type(call.content_type) == WITH_FILES:
+        raise UnsupportedBinaryType(SEND_THE_FILE)
+    name, file = NAME.read(call.query), check_text("the file name", FILE.read(call.query) or "", MAX_NAME)
+    if not (name or file):
+        raise BadRequest(
+            "specify the DataFrame's name with ?name=sales, or the file's name with ?file=sales.csv"
+        )
+    options = {each.name: value for each in OPTIONS if (value := each.read(call.query)) is not None}
+    load_options(options)
+    return Load(check_text("the name", name or default_name(file), MAX_NAME), file, "", options)

@@ -1,0 +1,83 @@
+"""Runs a load in a job process: converts the uploaded file to Parquet, and has Spark store that as a named DataFrame.
+
+The Parquet file goes through the checkpoint store, because executors on other hosts cannot read this host's files. It is a
+single file, because Spark reads several files in the order of their sizes, which would change the order of the rows.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import Any
+
+import pyarrow.parquet as pq
+
+from jobserver.job_process.driver_client import Driver
+from jobserver.job_process.tabular.tables import Table, read_table
+from jobserver.model.loads import CONVERTED_FILE, Load, load_options
+from sparkjobserver.api import JobEnvironment
+
+_READ, _CONVERTED = 0.6, 0.8
+"""The share of a load that is complete after each step."""
+
+
+class LoadJob:
+    """The job for a `Load`, whose JSON is `config`."""
+
+    def __init__(self, driver: Driver, session: Any, env: JobEnvironment, config: str) -> None:
+        self._driver = driver
+        self._session = session
+        self._env = env
+        self._load = Load(**json.loads(config))
+
+    def validate(self) -> list[str]:
+        """Returns no problems: the server has checked the options, and reading the file takes too long for this step."""
+        return []
+
+    def run(self) -> str:
+        """Returns the name, row count, schema and notes as JSON. Raises UnreadableFile.
+
+        The result is committed together with the DataFrame, so a retry never replaces a later version of it.
+        """
+        assert self._env.progress is not None
+        result: str | None = self._env.progress.load()
+        if result is None:
+            table, url = self._staged()
+            self._env.report(_CONVERTED, f"Storing {table.rows:,} rows")
+            # With a projection, Spark's plan is no plain read, so the staged file is not recorded as the object's source.
+            frame = self._session.read.option("datetimeRebaseMode", "CORRECTED").parquet(url).select("*")
+            schema = [{"name": each.name, "type": each.dataType.simpleString()} for each in frame.schema]
+            result = json.dumps(
+                {"name": self._load.name, "rowCount": table.rows, "schema": schema, "notes": table.notes}
+            )
+            self._env.commit(result, {self._load.name: lambda: frame})
+        return result
+
+    def _staged(self) -> tuple[Table, str]:
+        """Reads the file and stores its rows as Parquet. Returns the table and the URL of that file."""
+        self._env.report(0, f"Reading {self._load.file or 'the file'}")
+        fetched = self._driver.ask("load_upload")
+        folder, path = Path(fetched["folder"]), Path(fetched["path"])
+        with path.open("rb") as file, TemporaryFile(dir=folder) as spool:
+            if path.parent == folder:
+                path.unlink()  # a local copy, whose space is freed even if this process is killed
+            table = read_table(
+                file, self._load.file, load_options(self._load.options), spool, self._report_read
+            )
+            with pq.ParquetWriter(folder / CONVERTED_FILE, table.schema, store_schema=False) as writer:
+                for batch in self._reported(table):
+                    writer.write_batch(batch)
+        return table, self._driver.ask("load_stage")["url"]
+
+    def _report_read(self, fraction: float, rows: int) -> None:
+        self._env.report(fraction * _READ, f"Read {rows:,} rows")
+
+    def _reported(self, table: Table) -> Iterator[Any]:
+        done = 0
+        for batch in table.batches:
+            yield batch
+            done += batch.num_rows
+            share = _READ + (_CONVERTED - _READ) * done / max(table.rows, 1)
+            self._env.report(share, f"Converted {done:,} of {table.rows:,} rows")

@@ -1,0 +1,173 @@
+"""Splits delimited text (CSV, TSV) into rows of cells, and detects its separator and quoting."""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from itertools import chain, islice
+from typing import Any, TextIO
+
+from clevercsv import Detector
+
+from jobserver.job_process.tabular.errors import UnreadableFile
+from jobserver.job_process.tabular.grids import Row
+from jobserver.model.loads import LoadOptions
+
+_SEPARATORS = "\t;|,"
+"""In the order of preference if several fit equally well: commas also occur in numbers and in prose."""
+_SAMPLE_LINES = 200
+_SNIFFED = 2**14
+"""Characters that the sniffer gets. Its time grows with the number of distinct characters and the length."""
+_LONGEST_LINE = 2**26
+_NO_SEPARATOR = "\uffff"
+"""A code point that Unicode guarantees not to be a character."""
+_HINT = re.compile(r'"?sep=(.)"?[,;\t]*\s*')
+"""The first line with which Excel is told the separator."""
+
+
+@dataclass(frozen=True, slots=True)
+class Dialect:
+    """How cells are separated and quoted. An empty string means that there is no such character."""
+
+    separator: str
+    quote: str = '"'
+    escape: str = ""
+
+    def reader(self, lines: Iterable[str], *, strict: bool = True) -> Any:
+        """A `csv.reader` for this dialect."""
+        return csv.reader(
+            lines,
+            delimiter=self.separator or _NO_SEPARATOR,
+            quotechar=self.quote or None,
+            quoting=csv.QUOTE_MINIMAL if self.quote else csv.QUOTE_NONE,
+            escapechar=self.escape or None,
+            skipinitialspace=False,
+            strict=strict,
+        )
+
+
+def read_rows(text: TextIO, options: LoadOptions, *, tabs: bool) -> tuple[Dialect, Iterator[Row]]:
+    """The dialect and the rows of a file that was opened with `newline=""`. `tabs`: the file is said to be TSV."""
+    csv.field_size_limit(_LONGEST_LINE)
+    lines = _lines(text)
+    head = list(islice(lines, _SAMPLE_LINES + (options.header or 0)))
+    separator = options.separator
+    if head and (hint := _HINT.fullmatch(head[0])):
+        head[0], separator = "\n", hint[1] if separator is None else separator
+    sample = head[max((options.header or 1) - 1, 0) :]
+    dialect = _dialect(sample, separator, options.quote, tabs=tabs)
+    every = chain(head, lines)
+    return dialect, _rows(_unpadded(every, dialect) if _is_padded(sample, dialect) else every, dialect)
+
+
+def _lines(text: TextIO) -> Iterator[str]:
+    while line := text.readline(_LONGEST_LINE):
+        if len(line) == _LONGEST_LINE:
+            raise UnreadableFile(f"The file has a line of more than {_LONGEST_LINE:,} characters.")
+        if line != "\x1a":  # the end-of-file mark of DOS programs
+            yield line.removeprefix("\ufeff")  # concatenated files have several byte order marks
+
+
+def _rows(lines: Iterable[str], dialect: Dialect) -> Iterator[Row]:
+    reader, start = dialect.reader(lines), 1
+    try:
+        for cells in reader:
+            yield start, cells
+            start = reader.line_num + 1
+    except csv.Error as error:
+        raise UnreadableFile(
+            f"The row that starts on line {start} has an unbalanced quote ({error}). Correct the row, or set the option "
+            "'quote' to none if quotes are ordinary characters in this file."
+        ) from None
+
+
+def _dialect(sample: list[str], separator: str | None, quote: str | None, *, tabs: bool) -> Dialect:
+    candidates = _best_separators(sample, tabs=tabs) if separator is None else [separator]
+    text = "".join(sample)[:_SNIFFED]
+    sniffed = None
+    if len(candidates) > 1 or (candidates != [""] and re.search(r"""\\"|'""", text)):
+        sniffed = Detector().detect(text.rpartition("\n")[0] or text, delimiters=candidates)
+    dialect = Dialect(sniffed.delimiter if sniffed and sniffed.delimiter in candidates else candidates[0])
+    if quote is not None:
+        dialect = replace(dialect, quote=quote)
+    elif sniffed and sniffed.quotechar == "'" and _has_single_quotes(text, dialect.separator):
+        dialect = replace(dialect, quote="'")
+    if _parses(sample, dialect) or _is_padded(sample, dialect):
+        return dialect
+    if f"\\{dialect.quote}" in text and _parses(sample, escaped := replace(dialect, escape="\\")):
+        return escaped
+    # Many programs write TSV without any quoting.
+    return replace(dialect, quote="") if dialect.separator == "\t" and quote is None else dialect
+
+
+def _best_separators(sample: list[str], *, tabs: bool) -> list[str]:
+    """The separators that split the most rows into the same number of cells; `[""]` for a single column."""
+    if tabs and any("\t" in line for line in sample):
+        return ["\t"]
+    fits = {separator: _fit(sample, separator) for separator in _SEPARATORS}
+    best = max(fits.values())
+    return [separator for separator, fit in fits.items() if fit == best] if best else [""]
+
+
+def _fit(sample: list[str], separator: str) -> float:
+    """The share of rows that have the usual number of cells, or 0 if this separator does not make a table."""
+    rows = [row for row in Dialect(separator).reader(sample, strict=False) if "".join(row).strip()]
+    split = [row for row in rows if len(row) > 1]
+    if not split:
+        return 0
+    # `amount`, `1,5`, `2,25` is one column: no line that is split could be a header.
+    if (
+        separator == ","
+        and len(rows[0]) == 1
+        and all(re.fullmatch(r"[-+\d.,]+", ",".join(row)) for row in split)
+    ):
+        return 0
+    usual = Counter(map(len, split)).most_common(1)[0][1]
+    below_title = len(rows) - rows.index(split[0])
+    if len(rows[0]) == 1 and (len(split) < 2 or len(split) <= below_title / 2):
+        return 0
+    return usual / len(rows)
+
+
+def _has_single_quotes(text: str, separator: str) -> bool:
+    """Whether cells are enclosed in apostrophes, as opposed to containing some."""
+    edge = re.escape(separator)
+    opened = re.findall(rf"(?:^|{edge})'", text, re.MULTILINE)
+    enclosed = re.findall(rf"(?:^|(?<={edge}))'(?:[^']|'')*'(?={edge}|\r?$)", text, re.MULTILINE)
+    return len(enclosed) > max(len(opened) * 0.9, 0) and not re.search(rf'(?:^|{edge})"', text, re.MULTILINE)
+
+
+def _parses(sample: list[str], dialect: Dialect) -> bool:
+    try:
+        for _ in dialect.reader(sample):
+            pass
+    except csv.Error as error:
+        return len(sample) >= _SAMPLE_LINES and "end of data" in str(
+            error
+        )  # the sample may end inside a cell
+    return True
+
+
+def _is_padded(sample: list[str], dialect: Dialect) -> bool:
+    """Whether there are spaces between quoted cells and their separators, as in `1, "a, b" , 2`."""
+    if dialect.separator in ("", " ") or dialect.quote != '"':
+        return False
+    unpadded = list(_unpadded(sample, dialect))
+    return unpadded != sample and _parses(unpadded, dialect)
+
+
+def _unpadded(lines: Iterable[str], dialect: Dialect) -> Iterator[str]:
+    """The lines without spaces around quoted cells. The lines of a cell with line breaks are joined to find its end."""
+    edge = re.escape(dialect.separator)
+    cell = re.compile(rf'(?:^|(?<={edge})) *("(?:[^"]|"")*+") *(?={edge}|\r?$)')
+    pending = ""
+    for line in lines:
+        pending += line
+        if pending.count('"') % 2 == 0 or len(pending) > _SNIFFED:
+            yield from io.StringIO(cell.sub(r"\1", pending), newline="")
+            pending = ""
+    yield from io.StringIO(pending, newline="")

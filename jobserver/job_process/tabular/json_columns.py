@@ -1,0 +1,137 @@
+"""Infers the types of JSON values. Objects become structs and arrays become lists, if all values of a column agree."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import pyarrow as pa
+
+from jobserver.job_process.tabular.columns import Booleans, Column, Conventions
+from jobserver.job_process.tabular.dates import Dates
+from jobserver.job_process.tabular.errors import quoted
+from jobserver.job_process.tabular.json_records import DECODER, Number
+from jobserver.job_process.tabular.numbers import Numbers, is_double
+from jobserver.model.loads import LoadOptions
+
+_MOST_FIELDS = 1000
+"""An object with more distinct keys is a map, not a record, and is kept as JSON text."""
+_DEEPEST = 30
+
+
+@dataclass(slots=True)
+class _Shape:
+    """All values seen at one position of a nested value. `kinds` are their Python types; `object` stands for any other."""
+
+    kinds: set[type] = field(default_factory=set)
+    fields: dict[str, _Shape] = field(default_factory=dict)
+    element: _Shape | None = None
+
+    def add(self, value: Any, depth: int = 0) -> None:
+        if value is None or object in self.kinds:
+            return
+        self.kinds.add(_number_kind(value) if type(value) is Number else type(value))
+        if depth > _DEEPEST or len(self.fields) > _MOST_FIELDS:
+            self.kinds.add(object)
+        elif isinstance(value, dict):
+            for key, member in value.items():
+                (self.fields.get(key) or self.fields.setdefault(key, _Shape())).add(member, depth + 1)
+        elif isinstance(value, list):
+            self.element = self.element or _Shape()
+            for member in value:
+                self.element.add(member, depth + 1)
+
+    def type(self) -> Any:
+        """Spark cannot store a struct without fields, or with names that differ only in case."""
+        if self.kinds == {dict} and len({key.lower() for key in self.fields}) == len(self.fields) > 0:
+            return pa.struct({key: shape.type() for key, shape in self.fields.items()})
+        if self.kinds == {list} and self.element:
+            return pa.list_(self.element.type())
+        if self.kinds and self.kinds <= {int, _Long}:
+            return pa.int64()
+        if self.kinds and self.kinds <= {int, float}:
+            return pa.float64()
+        return pa.bool_() if self.kinds == {bool} else pa.string()
+
+
+class _Long:
+    """The kind of integers that a double cannot hold."""
+
+
+def _number_kind(text: str) -> type:
+    if text.lstrip("-").isdecimal():
+        return int if len(text) < 16 else _Long if len(text) < 21 and abs(int(text)) < 2**63 else object
+    return float if text == "NaN" or is_double(text) else object
+
+
+def as_cell(value: Any) -> str | None:
+    """A value as text: a string or number as it is, anything else as JSON."""
+    return value if value is None or isinstance(value, str) else _as_json(value)
+
+
+def _as_json(value: Any) -> str:
+    if isinstance(value, dict):
+        return "{" + ",".join(f"{_as_json(key)}:{_as_json(member)}" for key, member in value.items()) + "}"
+    if isinstance(value, list):
+        return "[" + ",".join(map(_as_json, value)) + "]"
+    return value if type(value) is Number else json.dumps(value, ensure_ascii=False)
+
+
+def _typed(value: Any, kind: Any) -> Any:
+    if value is None or pa.types.is_boolean(kind):
+        return value
+    if pa.types.is_struct(kind):
+        return {key: _typed(member, kind.field(key).type) for key, member in value.items()}
+    if pa.types.is_list(kind):
+        return [_typed(member, kind.value_type) for member in value]
+    return (
+        as_cell(value)
+        if pa.types.is_string(kind)
+        else int(value)
+        if pa.types.is_integer(kind)
+        else float(value)
+    )
+
+
+class JsonColumn(Column):
+    """A column of JSON values. Strings stay strings unless they are dates, or stand among numbers or booleans."""
+
+    def __init__(self, name: str, options: LoadOptions, *, as_text: bool) -> None:
+        # The decimal mark of a JSON number is a point, whatever the options say.
+        super().__init__(name, replace(options, decimal="point"), exact=True, as_text=as_text)
+        self._kinds: set[type] = set()
+        self._shape = _Shape()
+
+    def cells(self, values: list[Any]) -> list[str | None]:
+        """Records the JSON types of a batch, and returns it as text for `observe`."""
+        kinds = set(map(type, values))
+        self._kinds |= kinds - {type(None)}
+        if kinds <= {str, Number, type(None)}:
+            return values
+        for value in values if kinds & {dict, list} else ():
+            self._shape.add(value)
+        return list(map(as_cell, values))
+
+    def decide(self, conventions: Conventions, notes: list[str]) -> None:
+        """See the base class."""
+        if self._kinds & {dict, list}:
+            if len(self._kinds) == 1 and not self._as_text:
+                self.type = self._shape.type()
+            if self.type == pa.string() and not self._as_text:
+                notes.append(
+                    f"Column {quoted(self.name)} is JSON text because its values have no common structure."
+                )
+            return
+        kind = Numbers if Number in self._kinds else Booleans if bool in self._kinds else Dates
+        self._possible = [each for each in self._possible if isinstance(each, kind)]
+        if self._kinds == {str}:
+            self._text_reason = None
+        super().decide(conventions, notes)
+
+    def convert(self, cells: Any) -> Any:
+        """See the base class."""
+        if not pa.types.is_nested(self.type):
+            return super().convert(cells)
+        values = (None if cell is None else DECODER.decode(cell) for cell in cells.to_pylist())
+        return pa.array([_typed(value, self.type) for value in values], self.type)

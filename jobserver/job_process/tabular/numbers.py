@@ -1,0 +1,101 @@
+"""Recognizes and converts numbers as people write them. Functions take Arrow arrays of trimmed strings."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+_SPACES = " \u00a0\u202f\u2009'’"
+"""Characters that separate thousands in any locale."""
+_CURRENCY = "[$€£¥₹]"
+_PLAIN = r"^-?(?:0|[1-9]\d{0,14})(?:\.\d+)?$"
+_PHONE = r"^\+[\d ]{7,}$"
+_LARGEST_DECIMAL = 38
+
+
+def _pattern(mark: str, group: str) -> str:
+    """Leading zeros do not match, and neither do codes such as `12E3`: both are identifiers."""
+    grouped = (
+        rf"[1-9]\d{{0,2}}(?:[{group}{_SPACES}]\d{{3}})+|[1-9]\d?(?:[{group}]\d\d)+[{group}]\d{{3}}[{mark}]\d+"
+    )
+    digits = rf"(?:(?:0|[1-9]\d*|{grouped})(?:[{mark}]\d+)?|[{mark}]\d+)"
+    scientific = rf"\d+[{mark}]\d+[eE][-+]?\d{{1,3}}|\d[eE][-+]\d{{1,3}}"
+    amount = rf"(?:{_CURRENCY}[{_SPACES}]?-?{digits}|{digits}(?:[{_SPACES}]?{_CURRENCY})?)"
+    return rf"^(?:[-+−]?(?:{amount}|{scientific})|\({amount}\)|{digits}-|-?(?:inf|Infinity))$"
+
+
+_PATTERNS = {".": _pattern(".", ","), ",": _pattern(",", ".")}
+
+
+@dataclass(slots=True)
+class Numbers:
+    """A column read as numbers with this decimal mark. The other fields describe the values seen so far."""
+
+    mark: str
+    has_fractions: bool = False
+    fits_long: bool = True
+    fits_double: bool = True
+    whole_digits: int = 0
+    scale: int = 0
+    currencies: set[str] = field(default_factory=set)
+
+    def matches(self, values: Any) -> Any:
+        """A boolean array that tells which values are such numbers."""
+        return pc.and_not(
+            pc.match_substring_regex(values, _PATTERNS[self.mark]), pc.match_substring_regex(values, _PHONE)
+        )
+
+    def observe(self, values: Any) -> None:
+        """Records which types can hold these matching values without loss."""
+        plain = self._plain(values)
+        if plain is not values:
+            symbols = pc.struct_field(pc.extract_regex(values, f"(?P<symbol>{_CURRENCY})"), 0)
+            self.currencies.update(filter(None, pc.unique(symbols).to_pylist()))
+        self.has_fractions = self.has_fractions or pc.any(pc.match_substring_regex(plain, "[.eEn]")).as_py()
+        self.whole_digits = max(self.whole_digits, _longest(plain, r"^-?(?P<digits>\d*)"))
+        self.scale = max(self.scale, _longest(plain, r"\.(?P<digits>\d*)") if self.has_fractions else 0)
+        if pc.any(pc.match_substring_regex(plain, "[eEn]")).as_py():
+            self.scale = _LARGEST_DECIMAL + 1
+        for text in plain.filter(pc.match_substring_regex(plain, r"^.{16}|[eE].\d{3}|[eE]\d{3}")).to_pylist():
+            self.fits_long = self.fits_long and not self.has_fractions and -(2**63) <= Decimal(text) < 2**63
+            self.fits_double = self.fits_double and is_double(text)
+
+    def type(self) -> Any:
+        """The Arrow type of the column, or None if only text keeps its values intact."""
+        if len(self.currencies) > 1:
+            return None
+        if not self.has_fractions:
+            return pa.int64() if self.fits_long else None
+        if self.fits_double:
+            return pa.float64()
+        precision = self.whole_digits + self.scale
+        return pa.decimal128(precision, self.scale) if precision <= _LARGEST_DECIMAL else None
+
+    def convert(self, values: Any) -> Any:
+        """The values in the column's type."""
+        return self._plain(values).cast(self.type())
+
+    def _plain(self, values: Any) -> Any:
+        """The numbers as a program writes them."""
+        if self.mark == "." and pc.all(pc.match_substring_regex(values, _PLAIN)).as_py():
+            return values
+        group = "," if self.mark == "." else "."
+        plain = pc.replace_substring_regex(values, rf"[{group}{_SPACES}]|{_CURRENCY}|^\+", "")
+        plain = pc.replace_substring_regex(plain, r"^\((.*)\)$|^(.*)-$|^−(.*)$", r"-\1\2\3")
+        return pc.replace_substring(pc.replace_substring(plain, self.mark, "."), "--", "-")
+
+
+def _longest(values: Any, pattern: str) -> int:
+    return pc.max(pc.utf8_length(pc.struct_field(pc.extract_regex(values, pattern), 0))).as_py() or 0
+
+
+def is_double(text: str) -> bool:
+    """Whether the nearest double, printed with as many digits, is the same number."""
+    exact, nearest = Decimal(text), float(text)
+    if Decimal(repr(nearest)) == exact:
+        return True
+    return Decimal(f"{nearest:.{len(exact.as_tuple().digits) - 1}e}") == exact

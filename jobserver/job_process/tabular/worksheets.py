@@ -1,0 +1,129 @@
+"""Reads the cells of an xlsx worksheet as text, in spellings that type inference reads without loss."""
+
+from __future__ import annotations
+
+import datetime as dt
+import re
+import warnings
+import zipfile
+import zlib
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice, repeat
+from typing import IO, Any
+
+import openpyxl
+
+from jobserver.job_process.tabular.errors import UnreadableFile, quoted
+from jobserver.job_process.tabular.grids import Row
+from jobserver.model.loads import LoadOptions
+
+_DAMAGED = (zipfile.BadZipFile, zlib.error, KeyError, SyntaxError, ValueError, TypeError, EOFError, OSError)
+"""What openpyxl raises for a malformed workbook. SyntaxError is the base class of XML errors."""
+_FORMULA = re.compile(rb"<(?:\w+:)?f[ >]")
+_ZEROS = re.compile(r"0[0\\ -]*0")
+"""A number format that pads with zeros, such as that of postal codes."""
+
+
+def read_rows(file: IO[bytes], options: LoadOptions, notes: list[str]) -> Iterator[Row]:
+    """The rows of the worksheet that holds the table. Raises UnreadableFile."""
+    try:
+        sheet = _chosen_sheet(_workbook(file, results=True), options.sheet, notes)
+        formulas = _rows(_workbook(file, results=False)[sheet.title]) if _has_formulas(file) else repeat(())
+        mark = "," if options.decimal == "comma" else "."
+        for line, (cells, sources) in enumerate(zip(_rows(sheet), formulas, strict=False), 1):
+            _check_results(cells, sources)
+            yield line, [_text(cell, mark) for cell in cells]
+    except _DAMAGED as error:
+        raise UnreadableFile(f"The file is not a valid xlsx workbook: {error}") from error
+
+
+def _workbook(file: IO[bytes], *, results: bool) -> Any:
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # about styles and extensions, which do not affect values
+        return openpyxl.load_workbook(file, read_only=True, data_only=results, keep_links=False)
+
+
+def _rows(sheet: Any) -> Iterator[Any]:
+    sheet.reset_dimensions()  # some programs declare too small a range, and the rows outside it would be lost
+    return iter(sheet.iter_rows())
+
+
+def _chosen_sheet(workbook: Any, wanted: str | None, notes: list[str]) -> Any:
+    sheets = workbook.worksheets
+    if wanted is not None:
+        for sheet in sheets:
+            if sheet.title.casefold() == wanted.casefold():
+                return sheet
+        raise UnreadableFile(f"The workbook has no sheet {quoted(wanted)}. Its sheets are {_titles(sheets)}.")
+    widths = {sheet: _row_widths(sheet) for sheet in sheets}
+    used = [sheet for sheet in sheets if widths[sheet]]
+    visible = [sheet for sheet in used if sheet.sheet_state == "visible"] or used
+    tables = [sheet for sheet in visible if sum(width > 1 for width in widths[sheet]) > 1] or visible
+    if not tables:
+        raise UnreadableFile("The workbook is empty.")
+    if len(tables) > 1:
+        raise UnreadableFile(
+            f"The workbook has several tables. Set the option 'sheet' to one of {_titles(tables)}."
+        )
+    if others := [sheet for sheet in used if sheet is not tables[0]]:
+        notes.append(f"Loaded the sheet {quoted(tables[0].title)}, but not {_titles(others)}.")
+    return tables[0]
+
+
+def _row_widths(sheet: Any) -> list[int]:
+    """The number of values in each of the first rows that have any."""
+    widths = (sum(cell.value is not None for cell in row) for row in _rows(sheet))
+    return list(islice(filter(None, widths), 50))
+
+
+def _titles(sheets: list[Any]) -> str:
+    return ", ".join(quoted(sheet.title) for sheet in sheets)
+
+
+def _has_formulas(file: IO[bytes]) -> bool:
+    """Whether any sheet has a formula. Reading formulas beside their results doubles the time."""
+    with zipfile.ZipFile(file) as archive:
+        for name in (name for name in archive.namelist() if "worksheets/" in name):
+            with archive.open(name) as part:
+                before = b""
+                for block in iter(partial(part.read, 2**20), b""):
+                    if _FORMULA.search(before + block):
+                        return True
+                    before = block[-20:]
+    return False
+
+
+def _check_results(cells: Any, sources: Any) -> None:
+    for cell, source in zip(cells, sources, strict=False):
+        if source.data_type == "f" and cell.value is None and cell.data_type != "str":
+            raise UnreadableFile(
+                f"Cell {source.coordinate} has a formula without a saved result. "
+                "Open the workbook in a spreadsheet program and save it again."
+            )
+
+
+def _text(cell: Any, decimal_mark: str) -> str:
+    value = cell.value
+    if value is None or isinstance(value, str):
+        return value or ""
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, dt.datetime):
+        has_time = value.time() != dt.time() or "h" in cell.number_format.lower()
+        return value.isoformat(" ") if has_time else value.date().isoformat()
+    if isinstance(value, dt.timedelta):
+        minutes, seconds = divmod(abs(value).total_seconds(), 60)
+        return f"{'-' * (value.days < 0)}{minutes // 60:02.0f}:{minutes % 60:02.0f}:{seconds:02g}"
+    if isinstance(value, int) or (isinstance(value, float) and value.is_integer() and abs(value) < 1e21):
+        return _padded(int(value), cell.number_format)
+    return str(value).replace(".", decimal_mark) if isinstance(value, float) else str(value)
+
+
+def _padded(number: int, number_format: str) -> str:
+    """The number as the sheet shows it, if its format adds leading zeros."""
+    pattern = number_format.replace("\\", "")
+    if number < 0 or not _ZEROS.fullmatch(number_format) or len(str(number)) > pattern.count("0"):
+        return str(number)
+    digits = iter(str(number).zfill(pattern.count("0")))
+    return "".join(next(digits) if character == "0" else character for character in pattern)

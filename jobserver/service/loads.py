@@ -1,0 +1,80 @@
+"""Accepts loads: stores the uploaded file, submits the job that reads it, and removes the file when the job has ended.
+
+The file outlives every attempt, so a load survives a failover. Its folder is named `<seconds since 1970>-<job ID>`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+from dataclasses import asdict, replace
+from typing import TypeVar
+
+from checkpoint.errors import CheckpointError
+from checkpoint.files import Content, FileStore
+from checkpoint.sealing import seal
+from jobserver.model.errors import CallerError, JobServerError, QueueFull, StoreUnavailable
+from jobserver.model.loads import LOAD, UPLOADED_FILE, UPLOADS, Load
+from jobserver.service.jobs import Jobs, Submission, Submitted
+from jobserver.store.metadata import Metadata
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+ORPHAN_AGE = 3600.0
+"""Seconds after which a file without a job is removed. Until then, a server may still be storing it or submitting its job."""
+
+
+class Loads:
+    """Submits loads and removes their files."""
+
+    def __init__(self, store: Metadata, files: FileStore, jobs: Jobs, new_id: Callable[[], str]) -> None:
+        self._store = store
+        self._files = files
+        self._jobs = jobs
+        self._new_id = new_id
+
+    async def submit(self, load: Load, data: Content, submission: Submission) -> Submitted:
+        """Stores the file and submits its job, which gets its limits and its wait from `submission`. Raises as `Jobs.submit`."""
+        job_id = self._new_id()
+        upload = f"{self._store.now().timestamp():.0f}-{job_id}"
+        await self._call(lambda: seal(self._files, f"{UPLOADS}/{upload}/{UPLOADED_FILE}", data))
+        config = asdict(replace(load, upload=upload))
+        try:
+            outcome = await self._jobs.submit(
+                replace(submission, main_class=LOAD, config=config, job_id=job_id)
+            )
+        except (CallerError, QueueFull):
+            with contextlib.suppress(JobServerError):  # `remove_ended` tries again
+                if await self._store.job(job_id) is None:
+                    await self._remove(upload)
+            raise
+        if (
+            outcome.job.id != job_id or outcome.job.state.final
+        ):  # the former: a retry, whose job has its own file
+            with contextlib.suppress(JobServerError):
+                await self._remove(upload)
+        return outcome
+
+    async def remove_ended(self) -> None:
+        """Removes the files of loads that have ended or were never accepted. Raises StoreUnavailable."""
+        for upload in await self._call(lambda: self._files.names(UPLOADS)):
+            seconds, _, job_id = upload.partition("-")
+            if not seconds.isdecimal():
+                continue
+            job = await self._store.job(job_id)
+            if job.state.final if job else self._store.now().timestamp() - int(seconds) > ORPHAN_AGE:
+                await self._remove(upload)
+                log.info("removed the uploaded file of load %s", job_id)
+
+    async def _remove(self, upload: str) -> None:
+        await self._call(lambda: self._files.remove(f"{UPLOADS}/{upload}"))
+
+    async def _call(self, work: Callable[[], T]) -> T:
+        try:
+            return await asyncio.to_thread(work)
+        except CheckpointError as error:
+            raise StoreUnavailable(f"the storage for uploaded files is unavailable: {error}") from error

@@ -1,0 +1,147 @@
+"""Loads through the REST API, both clients and the command, and the life of their uploaded files."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from jobserver.cli.main import app
+from jobserver.client import JobClient, Refused
+from jobserver.client.aio import AsyncJobClient
+from jobserver.client.core import PIECE, FileBody
+from jobserver.model.errors import BadRequest
+from jobserver.model.loads import UPLOADS
+from jobserver.service.loads import ORPHAN_AGE
+from tests.contract.conftest import Rest
+from tests.fakes.files import Fault
+from tests.fakes.one_server import OneServer
+
+DATA = b"a,b\n1,2\n"
+LOAD = "/contexts/shop/objects"
+
+
+@pytest.fixture(autouse=True)
+async def shop(behind: OneServer, rest: Rest) -> None:
+    assert (await rest("POST", "/contexts/shop")).status == 200
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    path = tmp_path / "Sales 2026.csv"
+    path.write_bytes(DATA)
+    return path
+
+
+def uploads(behind: OneServer) -> list[bytes]:
+    return [behind.files.read(f"{UPLOADS}/{name}/upload") for name in behind.files.names(UPLOADS)]
+
+
+async def test_a_load_is_a_job_whose_file_stays_until_it_has_ended(rest: Rest, behind: OneServer) -> None:
+    reply = await rest("POST", f"{LOAD}?name=endless&dates=dmy", DATA)
+    assert (reply.status, reply.json["classPath"]) == (202, "file load")
+    job = f"/jobs/{reply.json['jobId']}"
+    assert (await rest("GET", f"{job}/config")).json["options"] == {"dates": "dmy"}
+    await behind.service.loads.remove_ended()
+    assert uploads(behind) == [DATA]
+    assert (await rest("DELETE", job)).json == {"status": "KILLED"}
+    await behind.service.loads.remove_ended()
+    assert uploads(behind) == []
+
+
+async def test_a_request_that_waits_gets_the_result_or_a_400(rest: Rest, behind: OneServer) -> None:
+    good = await rest("POST", f"{LOAD}?file=Sales.csv&sync=true", DATA)
+    assert (good.status, good.json["result"]["name"]) == (200, "sales")
+    bad = await rest("POST", f"{LOAD}?name=ambiguous&sync=true", DATA)
+    assert (bad.status, bad.json["result"]["errorClass"]) == (400, "UnreadableFile")
+    assert uploads(behind) == []
+
+
+async def test_a_retry_with_the_same_key_gives_the_same_job_and_keeps_one_file(
+    rest: Rest, behind: OneServer
+) -> None:
+    key = {"Idempotency-Key": "k"}
+    first, second = [await rest("POST", f"{LOAD}?name=endless", DATA, key) for _ in range(2)]
+    assert first.json["jobId"] == second.json["jobId"]
+    assert (await rest("POST", f"{LOAD}?name=endless", DATA + b"3,4\n", key)).status == 422
+    assert uploads(behind) == [DATA]
+
+
+@pytest.mark.parametrize(
+    ("path", "headers", "status", "message"),
+    [
+        (LOAD, {}, 400, "?name=sales"),
+        (f"{LOAD}?name=a&dates=dym", {}, 400, "dates must be"),
+        (f"{LOAD}?name=a&encoding=klingon", {}, 400, "unknown encoding"),
+        (f"{LOAD}?name=a%00", {}, 400, "control characters"),
+        (f"{LOAD}?name=a", {"Content-Type": "multipart/form-data; boundary=x"}, 415, "--data-binary"),
+        ("/contexts/other/objects?name=a", {}, 404, "context other not found"),
+    ],
+)
+async def test_a_refused_load_leaves_no_file(
+    rest: Rest, behind: OneServer, path: str, headers: dict[str, str], status: int, message: str
+) -> None:
+    reply = await rest("POST", path, DATA, headers)
+    assert (reply.status, message in reply.text, uploads(behind)) == (status, True, [])
+
+
+async def test_no_job_is_accepted_if_its_file_cannot_be_stored(rest: Rest, behind: OneServer) -> None:
+    behind.files.inject(Fault.DOWN, match=UPLOADS, times=100)
+    assert (await rest("POST", f"{LOAD}?name=a", DATA)).status == 503
+    assert (await rest("GET", "/jobs")).json == []
+
+
+async def test_a_file_without_a_job_is_removed_only_when_no_server_can_still_submit_it(
+    behind: OneServer,
+) -> None:
+    now = behind.service.store.now().timestamp()
+    for age in (0, ORPHAN_AGE + 10):
+        behind.files.write_new(f"{UPLOADS}/{now - age:.0f}-unknown/upload", b"new" if age == 0 else b"old")
+    await behind.service.loads.remove_ended()
+    assert uploads(behind) == [b"new"]
+
+
+async def test_both_clients_upload_a_file_with_progress(rest: Rest, file: Path) -> None:
+    reports = []
+    async with AsyncJobClient([rest.base]) as client:
+        first = await client.load(file, "shop", progress=reports.append)
+    second = await asyncio.to_thread(
+        JobClient([rest.base]).load, file, "shop", "other", progress=reports.append
+    )
+    assert (first.value["name"], second.value["name"]) == ("sales_2026", "other")
+    assert reports.count({"fraction": 1.0, "message": "Uploading Sales 2026.csv"}) == 2
+
+
+async def test_both_clients_report_why_a_large_file_was_refused(rest: Rest, file: Path) -> None:
+    await asyncio.to_thread(file.write_bytes, bytes(20 * PIECE))
+    with pytest.raises(Refused, match=r"api\.max_body"):
+        await asyncio.to_thread(JobClient([rest.base]).load, file, "shop")
+    async with AsyncJobClient([rest.base]) as client:
+        with pytest.raises(Refused, match=r"api\.max_body"):
+            await client.load(file, "shop")
+
+
+@pytest.mark.parametrize("size", [0, len(DATA) - 1, len(DATA) + 1])
+async def test_a_file_that_changes_during_its_upload_is_not_loaded(file: Path, size: int) -> None:
+    with pytest.raises(BadRequest, match="changed while it was being uploaded"):
+        list(FileBody(file, size))
+
+
+async def test_the_command_prints_the_schema_or_the_flag_to_set(rest: Rest, file: Path) -> None:
+    async def load(*words: str):
+        command = ["load", str(file), "--context", "shop", "--url", rest.base, *words]
+        return await asyncio.to_thread(CliRunner().invoke, app, command)
+
+    good, bad, as_json = await load(), await load("--name", "ambiguous"), await load("--json")
+    assert (good.exit_code, good.stdout.split()) == (
+        0,
+        ["Loaded", "1", "row", "into", "sales_2026.", "column", "type", "a", "bigint"],
+    )
+    assert (bad.exit_code, bad.stderr) == (
+        3,
+        "Sales 2026.csv was not loaded. Set the option --dates to dmy or mdy.\n",
+    )
+    assert json.loads(as_json.stdout)["result"]["rowCount"] == 1

@@ -1,0 +1,95 @@
+"""Files become tables in a real context: their types reach Spark, and a load fails, stops and fails over like any job."""
+
+from __future__ import annotations
+
+import io
+import os
+import signal
+from datetime import UTC, date, datetime
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+from live_cluster import Live, Reply
+
+from jobserver.model.loads import UPLOADS
+from test_job_kinds.asking import sql
+
+LONG = b"n,day\n" + b"".join(b"%d,2026-03-31\n" % n for n in range(400_000))
+"""Takes long enough to be interrupted."""
+
+
+def load(live: Live, context: str, data: bytes, query: str, sync: bool = True) -> Reply:
+    return live.ask("POST", f"/contexts/{context}/objects?{query}&sync={sync}&timeout=90", data)
+
+
+def rows(live: Live, context: str, text: str) -> list[list[Any]]:
+    return sql(live, context, text).json["result"]["rows"]
+
+
+def leftovers(live: Live, job_id: str) -> list[Path]:
+    root = live.cluster.layout.root
+    return [*root.glob(f"checkpoints/*/{UPLOADS}/*{job_id}/*"), *root.rglob(f"load-{job_id}-*")]
+
+
+def reading(live: Live, context: str, name: str) -> str:
+    """The ID of a load that is reading its file."""
+    job_id = load(live, context, LONG, f"name={name}", sync=False).json["jobId"]
+    live.eventually(lambda: live.get(f"/jobs/{job_id}/progress"), lambda progress: progress["message"])
+    return job_id
+
+
+def test_a_spreadsheets_export_becomes_a_table_and_a_failed_load_keeps_it(live: Live, context: str) -> None:
+    export = "Umsatz\r\nTag;Ort (Stadt);Nr.;Betrag;Zeit\r\n31.03.2026;Köln;007;1.234,50;31.03.2026 10:00\r\n"
+    reply = load(live, context, export.encode("cp1252"), "file=Umsatz.csv")
+    result = reply.json["result"]
+    assert (result["name"], result["rowCount"], len(result["notes"])) == ("umsatz", 1, 2)
+    assert [each["type"] for each in result["schema"]] == [
+        "date",
+        "string",
+        "string",
+        "double",
+        "timestamp_ntz",
+    ]
+    assert leftovers(live, reply.json["jobId"]) == []
+    refused = load(live, context, b"day,n\n03/04/2026,1\n", "name=umsatz")
+    assert (refused.status, refused.json["result"]["message"][:25]) == (400, "Column 'day' is ambiguous")
+    assert leftovers(live, live.get("/jobs?limit=1")[0]["jobId"]) == []
+    query = "select Tag, `Ort (Stadt)`, `Nr.`, Betrag, string(Zeit) from umsatz"
+    assert rows(live, context, query) == [["2026-03-31", "Köln", "007", 1234.5, "2026-03-31 10:00:00"]]
+    refresh = live.ask("POST", f"/contexts/{context}/objects/umsatz?refresh")
+    assert refresh.status == 409, "the staged file is gone, so there is nothing to read again"
+
+
+def test_nested_and_unusual_types_reach_spark_unchanged(live: Live, context: str) -> None:
+    columns = {
+        "big": pa.array([2**64 - 1], pa.uint64()),
+        "old": [date(1500, 1, 1)],
+        "at": pa.array([datetime(2026, 3, 31, tzinfo=UTC)], pa.timestamp("ns", "Europe/Berlin")),
+        "items": [[{"n": 1}]],
+        "nothing": [None],
+    }
+    pq.write_table(pa.table(columns), file := io.BytesIO())
+    assert load(live, context, file.getvalue(), "name=unusual").json["result"]["rowCount"] == 1
+    query = "select string(big), string(old), unix_seconds(at), items[0].n, nothing from unusual"
+    assert rows(live, context, query) == [[str(2**64 - 1), "1500-01-01", 1774915200, 1, None]]
+    assert load(live, context, b"a,b\n", "name=unusual").json["result"]["rowCount"] == 0
+    assert rows(live, context, "select count(a) from unusual") == [[0]]
+
+
+def test_a_killed_load_creates_nothing(live: Live, context: str) -> None:
+    job_id = reading(live, context, "killed")
+    assert live.ask("DELETE", f"/jobs/{job_id}").json == {"status": "KILLED"}
+    assert live.ask("GET", f"/contexts/{context}/objects/killed").status == 404
+    live.eventually(lambda: leftovers(live, job_id), lambda left: all(path.name == "upload" for path in left))
+
+
+def test_a_load_survives_the_loss_of_its_driver(live: Live, context: str) -> None:
+    driver = live.driver(context)
+    job_id = reading(live, context, "survivor")
+    os.kill(driver.pid, signal.SIGKILL)
+    assert live.ended(job_id)["result"]["rowCount"] == 400_000
+    assert live.get(f"/jobs/{job_id}/progress")["attempt"] == 2
+    assert rows(live, context, "select count(*), first(n), last(n) from survivor") == [[400_000, 0, 399_999]]
+    assert not list(live.cluster.layout.root.glob(f"checkpoints/*/{UPLOADS}/*{job_id}"))
