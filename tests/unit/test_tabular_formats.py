@@ -36,6 +36,7 @@ JSON_FORMS = {
     "concatenated": "".join(json.dumps(record, indent=1) for record in RECORDS),
     "trailing comma": json.dumps(RECORDS)[:-1] + ",]",
     "wrapped": json.dumps({"count": 2, "tags": ["a"], "data": RECORDS, "next": None}),
+    "code fence": f"```json\n// exported\n{json.dumps(RECORDS)}\n```\n",
     "UTF-16": LINES.encode("utf-16"),
     "byte order mark": LINES.encode("utf-8-sig"),
     "windows-1252": LINES.encode("cp1252"),
@@ -73,6 +74,7 @@ def test_json_keeps_its_own_types() -> None:
         '{"a": "1", "b": "", "c": 123456789012345678901234, "d": 1.234}', "a.json", decimal="comma"
     )
     assert table.rows == [("1", "", "123456789012345678901234", 1.234)]
+    assert table.notes == "Column 'a' is text because its numbers are JSON strings."
 
 
 def test_a_key_that_first_appears_in_the_last_record_becomes_a_column() -> None:

@@ -154,6 +154,13 @@ def test_every_assumption_is_reported(values: list[str], note: str) -> None:
     assert note in column_of(*values).notes
 
 
+def test_numbers_that_may_be_spreadsheet_dates_are_reported() -> None:
+    table = loaded("order_date,amount\n46085,46085\n")
+    assert table.rows == [(46085, 46085)]
+    assert table.notes.startswith("Column 'order_date' holds numbers that may be spreadsheet dates")
+    assert "amount" not in table.notes
+
+
 def test_the_last_row_of_a_long_file_still_decides_the_types() -> None:
     table = loaded(
         "a,b,c,d,e\n"

@@ -6,6 +6,7 @@ would give different values, the column is ambiguous.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -18,30 +19,15 @@ from jobserver.job_process.tabular.errors import UnreadableFile, quoted
 from jobserver.job_process.tabular.numbers import Numbers
 from jobserver.model.loads import LoadOptions
 
-_MISSING = pa.array(
-    [
-        *(
-            "na",
-            "n/a",
-            "n.a.",
-            "null",
-            "none",
-            "nil",
-            "nan",
-            "nat",
-            "\\n",
-            "-",
-            "--",
-            "–",
-            "—",
-            "?",
-            "<na>",
-            "(null)",
-        ),
-        *("#n/a", "#div/0!", "#value!", "#ref!", "#name?", "#num!", "#null!"),
-    ]
+PLACEHOLDERS = (
+    *("na", "n/a", "n.a.", "null", "none", "nil", "nan", "nat", "\\n", "-", "--", "–", "—", "?"),
+    *("<na>", "(null)", "#n/a", "#div/0!", "#value!", "#ref!", "#name?", "#num!", "#null!"),
 )
 """Placeholders that mean null in a column of numbers, dates or booleans. In a column of text they are text."""
+_MISSING = pa.array(PLACEHOLDERS)
+_DATE_NAME = re.compile(r"(?:\b|_)(?:day|at|time|timestamp)(?:\b|_)|date\b|date_|datum", re.IGNORECASE)
+_SERIAL_DATE = r"^[2-5]\d{4}(?:[.,]\d+)?$"
+"""Days since 1900, in which spreadsheets store the dates from 1954 to 2064."""
 _TRUE, _FALSE = ("true", "wahr", "vrai"), ("false", "falsch", "faux")
 _MARKS = {"point": ".", "comma": ","}
 _NULL = pa.scalar(None, pa.string())
@@ -104,6 +90,7 @@ class Column:
         self._examples: dict[str, str] = {}
         self._matched = self._placeholders = 0
         self._text_reason: str | None = None
+        self._has_serial_dates = bool(_DATE_NAME.search(name))
 
     def observe(self, cells: Any, lines: Sequence[int]) -> None:
         """Takes a batch into account. `lines` are the line numbers of its cells."""
@@ -151,6 +138,8 @@ class Column:
             self._examples[kind] = values.filter(mask)[0].as_py()
 
     def _keep_examples(self, distinct: Any) -> None:
+        if self._has_serial_dates:
+            self._has_serial_dates = not pc.match_substring_regex(distinct, _SERIAL_DATE).false_count
         if isinstance(self._possible[0], Dates):
             self._keep_example("short year", distinct, pc.match_substring_regex(distinct, SHORT_YEAR))
         if len(self._possible) < 2 or "ambiguous" in self._examples:
@@ -212,6 +201,10 @@ class Column:
             )
         if isinstance(chosen, Numbers) and chosen.currencies:
             remarks.append(f": the currency symbol {min(chosen.currencies)} was removed")
+        if isinstance(chosen, Numbers) and self._has_serial_dates:
+            remarks.append(
+                " holds numbers that may be spreadsheet dates; if so, format them as dates and load again"
+            )
         if isinstance(chosen, Dates) and (short := examples.get("short year")):
             remarks.append(
                 f": {quoted(short)} was read as {_meaning(chosen, short)}; two-digit years mean 1969 to 2068"

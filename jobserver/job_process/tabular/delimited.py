@@ -14,7 +14,7 @@ from typing import Any, TextIO
 from clevercsv import Detector
 
 from jobserver.job_process.tabular.errors import UnreadableFile
-from jobserver.job_process.tabular.grids import Row
+from jobserver.job_process.tabular.layout import Row
 from jobserver.model.loads import LoadOptions
 
 _SEPARATORS = "\t;|,"

@@ -124,9 +124,10 @@ class JsonColumn(Column):
                 )
             return
         kind = Numbers if Number in self._kinds else Booleans if bool in self._kinds else Dates
-        self._possible = [each for each in self._possible if isinstance(each, kind)]
         if self._kinds == {str}:
-            self._text_reason = None
+            has_numbers = self._matched and any(isinstance(each, Numbers) for each in self._possible)
+            self._text_reason = "its numbers are JSON strings" if has_numbers else None
+        self._possible = [each for each in self._possible if isinstance(each, kind)]
         super().decide(conventions, notes)
 
     def convert(self, cells: Any) -> Any:

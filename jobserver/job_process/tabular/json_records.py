@@ -12,7 +12,8 @@ from jobserver.job_process.tabular.errors import UnreadableFile, quoted
 
 _BLOCK = 2**20
 _LONGEST_RECORD = 2**26
-_SPACE = re.compile(r"(?:[\s\ufeff\x1a\x1e]+|//[^\n]*\n)*")
+_SPACE = re.compile(r"(?:[\s\ufeff\x1a\x1e]+|//[^\n]*\n|```\w*\s|```\Z)*")
+"""White space, and also comments and the code fence of text that was copied from a web page."""
 
 
 class Number(str):

@@ -15,7 +15,7 @@ from typing import IO, Any
 import openpyxl
 
 from jobserver.job_process.tabular.errors import UnreadableFile, quoted
-from jobserver.job_process.tabular.grids import Row
+from jobserver.job_process.tabular.layout import Row
 from jobserver.model.loads import LoadOptions
 
 _DAMAGED = (zipfile.BadZipFile, zlib.error, KeyError, SyntaxError, ValueError, TypeError, EOFError, OSError)

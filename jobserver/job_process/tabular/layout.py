@@ -1,0 +1,124 @@
+"""Recognizes the header, titles and footers of a table from its first and last rows. Pure."""
+
+from __future__ import annotations
+
+import re
+
+from jobserver.job_process.tabular.columns import PLACEHOLDERS
+from jobserver.job_process.tabular.errors import UnreadableFile
+
+Row = tuple[int, list[str]]
+"""The line number on which a row starts, and its cells."""
+
+_VALUE = re.compile(r"[-+−(]?[$€£]?\d[\d\s.,:/'TZ+-]*[)%$€£]?|true|false", re.IGNORECASE)
+_PERIOD = re.compile(r"(?:19|20)\d\d(?:[-/]\d\d?){0,2}|\d\d?[./]\d\d?[./]\d{2,4}")
+_TOTAL = re.compile(r"(?:grand )?totals?:?|sum:?|summe:?|gesamt(?:summe)?:?|totale?:?", re.IGNORECASE)
+
+
+def filled(cells: list[str]) -> int:
+    """The number of cells that are not blank."""
+    return sum(1 for cell in cells if cell.strip())
+
+
+def _values(cells: list[str]) -> list[str]:
+    """The cells that look like numbers, dates or booleans."""
+    return [cell.strip() for cell in cells if _VALUE.fullmatch(cell.strip())]
+
+
+def chosen_start(head: list[Row], header: int) -> tuple[int, bool]:
+    """Like `detected_start`, for the value of the option `header`. Raises UnreadableFile."""
+    for at, (line, cells) in enumerate(head):
+        if header in (0, line) and filled(cells):
+            return at, header > 0
+    raise UnreadableFile(
+        f"The option 'header' is {header}, but no row with column names starts on that line."
+    )
+
+
+def detected_start(head: list[Row]) -> tuple[int, bool]:
+    """The index of the table's first row, and whether that row is a header."""
+    rows = [(at, cells) for at, (_, cells) in enumerate(head) if filled(cells)]
+    rows = rows[_block_start(rows) :]
+    widths = sorted(filled(cells) for _, cells in rows)
+    usual = widths[len(widths) * 3 // 4]
+    while len(rows) > 1 and _is_title([cells for _, cells in rows[:4]], usual):
+        del rows[0]
+    return rows[0][0], _is_header(rows[0][1], [cells for _, cells in rows[1:]])
+
+
+def _block_start(rows: list[tuple[int, list[str]]]) -> int:
+    """The first row after an empty row that has only labels and is wider than everything above it; otherwise 0."""
+    for index in range(1, len(rows)):
+        (at, cells), above = rows[index], [each for _, each in rows[:index]]
+        if at == rows[index - 1][0] + 1 or _values(cells) or cells == above[0]:
+            continue
+        widest = max(map(filled, above))
+        # Lines such as `Exported:,2026-01-31` are as wide as a table with two columns.
+        labelled = all(each[0].rstrip().endswith(":") or filled(each) == 1 for each in above)
+        if filled(cells) > widest or (labelled and filled(cells) == widest > 1):
+            return index
+    return 0
+
+
+def _is_title(rows: list[list[str]], usual: int) -> bool:
+    """Whether the first of these rows is a title, a comment or a row of group headings. `usual`: the table's width."""
+    first, second, *below = rows
+    if first[0].startswith("# ") and filled(first) != usual:
+        return True
+    if filled(first) == 1 and usual > 1:
+        return bool(first[0].strip()) or usual > 2  # `,amount` is the header of a column with an index
+    if filled(first) >= filled(second):
+        return False
+    if _values(second):
+        return filled(first) <= usual / 2 and len(first) < len(second)
+    is_sparse = filled(first) <= usual / 2 or first[0].rstrip().endswith(":")
+    return is_sparse or len(first) < len(second) or (bool(below) and all(map(_values, below)))
+
+
+def _is_header(cells: list[str], below: list[list[str]]) -> bool:
+    """Whether a row holds names. Years and dates are names too, as in a pivot table, unless their column has more of them."""
+    columns = [(cell.strip(), _column(below, at)) for at, cell in enumerate(cells)]
+    if all(
+        _PERIOD.fullmatch(cell) and not any(map(_PERIOD.fullmatch, column[:1]))
+        for cell, column in columns
+        if _values([cell])
+    ):
+        return True
+    # A label above a column of values shows that the row is a header, even if other names are numbers.
+    return any(len(cell) > 4 and not _values([cell]) and _has_only_values(column) for cell, column in columns)
+
+
+def holds_units(cells: list[str], below: list[list[str]]) -> bool:
+    """Whether the row below the header has nothing but units, such as `kg` or `[m/s]`, above columns of values."""
+    units = {at: cell.strip() for at, cell in enumerate(cells) if cell.strip()}
+    if len(below) < 2 or _values(cells) or all(unit.lower() in PLACEHOLDERS for unit in units.values()):
+        return False
+    numeric = {at for at in units if _has_only_values(_column(below, at))}
+    others = (unit for at, unit in units.items() if at not in numeric)
+    return bool(numeric) and all(
+        unit in PLACEHOLDERS or unit[0] + unit[-1] in ("[]", "()") for unit in others
+    )
+
+
+def _column(rows: list[list[str]], at: int) -> list[str]:
+    return [row[at].strip() for row in rows if at < len(row) and row[at].strip()]
+
+
+def _has_only_values(column: list[str]) -> bool:
+    return len(_values(column)) == len(column) > 0
+
+
+def footer_length(tail: list[tuple[Row, bool]], width: int) -> int:
+    """How many of the last rows are not data: remarks after an empty row, and a row of totals."""
+    end = len(tail)
+    for at in range(len(tail) - 1, 0, -1):
+        (_, cells), after_gap = tail[at]
+        if width < 2 or filled(cells) > 1 or _values(cells):
+            break
+        if after_gap or cells == ["```"] or (len(cells) == 1 and width > 2 and " " in cells[0].strip()):
+            end = at
+    if end > 1 and width > 1:
+        label, *others = [cell.strip() for cell in tail[end - 1][0][1] if cell.strip()]
+        if _TOTAL.fullmatch(label) and len(_values(others)) == len(others):
+            end -= 1
+    return len(tail) - end
