@@ -94,7 +94,7 @@ def test_a_file_gives_the_same_table_however_it_was_saved(content: str | bytes, 
         ("cp949", ["서울", "부산", "대구"]),
         ("cp1251", ["Москва", "Санкт-Петербург", "Новосибирск", "Екатеринбург"]),
         ("cp932", ["東京都", "大阪府の支店", "さいたま市", "ありがとうございます"]),
-        ("mac_roman", ["Müller", "Köln", "Zürich", "café", "São Paulo"]),
+        ("mac-roman", ["Müller", "Köln", "Zürich", "café", "São Paulo"]),
     ],
 )
 def test_a_legacy_encoding_is_detected_and_reported(encoding: str, words: list[str]) -> None:

@@ -29,7 +29,7 @@ _UNSUPPORTED = {
     b"\xd0\xcf\x11\xe0": "an xls workbook, or one with a password. Save it as xlsx without a password",
     b"%PDF": "a PDF document. Export the data as CSV or xlsx",
 }
-_JSON_START = re.compile(r'\s*(?:\{\s*["}]|\[\s*[\[{\]])')
+_JSON_START = re.compile(r'\s*(?:(?:```|//).*+\s++)*(?:\{\s*["}]|\[\s*[\[{\]])')
 _MARKUP_START = re.compile(r"\s*<(?:\?xml|!doctype|html|table)", re.IGNORECASE)
 
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import io
 import os
 import signal
+from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
 from live_cluster import Live, Reply
 
 from jobserver.model.loads import UPLOADS
@@ -18,6 +20,16 @@ from test_job_kinds.asking import sql
 
 LONG = b"n,day\n" + b"".join(b"%d,2026-03-31\n" % n for n in range(400_000))
 """Takes long enough to be interrupted."""
+
+
+@pytest.fixture(autouse=True)
+def without_new_tables(live: Live, context: str, cleared: None) -> Iterator[None]:
+    """Other tests share the context, and list its tables."""
+    path = f"/contexts/{context}/objects"
+    before = {each["name"] for each in live.get(path)}
+    yield
+    for name in {each["name"] for each in live.get(path)} - before:
+        assert live.ask("DELETE", f"{path}/{name}").status == 200
 
 
 def load(live: Live, context: str, data: bytes, query: str, sync: bool = True) -> Reply:
@@ -30,7 +42,8 @@ def rows(live: Live, context: str, text: str) -> list[list[Any]]:
 
 def leftovers(live: Live, job_id: str) -> list[Path]:
     root = live.cluster.layout.root
-    return [*root.glob(f"checkpoints/*/{UPLOADS}/*{job_id}/*"), *root.rglob(f"load-{job_id}-*")]
+    local = [Path(folder) for folder, _, _ in os.walk(root) if f"load-{job_id}-" in folder]
+    return [*root.glob(f"checkpoints/*/{UPLOADS}/*{job_id}/*"), *local]
 
 
 def reading(live: Live, context: str, name: str) -> str:
@@ -80,6 +93,7 @@ def test_nested_and_unusual_types_reach_spark_unchanged(live: Live, context: str
 
 def test_a_killed_load_creates_nothing(live: Live, context: str) -> None:
     job_id = reading(live, context, "killed")
+    assert "upload" in [path.name for path in leftovers(live, job_id)]
     assert live.ask("DELETE", f"/jobs/{job_id}").json == {"status": "KILLED"}
     assert live.ask("GET", f"/contexts/{context}/objects/killed").status == 404
     live.eventually(lambda: leftovers(live, job_id), lambda left: all(path.name == "upload" for path in left))
