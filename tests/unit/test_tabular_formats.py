@@ -84,6 +84,7 @@ def test_a_key_that_first_appears_in_the_last_record_becomes_a_column() -> None:
 
 def test_json_arrays_are_rows_under_a_header() -> None:
     assert loaded('[["a", "b"], [1, "x"], [2, null]]', "a.json").rows == [(1, "x"), (2, None)]
+    assert loaded('[["a"], [1.125]]', "a.json", decimal="comma").rows == [(1.125,)]
 
 
 def test_one_of_several_json_arrays_must_be_chosen() -> None:
@@ -138,6 +139,16 @@ def test_a_worksheet_keeps_the_values_that_it_shows() -> None:
         (date(2026, 3, 4), moment, "01067", 1.125, 2.5, True, "08:00:00"),
         (date(2026, 3, 31), None, "80331", None, 1234.5, False, None),
     ]
+
+
+def test_numbers_stored_as_text_in_a_worksheet_do_not_borrow_the_decimal_point_of_typed_ones() -> None:
+    german = workbook(s=[["typed", "count", "price"], [1.125, "1.200", "1.234,5"]])
+    assert loaded(german).rows == [(1.125, 1200, 1234.5)]
+    english = workbook(s=[["count", "price"], ["1,200", "1,234.5"], [3, 0.5]])
+    assert loaded(english).rows == [(1200, 1234.5), (3, 0.5)]
+    unclear = workbook(s=[["typed", "count"], [1.5, "1.200"]])
+    assert "Column 'count' is ambiguous" in refusal(unclear)
+    assert loaded(unclear, decimal="comma").rows == [(1.5, 1200)]
 
 
 def test_one_of_several_worksheets_must_be_chosen() -> None:

@@ -82,6 +82,8 @@ class Column:
         self.name = name
         self.type: Any = pa.string()
         self.is_empty = True
+        self.has_typed_numbers = False
+        """Whether some cells are a `Number`. Set it before `observe`."""
         marks = [_MARKS[options.decimal]] if options.decimal else list(_MARKS.values())
         orders = [options.dates] if options.dates else ["dmy", "mdy"]
         self._possible: list[Interpretation] = [*map(Numbers, marks), *map(Dates, orders), Booleans()]
@@ -138,6 +140,8 @@ class Column:
             self._examples[kind] = values.filter(mask)[0].as_py()
 
     def _keep_examples(self, distinct: Any) -> None:
+        if self.has_typed_numbers:
+            self._keep_example("comma", distinct, pc.match_substring(distinct, ","))
         if self._has_serial_dates:
             self._has_serial_dates = not pc.match_substring_regex(distinct, _SERIAL_DATE).false_count
         if isinstance(self._possible[0], Dates):
@@ -155,12 +159,16 @@ class Column:
         """The decimal mark or date order that this column proves, if any."""
         if len(self._possible) != 1 or not self._matched or isinstance(only := self._possible[0], Booleans):
             return None
+        if self.has_typed_numbers and "comma" not in self._examples:
+            return None  # typed numbers do not show how the author writes numbers as text
         return only.mark if isinstance(only, Numbers) else only.order
 
     def decide(self, conventions: Conventions, notes: list[str]) -> None:
         """Chooses the type. Raises UnreadableFile if the column is ambiguous."""
         if self._possible and self._matched:
-            is_ambiguous = len(self._possible) > 1 and "ambiguous" in self._examples
+            is_ambiguous = (
+                len(self._possible) > 1 and "ambiguous" in self._examples and not self.has_typed_numbers
+            )
             chosen = self._resolved(conventions, notes) if is_ambiguous else self._possible[0]
             if chosen.type() is not None:
                 self._chosen, self.type = chosen, chosen.type()

@@ -7,11 +7,13 @@ import io
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import chain, islice
 from typing import Any, TextIO
 
 from clevercsv import Detector
+from clevercsv.exceptions import Error as SnifferError
 
 from jobserver.job_process.tabular.errors import UnreadableFile
 from jobserver.job_process.tabular.layout import Row
@@ -87,10 +89,11 @@ def _rows(lines: Iterable[str], dialect: Dialect) -> Iterator[Row]:
 
 def _dialect(sample: list[str], separator: str | None, quote: str | None, *, tabs: bool) -> Dialect:
     candidates = _best_separators(sample, tabs=tabs) if separator is None else [separator]
-    text = "".join(sample)[:_SNIFFED]
+    text = "".join(sample)[:_SNIFFED].replace("\0", "")  # the sniffer rejects NUL
     sniffed = None
     if len(candidates) > 1 or (candidates != [""] and re.search(r"""\\"|'""", text)):
-        sniffed = Detector().detect(text.rpartition("\n")[0] or text, delimiters=candidates)
+        with suppress(SnifferError):  # for example, a cell is longer than its limit
+            sniffed = Detector().detect(text.rpartition("\n")[0] or text, delimiters=candidates)
     dialect = Dialect(sniffed.delimiter if sniffed and sniffed.delimiter in candidates else candidates[0])
     if quote is not None:
         dialect = replace(dialect, quote=quote)

@@ -56,7 +56,7 @@ def _unmarked_utf16(head: bytes) -> str | None:
     even, odd = head[::2].count(0), head[1::2].count(0)
     if max(even, odd) > len(head) / 8 and min(even, odd) < max(even, odd) / 4:
         return "utf-16-le" if odd > even else "utf-16-be"
-    if even + odd > len(head) / 100:
+    if even + odd > max(len(head) / 100, 8):
         raise UnreadableFile(
             "The file is not text. The supported formats are CSV, TSV, JSON, JSON Lines, Parquet and xlsx."
         )

@@ -26,7 +26,7 @@ class Grid:
     """A table in a sequence of rows. `ragged`: rows may be longer than the header, as they are in worksheets."""
 
     def __init__(self, rows: Iterator[Row], options: LoadOptions, notes: list[str], *, ragged: bool) -> None:
-        self._notes, self._footer, self._ragged = notes, options.footer, ragged
+        self._notes, self._footer, self.ragged = notes, options.footer, ragged
         head = list(islice(rows, _HEAD + (options.header or 0)))
         while not any(filled(cells) for _, cells in head):
             if not (head := list(islice(rows, _HEAD))):
@@ -61,10 +61,10 @@ class Grid:
             if len(cells) < width:
                 short, first_short = short + 1, first_short or line
                 cells += [""] * (width - len(cells))
-            elif len(cells) > width and not self._ragged:
+            elif len(cells) > width and not self.ragged:
                 cells = self._trimmed(line, cells)
             yield line, cells
-        if short and not self._ragged:
+        if short and not self.ragged:
             self._notes.append(
                 f"Rows with fewer cells than the header were filled with nulls ({short:,}, the first on line {first_short})."
             )

@@ -15,6 +15,7 @@ from jobserver.job_process.tabular.columns import Column, Conventions
 from jobserver.job_process.tabular.errors import UnreadableFile, quoted
 from jobserver.job_process.tabular.grids import Grid
 from jobserver.job_process.tabular.json_columns import JsonColumn
+from jobserver.job_process.tabular.numbers import Number
 from jobserver.model.loads import LoadOptions
 
 T = TypeVar("T")
@@ -44,6 +45,8 @@ class TextTable:
             cells = list(zip_longest(*rows, fillvalue=""))
             while len(self.columns) < len(cells):
                 self._add_column("", Column)
+            for column, values in zip(self.columns, cells, strict=True) if grid.ragged else ():
+                column.has_typed_numbers |= Number in map(type, values)
             self._add_batch(cells, lines)
 
     def add_records(self, records: Iterable[tuple[int, dict[str, Any]]]) -> None:
@@ -57,19 +60,15 @@ class TextTable:
                 (column.cells([row.get(key) for row in rows]) for key, column in columns.items()), lines
             )
 
-    def decide(self, notes: list[str], *, assumes_point: bool, is_typed: bool) -> None:
-        """Chooses the types, and drops columns that have neither a name nor a value. Raises UnreadableFile.
-
-        `is_typed`: the format stores numbers as such, so the spelling in one column says nothing about another.
-        """
+    def decide(self, notes: list[str], *, assumes_point: bool) -> None:
+        """Chooses the types, and drops columns that have neither a name nor a value. Raises UnreadableFile."""
         if unknown := self._as_text - {"*", *(column.name for column in self.columns), *self._positions()}:
             names = ", ".join(quoted(column.name) for column in self.columns[:50])
             raise UnreadableFile(
                 f"The option 'text' names {quoted(min(unknown))}, but the columns are {names}."
             )
         proved = frozenset(filter(None, (column.proves() for column in self.columns)))
-        marks = frozenset() if is_typed else proved & {".", ","}
-        conventions = Conventions(marks, proved - {".", ","}, assumes_point)
+        conventions = Conventions(proved & {".", ","}, proved - {".", ","}, assumes_point)
         self._kept = [at for at, column in enumerate(self.columns) if column.name or not column.is_empty]
         for number, at in enumerate(self._kept, 1):
             self.columns[at].name = self.columns[at].name or f"column_{number}"

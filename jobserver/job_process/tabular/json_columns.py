@@ -11,8 +11,8 @@ import pyarrow as pa
 from jobserver.job_process.tabular.columns import Booleans, Column, Conventions
 from jobserver.job_process.tabular.dates import Dates
 from jobserver.job_process.tabular.errors import quoted
-from jobserver.job_process.tabular.json_records import DECODER, Number
-from jobserver.job_process.tabular.numbers import Numbers, is_double
+from jobserver.job_process.tabular.json_records import DECODER
+from jobserver.job_process.tabular.numbers import Number, Numbers, is_double
 from jobserver.model.loads import LoadOptions
 
 _MOST_FIELDS = 1000
@@ -107,6 +107,7 @@ class JsonColumn(Column):
         """Records the JSON types of a batch, and returns it as text for `observe`."""
         kinds = set(map(type, values))
         self._kinds |= kinds - {type(None)}
+        self.has_typed_numbers |= Number in kinds
         if kinds <= {str, Number, type(None)}:
             return values
         for value in values if kinds & {dict, list} else ():

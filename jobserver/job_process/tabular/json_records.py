@@ -9,17 +9,12 @@ from collections.abc import Iterator
 from typing import Any, NoReturn, TextIO
 
 from jobserver.job_process.tabular.errors import UnreadableFile, quoted
+from jobserver.job_process.tabular.numbers import Number
 
 _BLOCK = 2**20
 _LONGEST_RECORD = 2**26
 _SPACE = re.compile(r"(?:[\s\ufeff\x1a\x1e]+|//[^\n]*\n|```\w*\s|```\Z)*")
 """White space, and also comments and the code fence of text that was copied from a web page."""
-
-
-class Number(str):
-    """A JSON number as it was written, so that no digit is lost before the type of its column is known."""
-
-    __slots__ = ()
 
 
 class _DuplicateKey(Exception):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import takewhile
 
 from jobserver.job_process.tabular.columns import PLACEHOLDERS
 from jobserver.job_process.tabular.errors import UnreadableFile
@@ -12,6 +13,7 @@ Row = tuple[int, list[str]]
 
 _VALUE = re.compile(r"[-+−(]?[$€£]?\d[\d\s.,:/'TZ+-]*[)%$€£]?|true|false", re.IGNORECASE)
 _PERIOD = re.compile(r"(?:19|20)\d\d(?:[-/]\d\d?){0,2}|\d\d?[./]\d\d?[./]\d{2,4}")
+_UNIT = re.compile(r"\D{1,12}[23]?|[\[(].*[\])]")
 _TOTAL = re.compile(r"(?:grand )?totals?:?|sum:?|summe:?|gesamt(?:summe)?:?|totale?:?", re.IGNORECASE)
 
 
@@ -65,7 +67,10 @@ def _is_title(rows: list[list[str]], usual: int) -> bool:
     first, second, *below = rows
     if first[0].startswith("# ") and filled(first) != usual:
         return True
-    if filled(first) == 1 and usual > 1:
+    if usual == 1:  # only a second label above the values shows that the first one is a title
+        labels = len(list(takewhile(lambda row: not _values(row), rows)))
+        return first[0].startswith("```") or (" " in first[0].strip() and 1 < labels < len(rows))
+    if filled(first) == 1:
         return bool(first[0].strip()) or usual > 2  # `,amount` is the header of a column with an index
     if filled(first) >= filled(second):
         return False
@@ -93,6 +98,8 @@ def holds_units(cells: list[str], below: list[list[str]]) -> bool:
     units = {at: cell.strip() for at, cell in enumerate(cells) if cell.strip()}
     if len(below) < 2 or _values(cells) or all(unit.lower() in PLACEHOLDERS for unit in units.values()):
         return False
+    if len(cells) < 2 or not all(map(_UNIT.fullmatch, units.values())):
+        return False
     numeric = {at for at in units if _has_only_values(_column(below, at))}
     others = (unit for at, unit in units.items() if at not in numeric)
     return bool(numeric) and all(
@@ -113,7 +120,7 @@ def footer_length(tail: list[tuple[Row, bool]], width: int) -> int:
     end = len(tail)
     for at in range(len(tail) - 1, 0, -1):
         (_, cells), after_gap = tail[at]
-        if width < 2 or filled(cells) > 1 or _values(cells):
+        if (width < 2 and cells != ["```"]) or filled(cells) > 1 or _values(cells):
             break
         if after_gap or cells == ["```"] or (len(cells) == 1 and width > 2 and " " in cells[0].strip()):
             end = at

@@ -17,6 +17,12 @@ _PHONE = r"^\+[\d ]{7,}$"
 _LARGEST_DECIMAL = 38
 
 
+class Number(str):
+    """The digits of a value that the file itself types as a number, as JSON and xlsx do. Its decimal mark is never in doubt."""
+
+    __slots__ = ()
+
+
 def _pattern(mark: str, group: str) -> str:
     """Leading zeros do not match, and neither do codes such as `12E3`: both are identifiers."""
     grouped = (

@@ -21,6 +21,7 @@ from jobserver.job_process.tabular.grids import Grid
 from jobserver.job_process.tabular.inference import TextTable
 from jobserver.job_process.tabular.json_columns import as_cell
 from jobserver.job_process.tabular.json_records import read_records
+from jobserver.job_process.tabular.numbers import Number
 from jobserver.job_process.tabular.parquet import ParquetSource
 from jobserver.model.loads import EXTENSIONS, LoadOptions, extension_of
 
@@ -66,7 +67,7 @@ def read_table(
     table: TextTable = TextTable(options, spool, lambda: report(file.tell() / size, table.rows))
     if binary == "xlsx":
         table.add_grid(Grid(worksheets.read_rows(file, options, notes), options, notes, ragged=True))
-        table.decide(notes, assumes_point=True, is_typed=True)
+        table.decide(notes, assumes_point=False)
     else:
         _read_text(file, named, options, table, notes)
     names, types = [column.name for column in table.kept], [column.type for column in table.kept]
@@ -96,7 +97,7 @@ def _read_text(
             return
         dialect, rows = delimited.read_rows(text, options, tabs=form == "tsv")
         table.add_grid(Grid(rows, options, notes, ragged=False))
-        table.decide(notes, assumes_point=dialect.separator != ";", is_typed=False)
+        table.decide(notes, assumes_point=dialect.separator != ";")
     finally:
         text.detach()  # the caller closes the file
 
@@ -120,7 +121,7 @@ def _read_json(
         raise UnreadableFile("The file has no records.")
     if isinstance(first[1], list):
         rows = (
-            (line, [as_cell(cell) or "" for cell in row])
+            (line, [_grid_cell(cell, options) for cell in row])
             for line, row in _all_of(list, chain([first], records))
         )
         table.add_grid(Grid(rows, replace(options, footer=options.footer or 0), notes, ragged=True))
@@ -128,7 +129,13 @@ def _read_json(
         table.add_records(_all_of(dict, chain([first], records)))
     else:
         table.add_records((line, {"value": value}) for line, value in chain([first], records))
-    table.decide(notes, assumes_point=True, is_typed=True)
+    table.decide(notes, assumes_point=True)
+
+
+def _grid_cell(value: Any, options: LoadOptions) -> str:
+    if isinstance(value, Number) and options.decimal == "comma":
+        return Number(value.replace(".", ","))
+    return as_cell(value) or ""
 
 
 def _all_of(kind: type, records: Iterable[tuple[int, Any]]) -> Iterator[tuple[int, Any]]:

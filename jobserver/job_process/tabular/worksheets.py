@@ -16,6 +16,7 @@ import openpyxl
 
 from jobserver.job_process.tabular.errors import UnreadableFile, quoted
 from jobserver.job_process.tabular.layout import Row
+from jobserver.job_process.tabular.numbers import Number
 from jobserver.model.loads import LoadOptions
 
 _DAMAGED = (zipfile.BadZipFile, zlib.error, KeyError, SyntaxError, ValueError, TypeError, EOFError, OSError)
@@ -117,7 +118,7 @@ def _text(cell: Any, decimal_mark: str) -> str:
         return f"{'-' * (value.days < 0)}{minutes // 60:02.0f}:{minutes % 60:02.0f}:{seconds:02g}"
     if isinstance(value, int) or (isinstance(value, float) and value.is_integer() and abs(value) < 1e21):
         return _padded(int(value), cell.number_format)
-    return str(value).replace(".", decimal_mark) if isinstance(value, float) else str(value)
+    return Number(str(value).replace(".", decimal_mark)) if isinstance(value, float) else str(value)
 
 
 def _padded(number: int, number_format: str) -> str:
