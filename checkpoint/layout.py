@@ -13,6 +13,7 @@
     logs/<job>/<attempt>/<start>                  output of jobs
     access.tokens/<id>                            hash, user, permissions and end of a client's token
     clients.sessions/<session>/…                  large bytes of a client's session
+    data.loads/<time>-<job>/…                     the uploaded and converted files of an unfinished load
     drills.scorecards/<id>                        scorecards of drills
     probes/<server>/…                             written to see whether the store takes data
 

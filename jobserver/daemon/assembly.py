@@ -39,6 +39,7 @@ from jobserver.service.endpoints import Endpoints
 from jobserver.service.health import Vitals, WriteWatch
 from jobserver.service.jobs import Jobs
 from jobserver.service.kept_checkpoints import KeptCheckpoints
+from jobserver.service.loads import Loads
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.owners import Owners
@@ -209,6 +210,7 @@ def _service(
         endpoints=endpoints,
         binaries=binaries,
         data=DataFiles(files, store.now),
+        loads=Loads(store, files, jobs, ports.new_id),
         scorecards=Scorecards(files),
         saved=Saved(store),
         sessions=sessions,

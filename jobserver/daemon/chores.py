@@ -94,7 +94,7 @@ class FolderLimits:
 
 
 async def remove_ended_checkpoints(core: Core) -> None:
-    """Removes the checkpoints of deleted contexts, some time after their end. Only the leader does it."""
+    """Removes the checkpoints of deleted contexts and the files of ended loads. Only the leader does it."""
     while True:
         await asyncio.sleep(REMOVE_EVERY)
         if core.ports.coordination.leader == core.ports.me.id:
@@ -102,6 +102,10 @@ async def remove_ended_checkpoints(core: Core) -> None:
                 await core.kept.remove_ended()
             except JobServerError as error:
                 log.warning("could not remove the checkpoints of stopped contexts: %s", error.message)
+            try:
+                await core.service.loads.remove_ended()
+            except JobServerError as error:
+                log.warning("could not remove the files of ended loads: %s", error.message)
 
 
 async def _rebalance(core: Core, rebalancer: Rebalancer, interval: float) -> None:

@@ -94,6 +94,8 @@ class Submission:
     request_digest: str | None = None
     proxy_user: str | None = None
     reuse: bool = True
+    job_id: str | None = None
+    """The ID of a new job in a named context, if the caller has chosen it."""
 
     @property
     def own_settings(self) -> dict[str, Any]:
@@ -194,7 +196,7 @@ class Jobs:
         """
         if submission.context is None:
             return await self._accept_in_its_own(submission)
-        names, job_id = (submission.binaries, submission.context), self._new_id()
+        names, job_id = (submission.binaries, submission.context), submission.job_id or self._new_id()
         guess = self._names.guess(*names)
         if guess is not None and guess.context is not None:
             latest = guess.binaries[0] if guess.binaries else None

@@ -12,6 +12,7 @@ from jobserver.service.drills import Faults, Scorecards
 from jobserver.service.endpoints import Endpoints
 from jobserver.service.health import Vitals
 from jobserver.service.jobs import Jobs
+from jobserver.service.loads import Loads
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.saved import Saved
@@ -32,6 +33,7 @@ class Service:
     endpoints: Endpoints
     binaries: Binaries
     data: DataFiles
+    loads: Loads
     scorecards: Scorecards
     saved: Saved
     sessions: Sessions

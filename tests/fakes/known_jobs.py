@@ -15,6 +15,7 @@ from tests.fakes.driver import FakeDriver
 _RAISED = ErrorInfo("this job fails", "RuntimeError", "Traceback\n\tRuntimeError: this job fails")
 _VALIDATE_RAISED = ErrorInfo("this validate fails", "RuntimeError", "Traceback\n\tRuntimeError")
 _INVALID = ErrorInfo("No input.string config param", "ValidationProblem")
+_AMBIGUOUS = ErrorInfo("Set the option 'dates' to dmy or mdy.", "UnreadableFile")
 ROWS = '{"schema":[{"name":"[n]","type":"int"}],"rows":[[1]],"truncated":true}'
 
 
@@ -43,6 +44,12 @@ def end_of(main_class: str, config: Mapping[str, Any]) -> End | None:
             return End(OutcomeKind.FAILED, error=_RAISED)
         case "FailingValidate":
             return End(OutcomeKind.FAILED, error=_VALIDATE_RAISED, begun=False)
+        case "file load":
+            if config["name"] == "ambiguous":
+                return End(OutcomeKind.FAILED, error=_AMBIGUOUS)
+            table = {"rowCount": 1, "schema": [{"name": "a", "type": "bigint"}], "notes": []}
+            result = json.dumps({"name": config["name"], **table})
+            return None if config["name"] == "endless" else End(OutcomeKind.FINISHED, result)
         case "Sleeping":
             return None
         case _:

@@ -18,6 +18,7 @@ What a Livy session saves is in `cells_1.tar.xz`, and the plan of a DataFrame in
 The states of JDBC connections are in `jdbc_states.json`, and the origin of a source with its settings in `source_origin_1.json`.
 A Spark Connect step with captured changes is in `connect_step_changes_1.json`.
 Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/test_scala/test_frozen.py`).
+The configuration of a load job is in `load_job_1.json`.
 `job_warnings_1.json` shows how development builds before 0.2.0 stored warnings in the column `error`.
 A schema that only adds tables or nullable columns has an export with such rows: `export_<revision>.jsonl`.
 """

@@ -348,6 +348,12 @@ class TestForAnotherUser:
         assert live.value(code, "job:read", joes) == ["joe", 101, 10]
         assert live.running(joes)["epoch"] > before["epoch"]
 
+    def test_he_loads_a_file_and_nothing_of_it_stays(self, live: Live, joes: str) -> None:
+        reply = live.ask("POST", f"/contexts/{joes}/objects?name=loaded&sync=true&timeout=60", "a,b\n1,2\n")
+        assert reply.json["result"]["rowCount"] == 1
+        superuser = InsecureClient(live.cluster.hdfs.web_url, user=getpass.getuser())
+        assert superuser.list("/jobserver/default/data.loads") == []
+
     def test_he_may_write_what_is_his_and_not_what_is_the_servers(
         self, live: Live, code: str, joes: str
     ) -> None:

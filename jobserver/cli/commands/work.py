@@ -54,8 +54,8 @@ def submit(
     conf: Annotated[
         list[str] | None,
         typer.Option(
-            help="Job configuration entry as key=value. Keys that start with `spark.` configure the job's own "
-            "context. Can be repeated."
+            help="Job configuration entry as key=value. Without --context, keys that start with `spark.` "
+            "also configure the context that is created for the job. Can be repeated."
         ),
     ] = None,
     config: Annotated[

@@ -6,9 +6,9 @@ Where an object has to be built, the driver asks back on the same connection, an
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -16,12 +16,13 @@ from typing import Any
 from checkpoint.manifest import Kind
 from jobserver.driver.code.uploads import Source
 from jobserver.driver.jobs.conversation import Conversation
+from jobserver.driver.jobs.load_jobs import LoadFiles
 from jobserver.driver.jobs.processes import JobProcess, JobProcesses
 from jobserver.driver.objects.exchange import Exchange
 from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
 from jobserver.job_process.channel import Channel, Ended, Message
-from jobserver.model import BinaryType
+from jobserver.model import AttemptRef, BinaryType
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +32,7 @@ class Desk:
     * `enter` lets the calling thread use Spark for an attempt. `code` returns the folder of an upload.
     * `checkpoint` returns where a streaming query keeps its state.
     * `scala` prepares an attempt to run Scala statements, and returns the key of the JVM's ApiRuntime.
+    * `loads` has the files of the loads that are running.
     """
 
     exchange: Exchange
@@ -40,6 +42,7 @@ class Desk:
     code: Callable[[Source], Path]
     checkpoint: Callable[[RunningAttempt, str], str]
     scala: Callable[[RunningAttempt], str]
+    loads: Mapping[AttemptRef, LoadFiles] = field(default_factory=dict)
 
 
 class Requests(Conversation):
@@ -151,6 +154,14 @@ class Requests(Conversation):
 
     def _data_file(self, path: str) -> Message:
         return {"path": self._process.env.data_file(path)}
+
+    def _load_upload(self) -> Message:
+        assert self._process.attempt is not None, "only loads ask"
+        return self._desk.loads[self._process.attempt.ref].fetch()
+
+    def _load_stage(self) -> Message:
+        assert self._process.attempt is not None, "only loads ask"
+        return {"url": self._desk.loads[self._process.attempt.ref].stage()}
 
     def _adding(self, paths: dict[str, str]) -> Message:
         self._desk.added.check(paths)
