@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from checkpoint import layout
 from checkpoint.errors import AlreadyExists
-from checkpoint.fence import REMOVED
+from checkpoint.fence import REMOVED, markers_in
 from checkpoint.files import FileStore
 from checkpoint.sealing import persist, seal
 
@@ -26,9 +26,21 @@ def remove(files: FileStore, context_id: str) -> None:
     """
     with suppress(AlreadyExists):
         seal(files, layout.marker_path(context_id, REMOVED.epoch, REMOVED.token), b"")
+    _remove_markers(files, context_id)
     for part in (layout.manifest_folder(context_id), layout.objects_folder(context_id)):
         _removed(files, part)
     _removed(files, layout.in_context(context_id, "").rstrip("/"))
+
+
+def _remove_markers(files: FileStore, context_id: str) -> None:
+    """Removes the markers of all epochs while REMOVED still exists.
+
+    Only HDFS removes a folder atomically. Elsewhere an epoch's marker could outlast REMOVED, and its driver would acknowledge
+    writes again.
+    """
+    for marker in markers_in(persist(lambda: files.names(layout.marker_folder(context_id)))):
+        if marker != REMOVED:
+            _removed(files, layout.marker_path(context_id, marker.epoch, marker.token))
 
 
 def _removed(files: FileStore, folder: str) -> None:

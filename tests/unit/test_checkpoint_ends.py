@@ -10,6 +10,7 @@ from checkpoint import catalog, layout, removal
 from checkpoint.data import check_data, seal_data
 from checkpoint.epoch import begin_epoch, list_manifests
 from checkpoint.errors import CheckpointError, Damaged, Missing, StoreUnavailable, Superseded
+from checkpoint.fence import REMOVED, markers_in
 from checkpoint.manifest import Kind, NamedObject, Progress
 from checkpoint.transplant import Source, load_source, source_of, transplant
 from checkpoint.writer import Changes, CheckpointWriter
@@ -130,6 +131,20 @@ class TestRemoval:
         removing.join(20)
         with pytest.raises(CheckpointError):
             writer.commit(Changes(remove=["a"]))
+
+    def test_no_marker_of_an_epoch_is_left_when_the_whole_folder_is_removed(self, files: FaultyFiles) -> None:
+        """S3 removes the keys of a folder in any order, so such a marker could outlast the one that fences it."""
+        lived(files)
+        remove, markers = files.remove, []
+
+        def observed(path: str) -> None:
+            if path == "old":
+                markers.extend(markers_in(files.names(layout.marker_folder("old"))))
+            remove(path)
+
+        files.remove = observed  # type: ignore[method-assign]
+        removal.remove(files, "old")
+        assert markers == [REMOVED]
 
     def test_what_is_kept_says_so_however_often(self, files: FaultyFiles) -> None:
         lived(files)
