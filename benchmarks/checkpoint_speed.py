@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
-from benchmarks.cluster import cluster
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from benchmarks.cluster import BenchCluster, cluster
 from benchmarks.measure import Against, Effort, Goal, Section, Series
+from tests import minio
 
 CONTEXT = "bench"
 MEGABYTES = {1: 15, 100: 3, 1000: 1}
@@ -11,30 +17,50 @@ MEGABYTES = {1: 15, 100: 3, 1000: 1}
 FUNCTIONS = ("write_plain", "write_named")
 LIMIT = 600.0
 """Most seconds for one write. A gigabyte takes half a minute on two idle cores."""
-AS_QUICK = Goal(0.5, 1 / 0.9, Against.RATIO)
+SPEEDS = {"the directory": 0.9, "the HDFS": 0.9, "S3": 0.85}
+"""For each store, the goal as a share of the speed of `df.write.parquet`."""
 
 
-def run(effort: Effort) -> Section:
-    """Two series for each size, in a directory and in HDFS."""
+def run(effort: Effort, places: tuple[str, ...] = tuple(SPEEDS)) -> Section:
+    """Two series for each size, in a directory, in HDFS and on MinIO."""
     shown: list[Series] = []
-    for place, hdfs in (("directory", False), ("HDFS", True)):
-        with cluster(1, "cold", hdfs=hdfs) as bench:
-            bench.create_context(CONTEXT)
-            folder = f"{bench.checkpoint_root}/plain"
-            for function in FUNCTIONS:  # the first of each is slow
-                bench.run(CONTEXT, function, {"megabytes": 1, "folder": folder})
-            for size, rounds in list(MEGABYTES.items())[: 1 if effort.quick else None]:
-                plain = Series(f"{size} MB to the {place}, df.write.parquet")
-                ours = Series(f"{size} MB to the {place}, named object", goals=(AS_QUICK,), baseline=plain)
-                pairs = list(zip(FUNCTIONS, (plain, ours), strict=True))
-                for number in range(effort.rounds_of(rounds)):
-                    for function, series in pairs if number % 2 else reversed(pairs):
-                        config = {"megabytes": size, "folder": folder}
-                        series.values.append(bench.run(CONTEXT, function, config, limit=LIMIT))
-                shown += [plain, ours]
+    for place in places:
+        with _cluster_on(place) as bench:
+            shown += _measured(bench, place, effort)
     return Section(
         "Checkpoints of DataFrames",
         "Time to write incompressible numbers as Parquet of this size, measured alternately. The time for a named object "
         "includes the durable commit and reading the files back.",
         shown,
     )
+
+
+@contextmanager
+def _cluster_on(place: str) -> Iterator[BenchCluster]:
+    if place != "S3":
+        with cluster(1, "cold", hdfs=place == "the HDFS") as bench:
+            yield bench
+        return
+    with (
+        tempfile.TemporaryDirectory(prefix="jobserver-minio-") as folder,
+        minio.served(Path(folder)) as server,
+        minio.credentials(),
+        cluster(1, "cold", store=server.sections("bench", minio.spark_jars())) as bench,
+    ):
+        yield bench
+
+
+def _measured(bench: BenchCluster, place: str, effort: Effort) -> Iterator[Series]:
+    bench.create_context(CONTEXT)
+    folder, goal = f"{bench.checkpoint_root}/plain", Goal(0.5, 1 / SPEEDS[place], Against.RATIO)
+    for function in FUNCTIONS:  # the first of each is slow
+        bench.run(CONTEXT, function, {"megabytes": 1, "folder": folder})
+    for size, rounds in list(MEGABYTES.items())[: 1 if effort.quick else None]:
+        plain = Series(f"{size} MB to {place}, df.write.parquet")
+        ours = Series(f"{size} MB to {place}, named object", goals=(goal,), baseline=plain)
+        pairs = list(zip(FUNCTIONS, (plain, ours), strict=True))
+        for number in range(effort.rounds_of(rounds)):
+            for function, series in pairs if number % 2 else reversed(pairs):
+                config = {"megabytes": size, "folder": folder}
+                series.values.append(bench.run(CONTEXT, function, config, limit=LIMIT))
+        yield from (plain, ours)

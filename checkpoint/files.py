@@ -117,4 +117,4 @@ class FileStore(Protocol):
         """
 
     def url(self, path: str) -> str:
-        """The URL by which Spark reads or writes it: "file:///…" or "hdfs://…". Not percent-encoded, as Hadoop wants it."""
+        """The URL by which Spark reads or writes it: "file:///…", "hdfs://…" or "s3a://…". It is not percent-encoded."""

@@ -1,1 +1,1 @@
-"""The stores in which checkpoints lie: a directory, or HDFS. `opening` opens the one that the settings name."""
+"""The stores in which checkpoints lie: a directory, HDFS or S3. `opening` opens the one that the settings name."""

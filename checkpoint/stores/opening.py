@@ -1,13 +1,18 @@
-"""Opens the store that a checkpoint root names: a directory, or a folder in HDFS. HDFS's client is imported only when needed."""
+"""Opens the store that a checkpoint root names: a directory, HDFS or S3. A client library is imported only when needed."""
 
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
 from checkpoint.files import FileStore
 from checkpoint.stores.access import WEB_PORT, HdfsAccess
 from checkpoint.stores.local import LocalFiles
+from checkpoint.stores.s3_access import S3Access, is_s3, split_root
+
+if TYPE_CHECKING:
+    from checkpoint.stores.s3 import S3Files
 
 
 class UnknownStore(ValueError):
@@ -29,8 +34,12 @@ def access_of(root: str) -> HdfsAccess:
     return HdfsAccess((f"http://{host}:{WEB_PORT}",))
 
 
-def open_store(root: str, cluster: str, access: HdfsAccess | None = None) -> FileStore:
+def open_store(
+    root: str, cluster: str, access: HdfsAccess | None = None, s3: S3Access | None = None
+) -> FileStore:
     """The store of a cluster below a path or URL; `access` is for HDFS only. Raises UnknownStore, StoreUnavailable."""
+    if is_s3(root):
+        return open_s3(root, cluster, s3 or S3Access())
     if is_hdfs(root):
         from checkpoint.stores.hdfs import HdfsFiles
 
@@ -38,6 +47,17 @@ def open_store(root: str, cluster: str, access: HdfsAccess | None = None) -> Fil
     parts = urlsplit(root)
     if parts.scheme not in ("", "file"):
         raise UnknownStore(
-            f"unsupported checkpoint location {root!r}; use a directory or hdfs://host:port/path"
+            f"unsupported checkpoint location {root!r}; use a directory or hdfs://host:port/path or s3://bucket/prefix"
         )
     return LocalFiles(Path(unquote(parts.path)) / cluster)
+
+
+def open_s3(root: str, cluster: str, access: S3Access, *, verify: bool = False) -> S3Files:
+    """The store of a cluster on S3; see `S3Files` for `verify`. Sends no request. Raises UnknownStore."""
+    from checkpoint.stores.s3 import S3Files
+
+    try:
+        bucket, prefix = split_root(root)
+    except ValueError as error:
+        raise UnknownStore(str(error)) from error
+    return S3Files(bucket, f"{prefix}/{cluster}".lstrip("/"), access, verify=verify)

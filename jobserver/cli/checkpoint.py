@@ -67,6 +67,16 @@ def _own_secret(settings: Settings) -> str:
         ) from error
 
 
+def s3_jars(folder: Path) -> None:
+    """Downloads the jars for `s3.jars`, and lists them. Raises LocalPartFailed."""
+    from jobserver.jars import s3a
+    from jobserver.local.java import find_java
+
+    typer.echo(f"Fetching the S3 connector for Hadoop {s3a.hadoop_version()} (up to 700 MB) …", err=True)
+    for jar in s3a.download(find_java().command, folder):
+        typer.echo(jar)
+
+
 def ls(config: Path, *, as_json: bool) -> None:
     """Prints one line for each context. Raises CheckpointToolFailed."""
     place = place_of(config)

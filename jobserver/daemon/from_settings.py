@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import secrets
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from checkpoint.errors import StoreUnavailable, Trouble
 from checkpoint.files import FileStore
 from checkpoint.stores.access import HdfsAccess
-from checkpoint.stores.opening import access_of, is_hdfs, open_store
+from checkpoint.stores.opening import access_of, is_hdfs, open_s3, open_store
+from checkpoint.stores.s3_access import S3Access, is_s3
 from jobserver.daemon.retention import Limits
 from jobserver.local.java import find_java
 from jobserver.model import ContextRecord
 from jobserver.model.context_factories import check_factory
-from jobserver.model.errors import BadRequest
+from jobserver.model.errors import BadRequest, SettingsRefused
 from jobserver.model.launch_spec import LaunchSpec, flatten, launch_spec, whole_number
 from jobserver.model.reuse import reuse_memory
 from jobserver.model.sleep_settings import IDLE_TIMEOUT, START_ASLEEP, SleepSettings, sleep_settings
@@ -27,6 +30,8 @@ from jobserver.settings import Settings, secret_of
 from jobserver.settings.checks import ANY_ADDRESS
 from jobserver.standby.hot import MODES
 from jobserver.standby.launcher import LauncherSettings
+
+log = logging.getLogger(__name__)
 
 SIDE_BY_SIDE = 1024
 """Largest `max-jobs` of a context."""
@@ -46,6 +51,7 @@ def launcher_settings(settings: Settings, secret: str) -> LauncherSettings:
         archive_dir=archive_dir(settings),
         checkpoint_root=checkpoint_root(settings),
         hdfs=hdfs_access(settings),
+        s3=s3_access(settings),
         cluster=settings.cluster.name,
         cluster_secret=secret,
         orphan_timeout=settings.driver.orphan_timeout,
@@ -73,9 +79,9 @@ def driver_hosts(settings: Settings) -> tuple[str, str]:
 
 
 def checkpoint_root(settings: Settings) -> str:
-    """The root of the checkpoint store: an absolute path, or a URL of HDFS."""
+    """The root of the checkpoint store: an absolute path, or a URL of HDFS or S3."""
     root = settings.checkpoint.root
-    return root.rstrip("/") if is_hdfs(root) else str(Path(root).absolute())
+    return root.rstrip("/") if is_hdfs(root) or is_s3(root) else str(Path(root).absolute())
 
 
 def hdfs_access(settings: Settings) -> HdfsAccess | None:
@@ -92,8 +98,35 @@ def hdfs_access(settings: Settings) -> HdfsAccess | None:
     )
 
 
+def s3_access(settings: Settings) -> S3Access | None:
+    """How S3 is reached; None if the checkpoints are elsewhere."""
+    if not is_s3(settings.checkpoint.root):
+        return None
+    chosen = settings.s3
+    jars = None if chosen.jars is None else str(chosen.jars.absolute())
+    return S3Access(chosen.endpoint, chosen.region, chosen.path_style, chosen.timeout, jars)
+
+
+def check_store(settings: Settings) -> None:
+    """Raises SettingsRefused for an S3 store that cannot fence, or that rejects the bucket or the credentials. Blocks.
+
+    A server starts while its store is unavailable or full. `checkpoint_files` then repeats the check before its first write.
+    """
+    access = s3_access(settings)
+    if access is None:
+        return
+    try:
+        open_s3(checkpoint_root(settings), settings.cluster.name, access).verify_fencing()
+    except StoreUnavailable as error:
+        if error.trouble not in (Trouble.AWAY, Trouble.FULL):
+            raise SettingsRefused(f"checkpoint.root cannot be used: {error}.") from error
+        log.warning("conditional writes will be verified when the checkpoint store is available: %s", error)
+
+
 def checkpoint_files(settings: Settings) -> FileStore:
     """The checkpoint store of this cluster. Raises the checkpoint's StoreUnavailable."""
+    if access := s3_access(settings):
+        return open_s3(checkpoint_root(settings), settings.cluster.name, access, verify=True)
     return open_store(checkpoint_root(settings), settings.cluster.name, hdfs_access(settings))
 
 

@@ -200,7 +200,7 @@ class FileStorePromises:
 
     def test_urls_keep_the_path_as_it_is(self, files: FileStore) -> None:
         assert files.url("c/objects/a~2fb/1").endswith("/c/objects/a~2fb/1")
-        assert files.url("c").startswith(("file:///", "hdfs://"))
+        assert files.url("c").startswith(("file:///", "hdfs://", "s3a://"))
 
 
 class TestFakeKeepsThePromises(FileStorePromises):

@@ -7,11 +7,13 @@ next call depends only on its answers, so no state is explored twice.
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import IO
 
 from checkpoint.errors import AlreadyExists, Missing, StoreUnavailable
+from checkpoint.files import FileStore
 
 Call = tuple[str, str, bytes]  # operation, path, data
 Event = tuple[str, int, frozenset[str]]  # what, epoch, names of objects
@@ -134,6 +136,27 @@ class Exploration:
                     seen.add(after)
                     todo.append(after)
 
+    def replay(self, store: FileStore, chance: random.Random) -> tuple[Event, ...]:
+        """Runs one random order on a real, empty store, and returns what the actors told.
+
+        Every response of the store must equal that of the model, on which the exhaustive search relies.
+        """
+        state, index = self._first, 0
+        while True:
+            runs = [self._run(index, history) for index, history in enumerate(state.histories)]
+            ready = {index: call for index, (_, call) in enumerate(runs) if call is not None}
+            if not ready:
+                return tuple(event for events, _ in runs for event in events)
+            # Mostly the same or the oldest actor continues; otherwise old epochs would hardly ever commit.
+            if index not in ready or chance.random() < 0.15:
+                index = chance.choice([min(ready), *ready])
+            answer, content = _carried_out(state.content, ready[index])
+            assert _answer_of(store, ready[index]) == answer, ready[index][:2]
+            lost = ready[index][0] == "write_new" and state.faults > 0 and chance.random() < 0.2
+            state = _answered(
+                state, index, StoreUnavailable if lost else answer, content, state.late, int(lost)
+            )
+
     def _run(self, index: int, history: tuple[Answer, ...]) -> tuple[tuple[Event, ...], Call | None]:
         """What an actor told on its history, and the call it makes next; None when it has ended."""
         key = (index, history)
@@ -171,6 +194,15 @@ def _answered(
     histories = list(state.histories)
     histories[index] = (*histories[index], answer)
     return State(content, late, tuple(histories), state.faults - faults)
+
+
+def _answer_of(store: FileStore, call: Call) -> Answer:
+    operation, path, data = call
+    try:
+        answer = getattr(store, operation)(*((path, data) if operation == "write_new" else (path,)))
+    except (AlreadyExists, Missing) as error:
+        return type(error)
+    return tuple(answer) if isinstance(answer, list) else answer
 
 
 def _carried_out(content: Content, call: Call) -> tuple[Answer, Content]:

@@ -1,0 +1,63 @@
+"""Where an S3 store is and how to reach it. It holds no credentials, and imports no S3 library."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from checkpoint.errors import StoreUnavailable
+
+_ROOT = re.compile(r"s3://([a-z0-9][a-z0-9._-]{1,61}[a-z0-9])((?:/[\w=+~-][\w=+~.-]*)*)/?", re.ASCII)
+"""The prefix excludes what Hadoop treats specially in a path, such as glob characters and colons."""
+
+
+class UnsafeStore(StoreUnavailable):
+    """The store lacks a property that fencing depends on, so nothing may be written to it."""
+
+
+@dataclass(frozen=True, slots=True)
+class S3Access:
+    """`endpoint` is None for Amazon S3. `timeout` is in seconds. `jars` is the directory with Spark's S3 connector."""
+
+    endpoint: str | None = None
+    region: str | None = None
+    path_style: bool = True
+    timeout: float = 10.0
+    jars: str | None = None
+
+    @property
+    def signing_region(self) -> str | None:
+        """The region for Python and Spark alike. None lets them discover the region of an Amazon S3 bucket."""
+        return self.region or ("us-east-1" if self.endpoint else None)
+
+    @property
+    def bucket_in_path(self) -> bool:
+        """Whether URLs name the bucket in their path instead of their host name."""
+        return self.path_style and self.endpoint is not None
+
+    @classmethod
+    def of_plain(cls, plain: Mapping[str, Any]) -> S3Access:
+        """The inverse of `plain`. Raises TypeError for unknown keys."""
+        return cls(**plain)
+
+    def plain(self) -> dict[str, Any]:
+        """The access in JSON's types."""
+        return asdict(self)
+
+
+def is_s3(root: str) -> bool:
+    """Whether a checkpoint root is on S3."""
+    return root.startswith("s3://")
+
+
+def split_root(root: str) -> tuple[str, str]:
+    """The bucket, and the prefix without outer slashes. Raises ValueError, which omits the root: it may contain a secret."""
+    found = _ROOT.fullmatch(root)
+    if found is None:
+        raise ValueError(
+            "an S3 location must have the form s3://bucket/prefix, with a lowercase bucket name and without credentials. "
+            "The parts of the prefix may contain letters, digits and the characters _-.=+~, and must not begin with a dot"
+        )
+    return found[1], found[2].strip("/")

@@ -1,0 +1,214 @@
+"""Requests to one S3 bucket through botocore: credentials, retries, and the translation of errors.
+
+botocore's own retries are disabled, because they ignore 409 responses and multiply the timeout. Only a `NoSuchKey` response
+means that a file is missing. A missing bucket or any other 404 is an outage, and never evidence of damage.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import logging
+import random
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from typing import Any, TypeVar
+
+import botocore.session
+from botocore import exceptions
+from botocore.config import Config
+
+from checkpoint.errors import AlreadyExists, CheckpointError, Missing, StoreUnavailable, Trouble
+from checkpoint.files import PIECE
+from checkpoint.stores.s3_access import S3Access
+
+T = TypeVar("T")
+
+ATTEMPTS = 6
+BACKOFF = 0.05
+"""Longest pause in seconds before the second attempt. It doubles with each further attempt."""
+CONNECTIONS = 32
+CONFLICT = "ConditionalRequestConflict"
+"""The `kind` of a 409 response to a conditional write: a concurrent request interfered, and nothing was written."""
+NO_BUCKET = "NoSuchBucket"
+NOT_IMPLEMENTED = "NotImplemented"
+_FULL = frozenset({"XMinioStorageFull", "XMinioAdminBucketQuotaExceeded", "QuotaExceeded"})
+_REFUSED = frozenset({"ExpiredToken", "InvalidToken", "AuthorizationHeaderMalformed"})
+_TRANSIENT = frozenset({"RequestTimeout", "OperationAborted", "SlowDown", "InternalError"})
+_NETWORK = (exceptions.ConnectionError, exceptions.HTTPClientError, exceptions.IncompleteReadError)
+
+# botocore's debug messages contain request headers, which include the access key and the session token.
+logging.getLogger("botocore").setLevel(logging.WARNING)
+
+
+class Bucket:
+    """A thread-safe client that connects on first use. Every method may raise StoreUnavailable."""
+
+    def __init__(self, name: str, access: S3Access) -> None:
+        self.name = name
+        self._access = access
+        self._lock = threading.Lock()
+        self._client: Any = None
+
+    def call(self, operation: str, **parameters: Any) -> dict[str, Any]:
+        """Sends a request that is safe to repeat, with retries. Raises Missing."""
+        return self.retried(lambda: self.call_once(operation, **parameters))
+
+    def call_once(self, operation: str, **parameters: Any) -> dict[str, Any]:
+        """Sends one request. Raises Missing, and AlreadyExists if its precondition fails."""
+        with self._translated(parameters.get("Key") or parameters.get("Prefix", "")):
+            response: dict[str, Any] = getattr(self._connected(), operation)(Bucket=self.name, **parameters)
+        return response
+
+    def retried(self, step: Callable[[], T]) -> T:
+        """Repeats a step after transient errors, with exponential backoff. No attempt begins after the timeout."""
+        deadline = time.monotonic() + self._access.timeout
+        for attempt in range(ATTEMPTS - 1):
+            try:
+                return step()
+            except StoreUnavailable as error:
+                pause = BACKOFF * 2**attempt * random.uniform(0.5, 1)
+                if error.trouble is not Trouble.AWAY or time.monotonic() + pause > deadline:
+                    raise
+            time.sleep(pause)
+        return step()
+
+    def head(self, key: str) -> dict[str, Any] | None:
+        """An object's metadata. None after a 404, which for HEAD requests may also mean that the bucket is missing."""
+        try:
+            return self.call("head_object", Key=key)
+        except StoreUnavailable as error:
+            if error.kind != "404":
+                raise
+        return None
+
+    def pieces(self, key: str) -> Iterator[bytes]:
+        """An object's content. A truncated response raises StoreUnavailable. Raises Missing."""
+        with closing(self.call("get_object", Key=key)["Body"]) as body, self._translated(key):
+            yield from body.iter_chunks(PIECE)
+
+    def pages(self, prefix: str, **parameters: Any) -> Iterator[dict[str, Any]]:
+        """All pages of a listing. A page can be empty without being the last."""
+        while True:
+            page = self.call("list_objects_v2", Prefix=prefix, **parameters)
+            truncated = page.get("IsTruncated")
+            if truncated is None or (truncated and not page.get("NextContinuationToken")):
+                raise StoreUnavailable(f"S3 returned an incomplete listing of {self.url(prefix)}")
+            yield page
+            if not truncated:
+                return
+            parameters["ContinuationToken"] = page["NextContinuationToken"]
+
+    def delete(self, keys: list[str]) -> None:
+        """Deletes at most 1,000 objects. S3 reports the failures of single keys inside a 200 response."""
+
+        def attempt() -> None:
+            objects = [{"Key": key} for key in keys]
+            response = self.call_once("delete_objects", Delete={"Objects": objects, "Quiet": True})
+            for failure in response.get("Errors", ()):
+                if failure.get("Code") != "NoSuchKey":
+                    raise error_of(
+                        403 if failure.get("Code") == "AccessDenied" else 200,
+                        failure,
+                        self.url(failure["Key"]),
+                    )
+
+        self.retried(attempt)
+
+    def url(self, key: str) -> str:
+        """An object's name in messages."""
+        return f"s3://{self.name}/{key}"
+
+    def _connected(self) -> Any:
+        with self._lock:
+            if self._client is None:
+                self._client = _client(self._access)
+            return self._client
+
+    @contextmanager
+    def _translated(self, key: str) -> Iterator[None]:
+        """Omits the text of client-side errors: it can quote a request header, or the output of a credential process."""
+        try:
+            yield
+        except exceptions.ClientError as error:
+            status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
+            raise error_of(status, error.response.get("Error", {}), self.url(key)) from None
+        except exceptions.SSLError as error:
+            raise StoreUnavailable(f"no TLS connection to S3: {error}", Trouble.AWAY) from None
+        except _NETWORK as error:
+            where = self._access.endpoint or "Amazon S3"
+            raise StoreUnavailable(
+                f"no response from S3 at {where} for {self.url(key)} ({type(error).__name__})", Trouble.AWAY
+            ) from None
+        except CheckpointError:
+            raise
+        except Exception as error:  # noqa: BLE001 - credential providers and response parsers share no base class
+            raise _client_error(error, self.url(key)) from None
+
+
+def error_of(status: int, details: dict[str, Any], url: str) -> CheckpointError:
+    """The error for an HTTP status and the `Code` and `Message` of an S3 response."""
+    code = str(details.get("Code") or status)
+    reason = f"{url} ({code}: {details.get('Message') or 'no details'})"
+    if code == "NoSuchKey":
+        return Missing(f"{url} does not exist")
+    if status == 412:
+        return AlreadyExists(f"{url} already exists")
+    if code in _FULL or status == 507:
+        return StoreUnavailable(f"S3 is out of space or over quota: {reason}", Trouble.FULL, code)
+    if code in _REFUSED or status in (401, 403):
+        return StoreUnavailable(f"S3 denied access to {reason}", Trouble.REFUSED, code)
+    if code in _TRANSIENT or status in (408, 409, 429, 500, 502, 503, 504):
+        kind = CONFLICT if status == 409 else code
+        return StoreUnavailable(f"S3 is temporarily unable to serve {reason}", Trouble.AWAY, kind)
+    return StoreUnavailable(f"S3 rejected a request for {reason}", Trouble.OTHER, code)
+
+
+def _client_error(error: Exception, url: str) -> StoreUnavailable:
+    name = type(error).__name__
+    if any(word in name for word in ("Credential", "Profile", "Token", "Config")):
+        return StoreUnavailable(
+            f"no usable AWS credentials were found ({name}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, "
+            "or provide a credentials file or an IAM role",
+            Trouble.REFUSED,
+            name,
+        )
+    return StoreUnavailable(f"the S3 client failed on a request for {url} ({name})", Trouble.OTHER, name)
+
+
+def _client(access: S3Access) -> Any:
+    session = botocore.session.Session()
+    if session.get_credentials() is None:  # a client that is created without credentials never looks again
+        raise exceptions.NoCredentialsError
+    config = Config(
+        connect_timeout=access.timeout,
+        read_timeout=access.timeout,
+        retries={"mode": "standard", "total_max_attempts": 1},
+        max_pool_connections=CONNECTIONS,
+        signature_version="s3v4",
+        s3={"addressing_style": "path" if access.bucket_in_path else "virtual"},
+        # Spark must use the same store, so only `s3.endpoint` selects it.
+        ignore_configured_endpoint_urls=True,
+        # Many S3-compatible stores reject the newer checksums. The request signature covers the body instead.
+        request_checksum_calculation="when_required",
+        response_checksum_validation="when_required",
+    )
+    client = session.create_client("s3", access.signing_region, endpoint_url=access.endpoint, config=config)
+    client.meta.events.register("before-sign.s3.PutObject", _skip_continue)
+    client.meta.events.register("before-sign.s3.DeleteObjects", _add_md5)
+    return client
+
+
+def _skip_continue(request: Any, **_: Any) -> None:
+    """Saves the round trip of `Expect: 100-continue` for small files, such as manifests."""
+    if int(request.headers.get("Content-Length", PIECE)) < PIECE:
+        del request.headers["Expect"]
+
+
+def _add_md5(request: Any, **_: Any) -> None:
+    """Stores that do not know the newer checksums require this one for a bulk delete."""
+    if "Content-MD5" not in request.headers:
+        digest = hashlib.md5(request.body, usedforsecurity=False).digest()
+        request.headers["Content-MD5"] = base64.b64encode(digest).decode()

@@ -1,0 +1,98 @@
+"""Points Spark's S3 connector (`s3a://`) at the checkpoint bucket. Does not import Spark."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from pathlib import Path
+from typing import Any
+
+from checkpoint import layout
+from checkpoint.files import FileStore
+from checkpoint.stores.s3_access import S3Access, split_root
+from jobserver.driver.config import BrokenConfig, DriverConfig
+from jobserver.jars.s3a import CONNECTOR, connectors_in, hadoop_version
+
+log = logging.getLogger(__name__)
+
+_FILE_SYSTEM = "org/apache/hadoop/fs/s3a/S3AFileSystem.class"
+_REMEDY = (
+    "Run `jobserver checkpoint s3-jars DIRECTORY` on each server's host, and set s3.jars to that directory"
+)
+_SDK_1_CHAIN = "com.amazonaws.auth.DefaultAWSCredentialsProviderChain"
+_SDK_2_CHAIN = "software.amazon.awssdk.auth.credentials.DefaultCredentialsProvider"
+
+
+def spark_defaults(config: DriverConfig) -> dict[str, str]:
+    """The Spark settings that the checkpoint store needs; none unless it is on S3. Raises BrokenConfig."""
+    if config.s3 is None:
+        return {}
+    check_jars(config.s3, hadoop_version())
+    return bucket_settings(config.checkpoint_root, config.s3, hadoop_version())
+
+
+def bucket_settings(root: str, access: S3Access, hadoop: str) -> dict[str, str]:
+    """Spark's settings for the store at `root`. They contain no credentials.
+
+    They are per-bucket options, so a context's own `fs.s3a.*` settings for other buckets do not redirect its checkpoints. An
+    empty value resets such a setting. Spark gets the SDK's default credential chain, which Python uses too; Hadoop's own chain
+    ignores credentials files and web identity tokens.
+    """
+    options = {
+        "endpoint": access.endpoint or "",
+        "endpoint.region": access.signing_region or "",
+        "path.style.access": str(access.bucket_in_path).lower(),
+        "aws.credentials.provider": _SDK_1_CHAIN if hadoop.startswith("3.3.") else _SDK_2_CHAIN,
+        # Hadoop's defaults retry an unreachable store for minutes. Throttled requests have their own, higher limit.
+        "attempts.maximum": "2",
+        "retry.limit": "4",
+        # In a driver this is its own directory, so the upload buffers of a killed driver are removed with it.
+        "buffer.dir": "${env.LOCAL_DIRS:-${java.io.tmpdir}}/s3a",
+    }
+    bucket, _ = split_root(root)
+    settings = {f"spark.hadoop.fs.s3a.bucket.{bucket}.{key}": value for key, value in options.items()}
+    if access.jars is not None:
+        settings["spark.executor.extraClassPath"] = ":".join(class_path(access))
+    return settings
+
+
+def class_path(access: S3Access | None) -> list[str]:
+    """The class path entries for the connector."""
+    return [] if access is None or access.jars is None else [f"{access.jars}/*"]
+
+
+def check_jars(access: S3Access, hadoop: str) -> None:
+    """Raises BrokenConfig unless `s3.jars` has exactly the connector of this Hadoop. Others fail in obscure ways."""
+    if access.jars is None:
+        return
+    found, needed = [jar.name for jar in connectors_in(Path(access.jars))], f"{CONNECTOR}-{hadoop}.jar"
+    if found != [needed]:
+        raise BrokenConfig(
+            f"s3.jars ({access.jars}) contains {', '.join(found) or 'no S3 connector'}, but this Spark needs "
+            f"{needed}. {_REMEDY}"
+        )
+
+
+def connect(files: FileStore, spark_context: Any) -> None:
+    """Creates the S3 clients of Python and the JVM in the background, which would otherwise add seconds to a failover.
+
+    Raises BrokenConfig if Spark cannot read `s3a://` paths.
+    """
+    from jobserver.pyspark_compat import handles
+
+    hadoop_conf = handles.java_context(spark_context).hadoopConfiguration()
+    if hadoop_conf.getResource(_FILE_SYSTEM) is None:
+        raise BrokenConfig(
+            f"checkpoint.root is on S3, but Spark has no S3 connector ({CONNECTOR}). {_REMEDY}"
+        )
+    arguments = (files, handles.jvm(spark_context), hadoop_conf)
+    threading.Thread(target=_warm_up, args=arguments, name="s3-warm-up", daemon=True).start()
+
+
+def _warm_up(files: FileStore, jvm: Any, hadoop_conf: Any) -> None:
+    try:
+        files.names(layout.PROBES)
+        path = jvm.org.apache.hadoop.fs.Path(files.url(f"{layout.PROBES}/warm-up"))
+        path.getFileSystem(hadoop_conf).exists(path)
+    except Exception as error:  # noqa: BLE001 - the first real request reports the error to its job
+        log.warning("could not connect to S3 in advance: %s", str(error).partition("\n\tat ")[0])

@@ -1,0 +1,1 @@
+"""Real clusters with their checkpoints on MinIO. `make s3` runs them."""

@@ -1,0 +1,27 @@
+"""Every drill passes on S3. The drill for the checkpoint store freezes MinIO."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from jobserver.cli import drill
+from jobserver.cli.up import supervised
+from jobserver.drills.catalog import DRILLS
+from jobserver.drills.runner import Programme
+from tests.s3.conftest import ClusterOnMinio
+
+
+@pytest.fixture(scope="module")
+def cluster(minio, tmp_path_factory):
+    with ClusterOnMinio(minio, tmp_path_factory.mktemp("drills"), 3, "warm") as running, supervised(running):
+        yield running
+
+
+@pytest.mark.parametrize("chosen", DRILLS, ids=lambda one: one.name)
+def test_drill(cluster, chosen, tmp_path):
+    order = drill.Order(Programme([chosen], interval=0.5), 120.0, json_file=tmp_path / "card.json")
+    code = drill.run(drill.reached([cluster.url("s1")], order.patience), order)
+    assert len(json.loads(order.json_file.read_text())["drills"]) == 1
+    assert code == 0

@@ -1,0 +1,118 @@
+"""Checkpoints on S3: the settings of servers, of drivers and of Spark."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from checkpoint.stores.s3_access import S3Access
+from jobserver.daemon.from_settings import checkpoint_files, checkpoint_root, s3_access
+from jobserver.driver import config as driver_config
+from jobserver.driver import s3a
+from jobserver.jars.s3a import download
+from jobserver.model.errors import LocalPartFailed, SettingsRefused
+from jobserver.settings import settings_of
+
+BUCKET = "spark.hadoop.fs.s3a.bucket.lake"
+
+
+@pytest.mark.parametrize(
+    ("root", "url"),
+    [
+        ("s3://lake", "s3a://lake/default/c/x"),
+        ("s3://lake/", "s3a://lake/default/c/x"),
+        ("s3://my.lake/a/v1.0/", "s3a://my.lake/a/v1.0/default/c/x"),
+    ],
+)
+def test_a_root_is_enough(root: str, url: str) -> None:
+    settings = settings_of({"checkpoint": {"root": root}})
+    assert checkpoint_root(settings) == root.rstrip("/")
+    assert checkpoint_files(settings).url("c/x") == url
+
+
+def test_all_settings_reach_the_driver() -> None:
+    s3 = {
+        "endpoint": "https://s3.example:9000",
+        "region": "r-1",
+        "path_style": False,
+        "timeout": "5s",
+        "jars": "j",
+    }
+    access = s3_access(settings_of({"checkpoint": {"root": "s3://lake/p"}, "s3": s3}))
+    assert access == S3Access("https://s3.example:9000", "r-1", False, 5.0, str(Path("j").absolute()))
+    plain = {"driver_id": "d", "secret": "s", "dir": "/d", "cluster": "c", "cluster_secret": "s"}
+    assert driver_config.parse({**plain, "s3": access.plain()}).s3 == access
+
+
+@pytest.mark.parametrize(
+    ("values", "words"),
+    [
+        *(
+            ({"checkpoint": {"root": root}}, "must have the form s3://bucket/prefix")
+            for root in (
+                "s3://",
+                "s3a://lake/p",
+                "s3://Lake",
+                "s3://lake/a//b",
+                "s3://lake/../b",
+                "s3://lake/a*",
+            )
+        ),
+        ({"checkpoint": {"root": "s3://key:hunter2@lake/p"}}, "without credentials"),
+        (
+            {"checkpoint": {"root": "s3://lake"}, "s3": {"endpoint": "https://key:hunter2@host"}},
+            "s3.endpoint",
+        ),
+        ({"checkpoint": {"root": "s3://lake"}, "s3": {"endpoint": "host:9000"}}, "s3.endpoint"),
+        ({"checkpoint": {"root": "s3://lake"}, "s3": {"secret_key": "hunter2"}}, "not a known setting"),
+        (
+            {"checkpoint": {"root": "s3://lake"}, "webhdfs": {"namenodes": ["http://n:1"]}},
+            "Remove webhdfs.namenodes",
+        ),
+        ({"s3": {"endpoint": "https://host"}}, "would not be stored on S3"),
+    ],
+)
+def test_invalid_settings_are_refused_without_showing_secrets(values: dict, words: str) -> None:
+    with pytest.raises(SettingsRefused) as refused:
+        settings_of(values)
+    assert words in refused.value.message
+    assert "hunter2" not in refused.value.message
+
+
+def test_spark_is_configured_for_the_checkpoint_bucket_only() -> None:
+    settings = s3a.bucket_settings("s3://lake/p", S3Access("http://host:9000", jars="/jars"), "3.5.0")
+    assert settings.pop("spark.executor.extraClassPath") == "/jars/*"
+    assert all(key.startswith(f"{BUCKET}.") for key in settings)
+    assert settings[f"{BUCKET}.endpoint"] == "http://host:9000"
+    assert settings[f"{BUCKET}.endpoint.region"] == "us-east-1"
+    assert settings[f"{BUCKET}.path.style.access"] == "true"
+
+
+def test_amazon_s3_resets_the_endpoint_that_a_context_has_for_other_buckets() -> None:
+    settings = s3a.bucket_settings("s3://lake/p", S3Access(), "3.5.0")
+    assert (settings[f"{BUCKET}.endpoint"], settings[f"{BUCKET}.path.style.access"]) == ("", "false")
+
+
+def test_the_jars_of_another_hadoop_are_refused(tmp_path: Path) -> None:
+    access = S3Access(jars=str(tmp_path))
+    with pytest.raises(driver_config.BrokenConfig, match="contains no S3 connector"):
+        s3a.check_jars(access, "3.5.0")
+    (tmp_path / "hadoop-aws-2.7.0.jar").touch()
+    s3a.check_jars(access, "2.7.0")
+    with pytest.raises(driver_config.BrokenConfig, match=r"needs hadoop-aws-3\.5\.0\.jar"):
+        s3a.check_jars(access, "3.5.0")
+    with pytest.raises(LocalPartFailed, match="Use an empty directory"):
+        download(Path("java"), tmp_path)
+
+
+def test_a_server_without_s3_does_not_import_its_library(tmp_path: Path) -> None:
+    program = (
+        "import sys, jobserver.daemon.serving; from jobserver.daemon import from_settings as made\n"
+        "from jobserver.settings import defaults\n"
+        "made.check_store(defaults()); made.checkpoint_files(defaults()); sys.exit('botocore' in sys.modules)"
+    )
+    source = {"PYTHONPATH": str(Path(__file__).parents[2])}
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=source, check=True)
