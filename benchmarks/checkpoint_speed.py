@@ -21,10 +21,10 @@ SPEEDS = {"the directory": 0.9, "the HDFS": 0.9, "S3": 0.85}
 """For each store, the goal as a share of the speed of `df.write.parquet`."""
 
 
-def run(effort: Effort, places: tuple[str, ...] = tuple(SPEEDS)) -> Section:
-    """Two series for each size, in a directory, in HDFS and on MinIO."""
+def run(effort: Effort, only: str | None = None) -> Section:
+    """Two series for each size, in a directory, in HDFS and on MinIO. `only` selects one of them."""
     shown: list[Series] = []
-    for place in places:
+    for place in [only] if only else SPEEDS:
         with _cluster_on(place) as bench:
             shown += _measured(bench, place, effort)
     return Section(

@@ -188,7 +188,9 @@ def _client(access: S3Access) -> Any:
         retries={"mode": "standard", "total_max_attempts": 1},
         max_pool_connections=CONNECTIONS,
         signature_version="s3v4",
-        s3={"addressing_style": "path" if access.bucket_in_path else "virtual"},
+        s3={
+            "addressing_style": "path" if access.bucket_in_path else "virtual" if access.endpoint else "auto"
+        },
         # Spark must use the same store, so only `s3.endpoint` selects it.
         ignore_configured_endpoint_urls=True,
         # Many S3-compatible stores reject the newer checksums. The request signature covers the body instead.
