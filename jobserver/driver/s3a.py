@@ -73,19 +73,17 @@ def check_jars(access: S3Access, hadoop: str) -> None:
         )
 
 
-def connect(files: FileStore, spark_context: Any) -> None:
+def connect(files: FileStore, jvm: Any, java_context: Any) -> None:
     """Creates the S3 clients of Python and the JVM in the background, which would otherwise add seconds to a failover.
 
     Raises BrokenConfig if Spark cannot read `s3a://` paths.
     """
-    from jobserver.pyspark_compat import handles
-
-    hadoop_conf = handles.java_context(spark_context).hadoopConfiguration()
+    hadoop_conf = java_context.hadoopConfiguration()
     if hadoop_conf.getResource(_FILE_SYSTEM) is None:
         raise BrokenConfig(
             f"checkpoint.root is on S3, but Spark has no S3 connector ({CONNECTOR}). {_REMEDY}"
         )
-    arguments = (files, handles.jvm(spark_context), hadoop_conf)
+    arguments = (files, jvm, hadoop_conf)
     threading.Thread(target=_warm_up, args=arguments, name="s3-warm-up", daemon=True).start()
 
 
