@@ -23,5 +23,6 @@ def cluster(minio, tmp_path_factory):
 def test_drill(cluster, chosen, tmp_path):
     order = drill.Order(Programme([chosen], interval=0.5), 120.0, json_file=tmp_path / "card.json")
     code = drill.run(drill.reached([cluster.url("s1")], order.patience), order)
-    assert len(json.loads(order.json_file.read_text())["drills"]) == 1
+    verdicts = [(one["name"], one["verdict"]) for one in json.loads(order.json_file.read_text())["drills"]]
+    assert verdicts == [(chosen.name, "ok"), ("clean-up", "ok")]
     assert code == 0
