@@ -67,6 +67,7 @@ release-check:
 	$(MAKE) spark35 ALL=1
 	$(MAKE) hosts
 	$(MAKE) fences
+	$(MAKE) s3
 	$(MAKE) drill
 	$(MAKE) differential
 
@@ -94,6 +95,11 @@ reuse: setup
 # upgrade is from an archive of that commit. One part: PART="-k push"
 deployment: setup $(if $(FROM),build/$(FROM)/dist)
 	FROM=$(FROM) $(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/deployment $(PART)
+
+# A cluster with its checkpoints on MinIO: driver kills, outages and all drills. The first run downloads 700 MB of jars.
+.PHONY: s3
+s3: setup
+	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/s3 $(PART)
 
 # The cluster of docs/machines.md with Spark and HDFS, on hosts made of namespaces. It needs root.
 hosts: setup

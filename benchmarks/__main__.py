@@ -50,6 +50,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "job_list": ("job_list", {}),
     "idle": ("idle", {}),
     "checkpoint_speed": ("checkpoint_speed", {}),
+    "checkpoint_speed_s3": ("checkpoint_speed", {"only": "S3"}),
     "named_objects": ("named_objects", {}),
     "soak": ("soak", {}),
 }

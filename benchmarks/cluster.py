@@ -117,7 +117,7 @@ class BenchCluster:
         """Where checkpoints lie, as an address that Spark understands."""
         settings = yaml.safe_load((self.folder / "s1" / "server.yaml").read_text())
         root = str(settings["checkpoint"]["root"])
-        return root if "://" in root else Path(root).as_uri()
+        return root.replace("s3://", "s3a://") if "://" in root else Path(root).as_uri()
 
     def wait_warm(self, contexts: int) -> None:
         """Waits until all pools are full, so that no driver is being started. `contexts`: how many contexts have drivers, too."""
@@ -187,22 +187,25 @@ def cluster(
     mysql: bool = False,
     connect: bool = False,
     contexts: Mapping[str, Any] | None = None,
+    store: Mapping[str, Any] | None = None,
 ) -> Iterator[BenchCluster]:
     """A running cluster with the same Spark settings as the plain process. Ends it, with all its drivers, afterwards.
 
     With warm standbys, each server has a pool of one driver; otherwise there is no pool. `contexts`: settings of that section.
     `mysql`: the cluster has its metadata in its own MariaDB. `connect`: its servers have ports for Spark Connect.
+    `store`: the settings of another checkpoint store, as `Minio.sections` returns them.
     """
     port = next(
         first for first in range(19000, 28000, 20) if not busy_ports(range(first, first + 2 * servers))
     )
     conf = {key: value for key, value in SETTINGS.items() if not key.startswith("spark.driver.")}
+    conf |= store["driver"]["spark_conf"] if store else {}
     warm = 1 if standby == "warm" else 0
     driver = {"master": MASTER, "spark_conf": conf, "warm_drivers": warm}
     with tempfile.TemporaryDirectory(prefix="jobserver-bench-") as folder:
         sections = {"ha": {"standby": standby}, "driver": driver, "contexts": dict(contexts or {})}
         sections["server"] = {"connect_port": port + servers if connect else None}
-        plan = Plan(Path(folder), servers, port, sections, mysql=mysql, hdfs=hdfs)
+        plan = Plan(Path(folder), servers, port, {**(store or {}), **sections}, mysql=mysql, hdfs=hdfs)
         with LocalCluster(plan, prepare_database=upgrade_url) as started:
             bench = BenchCluster(started, warm)
             bench.upload()

@@ -93,6 +93,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         stack.push_async_callback(store.close)
         await add_tables(store)
         await store.check()
+        await asyncio.to_thread(from_settings.check_store, settings)
         watchdog = Watchdog(settings.ha.watchdog_timeout)
         watchdog.start()
         stack.callback(watchdog.stop)

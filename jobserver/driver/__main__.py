@@ -165,6 +165,7 @@ def run(
     now = time.monotonic()
     driver = Driver(config, spark, Lifetime(config.orphan_timeout, config.unbound_timeout, now, now))
     driver.names.install()
+    driver.connect_store()
     if template is not None:
         driver.processes.use_template(template)
     silence = watch_spark(lambda: spark_runs(spark), ending.ask)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from checkpoint.stores.access import HdfsAccess
+from checkpoint.stores.s3_access import S3Access
 from jobserver.model.launch_spec import LOCAL
 
 SMALL_MEMORY = 2 * 1024**3
@@ -35,6 +36,7 @@ class DriverConfig:
     cluster_secret: str
     checkpoint_root: str = ""
     hdfs: HdfsAccess | None = None
+    s3: S3Access | None = None
     bind_host: str = "127.0.0.1"
     host: str = ""
     tls_cert: str = ""
@@ -86,6 +88,8 @@ def parse(plain: Mapping[str, Any]) -> DriverConfig:
                 values[key] = Path(values[key])
         if values.get("hdfs") is not None:
             values["hdfs"] = HdfsAccess.of_plain(values["hdfs"])
+        if values.get("s3") is not None:
+            values["s3"] = S3Access.of_plain(values["s3"])
         values["spark_conf"] = {key: _text(value) for key, value in (values.get("spark_conf") or {}).items()}
         config = DriverConfig(
             **values,

@@ -21,7 +21,7 @@ from checkpoint.follow import follow, resume
 from checkpoint.stores.opening import UnknownStore, open_store
 from checkpoint.stores.watched import TroubleCount, WatchedFiles
 from checkpoint.writer import CheckpointWriter
-from jobserver.driver import binding
+from jobserver.driver import binding, s3a
 from jobserver.driver.binding import Binding, BindingRefused, ContextRef, Role
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.job_factory import ActiveContext, JobFactory
@@ -55,6 +55,7 @@ from jobserver.model.cells import SAVED
 from jobserver.model.progress import progress_fields
 from jobserver.model.protocol import Event, Message, Refused, outcome_message
 from jobserver.model.stored_results import INLINE_LIMIT
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -99,6 +100,11 @@ class Driver:
         self.endpoints, self.recall, self.names = self._jobs.endpoints, self._jobs.recall, self._jobs.names
         self.killer = Killer(Kills(spark, self.processes), config.kill_grace)
         self.runner = Runner(self.attempts, self.killer, self, config.driver_id)
+
+    def connect_store(self) -> None:
+        """Connect to an S3 checkpoint store in the background. Raises BrokenConfig if Spark has no connector for it."""
+        if self.config.s3 is not None and (files := self._files()) is not None:
+            s3a.connect(files, handles.jvm(self.spark.context), handles.java_context(self.spark.context))
 
     def _warmed(self) -> None:
         """The warm-up is over and the driver waits: it has time to prepare sessions and a process for its first jobs."""
@@ -270,7 +276,9 @@ class Driver:
             return None
         try:
             if self._store is None:
-                files = open_store(self.config.checkpoint_root, self.config.cluster, self.config.hdfs)
+                files = open_store(
+                    self.config.checkpoint_root, self.config.cluster, self.config.hdfs, self.config.s3
+                )
                 self._store = WatchedFiles(files, self.store_trouble)
             return self._store
         except (UnknownStore, CheckpointError) as error:

@@ -7,6 +7,7 @@ import os
 import sys
 from pathlib import Path
 
+from jobserver.driver import s3a
 from jobserver.driver.config import (
     BrokenConfig,
     DriverConfig,
@@ -38,7 +39,7 @@ def start_spark_jvm(config: DriverConfig, archive_options: tuple[str, ...] | Non
     java = find_java(config)
     config.dir.mkdir(parents=True, exist_ok=True)
     pools = config.dir / "pools.xml"
-    settings = spark_settings(config, pools)
+    settings = s3a.spark_defaults(config) | spark_settings(config, pools)
     pools.write_text(pools_xml(slots_of(settings, os.cpu_count() or 1)))
     properties = config.dir / "spark.properties"
     write_private(properties, properties_text(settings))

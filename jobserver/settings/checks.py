@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from urllib.parse import urlsplit
 
+from checkpoint.stores.s3_access import is_s3, split_root
 from jobserver.model.launch_spec import PROXY_USER, flatten
 from jobserver.model.units import duration_text as text
 from jobserver.settings.model import Settings
@@ -23,10 +24,10 @@ def unsafe_together(settings: Settings) -> list[str]:
 
 def _checkpoints_in_a_known_store(s: Settings) -> Iterator[str]:
     root, in_hdfs = s.checkpoint.root, s.checkpoint.root.startswith("hdfs://")
-    if "://" in root and not in_hdfs:
+    if "://" in root and not in_hdfs and not root.startswith(("s3://", "s3a://")):
         yield (
-            f"checkpoint.root ({root}) must be a directory path or hdfs://host:port/path. Other URL schemes "
-            "are not supported and would create a local directory that no other host can access."
+            f"checkpoint.root ({root}) must be a directory path, hdfs://host:port/path or s3://bucket/prefix. "
+            "Other URL schemes are not supported and would create a local directory that no other host can access."
         )
     if in_hdfs and (set("#?;%") & set(root) or not root.removeprefix("hdfs://").partition("/")[2].strip("/")):
         yield (
@@ -40,8 +41,24 @@ def _checkpoints_in_a_known_store(s: Settings) -> Iterator[str]:
         )
 
 
+def _s3_is_for_s3(s: Settings) -> Iterator[str]:
+    root = s.checkpoint.root
+    if root.startswith(("s3://", "s3a://")):
+        try:
+            split_root(root)
+        except ValueError as error:
+            yield f"checkpoint.root is invalid: {error}."
+    elif s.s3.endpoint is not None:
+        yield (
+            "s3.endpoint is set, but checkpoints would not be stored on S3. Set checkpoint.root to "
+            "s3://bucket/prefix, or remove s3.endpoint."
+        )
+    if is_s3(root) and s.webhdfs.namenodes:
+        yield "webhdfs.namenodes is set, but checkpoint.root is on S3. Remove webhdfs.namenodes."
+
+
 def _webhdfs_is_for_hdfs(s: Settings) -> Iterator[str]:
-    if s.webhdfs.namenodes and not s.checkpoint.root.startswith("hdfs://"):
+    if s.webhdfs.namenodes and not s.checkpoint.root.startswith(("hdfs://", "s3://")):
         yield (
             f"webhdfs.namenodes is set, but checkpoint.root ({s.checkpoint.root}) is a local directory, so "
             "checkpoints would not be stored in HDFS. Set checkpoint.root to hdfs://host:port/path, or remove "
@@ -266,6 +283,7 @@ def _proxy_users_belong_to_contexts(s: Settings) -> Iterator[str]:
 RULES: tuple[Callable[[Settings], Iterator[str]], ...] = (
     _checkpoints_in_a_known_store,
     _webhdfs_is_for_hdfs,
+    _s3_is_for_s3,
     _lag_outlasts_interval,
     _takeover_outlasts_adoption,
     _takeover_outlasts_start,

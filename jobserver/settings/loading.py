@@ -28,7 +28,7 @@ _EXPECTED = {
     "model_type": "a section (a mapping of keys to values)",
     "path_type": "a path",
 }
-_SECRET_KEYS = frozenset({"cluster.secret", "database.password"})
+_SECRET_KEYS = frozenset({"cluster.secret", "database.password", "s3.endpoint"})
 
 
 def defaults() -> Settings:

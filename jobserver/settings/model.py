@@ -207,7 +207,8 @@ class CheckpointSettings(Section):
     """The checkpoint store, which holds named objects, job progress, binaries and large results."""
 
     root: Annotated[str, Field(min_length=1)] = "jobserver-data/checkpoints"
-    """Location of the checkpoint store, which all servers and drivers share. It is a directory or `hdfs://host:port/path`."""
+    """Location of the checkpoint store, which all servers and drivers share. It is a directory, `hdfs://host:port/path` or
+    `s3://bucket/prefix`."""
     async_interval: Annotated[Duration, Positive] = 5.0
     """Interval between writes of named objects with `durability: async`. Changes made since the last write are lost if the
     driver fails. Safe range: 1s to 1m."""
@@ -233,6 +234,22 @@ class WebHdfsSettings(Section):
     effect immediately."""
     timeout: Annotated[Duration, Positive] = 10.0
     """Timeout for an HDFS request, after which the next NameNode is tried. Safe range: 2s to 30s."""
+
+
+class S3Settings(Section):
+    """S3 access, if `checkpoint.root` is on S3. Credentials come from the standard AWS sources, such as the environment."""
+
+    endpoint: Annotated[str, Field(pattern=r"^https?://[\w.:\[\]-]+/?$")] | None = None
+    """URL of an S3-compatible store, such as `https://minio.example:9000`. If null, Amazon S3 is used."""
+    region: Annotated[str, Field(pattern=r"^[\w-]+$")] | None = None
+    """Region of the bucket. If null, it is discovered on Amazon S3, and is `us-east-1` for other stores."""
+    path_style: bool = True
+    """Whether requests to `s3.endpoint` name the bucket in the path. If false, it is part of the host name."""
+    jars: LocalPath | None = None
+    """Directory with the jars of Spark's S3 connector, which `jobserver checkpoint s3-jars` downloads. If null, they must
+    already be on Spark's class path."""
+    timeout: Annotated[Duration, Positive] = 10.0
+    """Timeout for an S3 request of a server or driver. It does not apply to Spark. Safe range: 2s to 30s."""
 
 
 class ContextsSettings(Section):
@@ -481,6 +498,7 @@ class Settings(Section):
     database: DatabaseSettings = DatabaseSettings()
     checkpoint: CheckpointSettings = CheckpointSettings()
     webhdfs: WebHdfsSettings = WebHdfsSettings()
+    s3: S3Settings = S3Settings()
     contexts: ContextsSettings = ContextsSettings()
     driver: DriverSettings = DriverSettings()
     ha: HaSettings = HaSettings()

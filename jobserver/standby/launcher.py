@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from checkpoint.stores.access import HdfsAccess
+from checkpoint.stores.s3_access import S3Access
 from ha.processes import start_ticks
 from jobserver.model import DriverRecord
 from jobserver.model.errors import ContextInitFailed
@@ -69,6 +70,7 @@ class LauncherSettings:
     async_interval: float
     async_max_lag: float
     start_timeout: float
+    s3: S3Access | None = None
     machine_named: bool = False
     tls_cert: Path | None = None
     tls_key: Path | None = None
@@ -190,6 +192,7 @@ class ProcessLauncher:
             "dir": str(folder),
             "checkpoint_root": settings.checkpoint_root,
             "hdfs": settings.hdfs.plain() if settings.hdfs else None,
+            **({"s3": settings.s3.plain()} if settings.s3 else {}),
             "cluster": settings.cluster,
             "cluster_secret": settings.cluster_secret,
             "orphan_timeout": settings.orphan_timeout,

@@ -49,7 +49,7 @@ def test_a_directory_needs_none_of_it() -> None:
 @pytest.mark.parametrize(
     ("values", "words"),
     [
-        ({"checkpoint": {"root": "s3://bucket/x"}}, "a directory path or hdfs://host:port/path"),
+        ({"checkpoint": {"root": "gs://bucket/x"}}, "a directory path, hdfs://host:port/path or s3"),
         ({"checkpoint": {"root": "hdfs://nn:8020"}}, "must be an HDFS directory"),
         ({"checkpoint": {"root": "hdfs://nn:8020/"}}, "must be an HDFS directory"),
         ({"checkpoint": {"root": "hdfs://nn:8020/a#LATEST"}}, "must not contain any of"),
@@ -68,7 +68,7 @@ def test_what_cannot_work_is_refused_with_a_sentence(values: dict[str, object], 
 
 
 def test_a_store_of_no_known_kind_is_refused() -> None:
-    for root in ("s3://bucket/x", "viewfs://x/y"):
+    for root in ("gs://bucket/x", "viewfs://x/y"):
         with pytest.raises(UnknownStore, match="use a directory or hdfs"):
             open_store(root, "c")
     with pytest.raises(UnknownStore, match="does not specify a NameNode"):

@@ -173,6 +173,16 @@ def checkpoint_prune(
     checkpoint.prune(config, contexts or (), yes=yes, as_json=as_json)
 
 
+@checkpoint_app.command("s3-jars")
+def checkpoint_s3_jars(
+    directory: Annotated[Path, typer.Argument(help="Directory for the jars. Set s3.jars to it.")],
+) -> None:
+    """Download the jars that Spark needs for checkpoints on S3."""
+    from jobserver.cli import checkpoint
+
+    checkpoint.s3_jars(directory)
+
+
 @db_app.command("upgrade")
 def db_upgrade(config: ConfigOption, as_json: JsonOption = False) -> None:
     """Upgrade the database schema to the revision that this version requires."""

@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from jobserver.driver import s3a
 from jobserver.driver.config import BrokenConfig, DriverConfig, is_small
 from jobserver.driver.jvm import bytecode_patches
 
@@ -91,6 +92,7 @@ def find_java(config: DriverConfig) -> Java:
         raise BrokenConfig("pyspark is not installed")
     executable = Path(found).resolve()
     hadoop = [part for name in _HADOOP for part in os.environ.get(name, "").split(":") if part]
+    hadoop += s3a.class_path(config.s3)
     return Java(executable, executable.parent.parent, Path(spec.origin).parent, tuple(hadoop))
 
 
