@@ -112,8 +112,8 @@ database:
 
 # The checkpoint store, which holds named objects, job progress, binaries and large results.
 checkpoint:
-  # Location of the checkpoint store, which all servers and drivers share. It is a directory or
-  # `hdfs://host:port/path`.
+  # Location of the checkpoint store, which all servers and drivers share. It is a directory,
+  # `hdfs://host:port/path` or `s3://bucket/prefix`.
   root: jobserver-data/checkpoints
   # Interval between writes of named objects with `durability: async`. Changes made since the last write are
   # lost if the driver fails. Safe range: 1s to 1m.
@@ -137,6 +137,20 @@ webhdfs:
   # token takes effect immediately.
   token_file: null
   # Timeout for an HDFS request, after which the next NameNode is tried. Safe range: 2s to 30s.
+  timeout: 10s
+
+# S3 access, if `checkpoint.root` is on S3. Credentials come from the standard AWS sources, such as the environment.
+s3:
+  # URL of an S3-compatible store, such as `https://minio.example:9000`. If null, Amazon S3 is used.
+  endpoint: null
+  # Region of the bucket. If null, it is discovered on Amazon S3, and is `us-east-1` for other stores.
+  region: null
+  # Whether requests to `s3.endpoint` name the bucket in the path. If false, it is part of the host name.
+  path_style: true
+  # Directory with the jars of Spark's S3 connector, which `jobserver checkpoint s3-jars` downloads. If null,
+  # they must already be on Spark's class path.
+  jars: null
+  # Timeout for an S3 request of a server or driver. It does not apply to Spark. Safe range: 2s to 30s.
   timeout: 10s
 
 # Defaults and limits for contexts and their jobs.
