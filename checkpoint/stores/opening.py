@@ -37,9 +37,12 @@ def access_of(root: str) -> HdfsAccess:
 def open_store(
     root: str, cluster: str, access: HdfsAccess | None = None, s3: S3Access | None = None
 ) -> FileStore:
-    """The store of a cluster below a path or URL; `access` is for HDFS only. Raises UnknownStore, StoreUnavailable."""
+    """The store of a cluster below a path or URL. Raises UnknownStore, StoreUnavailable.
+
+    `access` is for HDFS only. A store on S3 verifies conditional writes before its first write.
+    """
     if is_s3(root):
-        return open_s3(root, cluster, s3 or S3Access())
+        return open_s3(root, cluster, s3 or S3Access(), verify=True)
     if is_hdfs(root):
         from checkpoint.stores.hdfs import HdfsFiles
 

@@ -125,9 +125,9 @@ def check_store(settings: Settings) -> None:
 
 def checkpoint_files(settings: Settings) -> FileStore:
     """The checkpoint store of this cluster. Raises the checkpoint's StoreUnavailable."""
-    if access := s3_access(settings):
-        return open_s3(checkpoint_root(settings), settings.cluster.name, access, verify=True)
-    return open_store(checkpoint_root(settings), settings.cluster.name, hdfs_access(settings))
+    return open_store(
+        checkpoint_root(settings), settings.cluster.name, hdfs_access(settings), s3_access(settings)
+    )
 
 
 def retention_limits(settings: Settings) -> Limits:

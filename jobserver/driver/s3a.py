@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import logging
 import threading
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 from checkpoint import layout
 from checkpoint.files import FileStore
@@ -19,16 +21,35 @@ _FILE_SYSTEM = "org/apache/hadoop/fs/s3a/S3AFileSystem.class"
 _REMEDY = (
     "Run `jobserver checkpoint s3-jars DIRECTORY` on each server's host, and set s3.jars to that directory"
 )
+_EXECUTOR_CLASS_PATH = "spark.executor.extraClassPath"
+_ENCRYPTION_OPTIONS = ("encryption.algorithm", "server-side-encryption-algorithm")
 _SDK_1_CHAIN = "com.amazonaws.auth.DefaultAWSCredentialsProviderChain"
 _SDK_2_CHAIN = "software.amazon.awssdk.auth.credentials.DefaultCredentialsProvider"
 
 
-def spark_defaults(config: DriverConfig) -> dict[str, str]:
-    """The Spark settings that the checkpoint store needs; none unless it is on S3. Raises BrokenConfig."""
+def with_store_settings(config: DriverConfig, settings: Mapping[str, str]) -> dict[str, str]:
+    """Adds the Spark settings that the checkpoint store needs; none unless it is on S3. Raises BrokenConfig."""
     if config.s3 is None:
-        return {}
+        return dict(settings)
     check_jars(config.s3, hadoop_version())
-    return bucket_settings(config.checkpoint_root, config.s3, hadoop_version())
+    check_encryption(config.checkpoint_root, settings)
+    merged = {**bucket_settings(config.checkpoint_root, config.s3, hadoop_version()), **settings}
+    if jars := class_path(config.s3):
+        merged[_EXECUTOR_CLASS_PATH] = ":".join(filter(None, [settings.get(_EXECUTOR_CLASS_PATH), *jars]))
+    return merged
+
+
+def check_encryption(root: str, settings: Mapping[str, str]) -> None:
+    """Raises BrokenConfig if Spark would encrypt checkpoints so that Python cannot verify them before a restore."""
+    bucket, _ = split_root(root)
+    own, general = f"spark.hadoop.fs.s3a.bucket.{bucket}.", "spark.hadoop.fs.s3a."
+    keys = [prefix + option for prefix in (own, general) for option in _ENCRYPTION_OPTIONS]
+    key = next((key for key in keys if settings.get(key)), None)
+    if key is not None and settings[key].upper().startswith(("SSE-C", "CSE-")):
+        raise BrokenConfig(
+            f"{key}={settings[key]} would also encrypt the checkpoints, which could then not be restored. Set it only for "
+            "the buckets with your data, as spark.hadoop.fs.s3a.bucket.BUCKET.encryption.algorithm"
+        )
 
 
 def bucket_settings(root: str, access: S3Access, hadoop: str) -> dict[str, str]:
@@ -50,10 +71,7 @@ def bucket_settings(root: str, access: S3Access, hadoop: str) -> dict[str, str]:
         "buffer.dir": "${env.LOCAL_DIRS:-${java.io.tmpdir}}/s3a",
     }
     bucket, _ = split_root(root)
-    settings = {f"spark.hadoop.fs.s3a.bucket.{bucket}.{key}": value for key, value in options.items()}
-    if access.jars is not None:
-        settings["spark.executor.extraClassPath"] = ":".join(class_path(access))
-    return settings
+    return {f"spark.hadoop.fs.s3a.bucket.{bucket}.{key}": value for key, value in options.items()}
 
 
 def class_path(access: S3Access | None) -> list[str]:
@@ -89,7 +107,9 @@ def connect(files: FileStore, jvm: Any, java_context: Any) -> None:
 
 def _warm_up(files: FileStore, jvm: Any, hadoop_conf: Any) -> None:
     try:
-        files.names(layout.PROBES)
+        folder = layout.probe_folder(f"driver-{uuid4().hex}")
+        files.write_new(f"{folder}/file", b"")  # the first write also verifies conditional writes
+        files.remove(folder)
         path = jvm.org.apache.hadoop.fs.Path(files.url(f"{layout.PROBES}/warm-up"))
         path.getFileSystem(hadoop_conf).exists(path)
     except Exception as error:  # noqa: BLE001 - the first real request reports the error to its job

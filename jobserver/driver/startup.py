@@ -39,7 +39,7 @@ def start_spark_jvm(config: DriverConfig, archive_options: tuple[str, ...] | Non
     java = find_java(config)
     config.dir.mkdir(parents=True, exist_ok=True)
     pools = config.dir / "pools.xml"
-    settings = s3a.spark_defaults(config) | spark_settings(config, pools)
+    settings = s3a.with_store_settings(config, spark_settings(config, pools))
     pools.write_text(pools_xml(slots_of(settings, os.cpu_count() or 1)))
     properties = config.dir / "spark.properties"
     write_private(properties, properties_text(settings))

@@ -84,7 +84,6 @@ def test_invalid_settings_are_refused_without_showing_secrets(values: dict, word
 
 def test_spark_is_configured_for_the_checkpoint_bucket_only() -> None:
     settings = s3a.bucket_settings("s3://lake/p", S3Access("http://host:9000", jars="/jars"), "3.5.0")
-    assert settings.pop("spark.executor.extraClassPath") == "/jars/*"
     assert all(key.startswith(f"{BUCKET}.") for key in settings)
     assert settings[f"{BUCKET}.endpoint"] == "http://host:9000"
     assert settings[f"{BUCKET}.endpoint.region"] == "us-east-1"
@@ -116,3 +115,24 @@ def test_a_server_without_s3_does_not_import_its_library(tmp_path: Path) -> None
     )
     source = {"PYTHONPATH": str(Path(__file__).parents[2])}
     subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=source, check=True)
+
+
+def test_executors_get_the_connector_besides_the_class_path_of_their_context(tmp_path: Path) -> None:
+    (tmp_path / f"hadoop-aws-{s3a.hadoop_version()}.jar").touch()
+    config = driver_config.DriverConfig(
+        "d", "s", tmp_path, "c", "s", checkpoint_root="s3://lake/p", s3=S3Access(jars=str(tmp_path))
+    )
+    key = "spark.executor.extraClassPath"
+    assert s3a.with_store_settings(config, {})[key] == f"{tmp_path}/*"
+    assert s3a.with_store_settings(config, {key: "/own.jar"})[key] == f"/own.jar:{tmp_path}/*"
+
+
+def test_encryption_that_would_make_checkpoints_unreadable_is_refused() -> None:
+    general, other = (
+        "spark.hadoop.fs.s3a.encryption.algorithm",
+        "spark.hadoop.fs.s3a.bucket.b.encryption.algorithm",
+    )
+    with pytest.raises(driver_config.BrokenConfig, match="could then not be restored"):
+        s3a.check_encryption("s3://lake/p", {general: "SSE-C"})
+    s3a.check_encryption("s3://lake/p", {general: "SSE-KMS", other: "SSE-C"})
+    s3a.check_encryption("s3://lake/p", {general: "SSE-C", f"{BUCKET}.encryption.algorithm": "AES256"})

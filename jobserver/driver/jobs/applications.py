@@ -19,6 +19,7 @@ from pathlib import Path
 from py4j.protocol import Py4JJavaError
 from pyspark.errors import PySparkException
 
+from jobserver.driver import s3a
 from jobserver.driver.code.uploads import DriverBinary
 from jobserver.driver.config import DriverConfig, properties_text, spark_settings
 from jobserver.driver.jobs.orders import RunOrder
@@ -110,6 +111,7 @@ def _launch_file(application: Application, config: DriverConfig, folder: Path) -
         for key, value in spark_settings(own, Path(os.devnull)).items()
         if key in own.spark_conf or key.startswith(_OF_THE_MACHINE)
     }
+    settings = s3a.with_store_settings(own, settings)
     properties, launch = folder / "spark.properties", folder / "launch.json"
     write_private(properties, properties_text(settings))
     java = find_java(own)
