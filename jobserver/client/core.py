@@ -282,12 +282,12 @@ class Conversations:
 
         Raises Refused and TimedOut, and Unavailable if no server answers in time.
         """
-        deadline = self._now() + self._patience
+        deadline: float | None = None
         trouble, asked = "no request was sent", 0
         distrusted: set[int] = set()
         while True:
             server = self._servers[self._at]
-            left = max(deadline - self._now(), 1.0)
+            left = max(self._patience if deadline is None else deadline - self._now(), 1.0)
             sent = {**server.headers, **(headers or {})}
             response = yield Send(server.url, method, path, body, sent, wait + min(left, 30.0), into)
             if response is not None and response.status not in (UNSENT.status, *later):
@@ -296,6 +296,8 @@ class Conversations:
                 raise Unavailable(
                     f"{server.url} did not respond, so the outcome of {method} {path} is unknown"
                 )
+            if deadline is None:  # not earlier, because an upload may take longer than the retry timeout
+                deadline = self._now() + self._patience
             heard = None if response is UNSENT else response
             trouble = f"{server.url} is not responding" if heard is None else _sentence(heard)
             if heard is not None and heard.status == UNSENT.status:
@@ -392,7 +394,14 @@ class Conversations:
             "Idempotency-Key": key,
         }
         response = yield from self.request("POST", path, body, headers, wait=body.size / SLOWEST_UPLOAD)
-        return (yield from self.end(response.json()["jobId"], seconds, progress))
+        job_id = response.json()["jobId"]
+        try:
+            return (yield from self.end(job_id, seconds, progress))
+        except Refused as error:
+            message = (
+                f"the load was started as job {job_id} and continues, but its outcome cannot be read: {error}"
+            )
+            raise Refused(error.status, error.title, message) from error
 
     def result(self, job_id: str, accept: str) -> Conversation[bytes]:
         """The value of a finished job, in a format in which it is kept. Raises Refused for any other."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -164,6 +165,20 @@ def test_every_server_is_asked_once_although_the_first_took_all_the_time() -> No
     world = World(None, reply([]), seconds=30.0)
     assert world.hear(world.talk(patience=10.0).read("/jobs")) == []
     assert [step.url for step in world.sent] == [A, B]
+
+
+def test_the_retry_timeout_starts_at_the_first_failure_of_a_long_upload() -> None:
+    world = World(None, reply({"status": "SUCCESS"}, 201), seconds=61.0)
+    world.hear(world.talk((A,), patience=60.0).upload("large", b"x", ".jar"))
+    assert [step.url for step in world.sent] == [A, A]
+
+
+def test_a_load_whose_job_cannot_be_read_is_reported_as_started(tmp_path: Path) -> None:
+    (file := tmp_path / "a.csv").write_text("a\n1\n")
+    world = World(reply({"jobId": "j"}, 202), reply({"status": "ERROR", "result": "needs jobs:read"}, 403))
+    with pytest.raises(Refused, match=r"started as job j and continues.*needs jobs:read") as raised:
+        world.hear(world.talk().load(file, "shop", None, {}, "key", None, None))
+    assert raised.value.status == 403
 
 
 def job(status: str, **more: Any) -> Response:
