@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from jobserver.job_process.tabular.errors import UnreadableFile
 from tests.unit.tabular_files import loaded, refusal
 
 CLEAN = "day,city,zip,amount\n2026-03-04,Köln,01067,1234.5\n2026-03-31,São Paulo,80331,-7.25\n"
@@ -208,4 +209,10 @@ def test_a_bad_file_is_refused_with_the_place_and_the_remedy(
 def test_whatever_a_csv_writer_writes_is_read_back(rows: list[list[str]], separator: str) -> None:
     file = io.StringIO()
     csv.writer(file, delimiter=separator).writerows([["first", "second", "third"], *rows])
-    assert loaded(file.getvalue()).rows == list(map(tuple, rows))
+    try:
+        table = loaded(file.getvalue())
+    except UnreadableFile as error:  # each line of a quoted TSV cell can look like a row
+        if separator != "\t" or "is ambiguous: its quote" not in str(error):
+            raise
+        table = loaded(file.getvalue(), quote='"')
+    assert table.rows == list(map(tuple, rows))

@@ -7,16 +7,24 @@ would give different values, the column is ambiguous.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import combinations
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from jobserver.job_process.tabular.dates import SHORT_YEAR, Dates, parse
+from jobserver.job_process.tabular.dates import SHORT_YEAR, Dates
 from jobserver.job_process.tabular.errors import UnreadableFile, quoted
-from jobserver.job_process.tabular.numbers import Numbers
+from jobserver.job_process.tabular.interpretations import (
+    Booleans,
+    Interpretation,
+    disagreement,
+    meaning,
+    option_value,
+)
+from jobserver.job_process.tabular.numbers import TYPED, Number, Numbers, untagged
 from jobserver.model.loads import LoadOptions
 
 PLACEHOLDERS = (
@@ -28,45 +36,22 @@ _MISSING = pa.array(PLACEHOLDERS)
 _DATE_NAME = re.compile(r"(?:\b|_)(?:day|at|time|timestamp)(?:\b|_)|date\b|date_|datum", re.IGNORECASE)
 _SERIAL_DATE = r"^[2-5]\d{4}(?:[.,]\d+)?$"
 """Days since 1900, in which spreadsheets store the dates from 1954 to 2064."""
-_TRUE, _FALSE = ("true", "wahr", "vrai"), ("false", "falsch", "faux")
+_PHONE_LIKE = r"^\d{3}(?:[ .]\d{3}){2,}$"
 _MARKS = {"point": ".", "comma": ","}
 _NULL = pa.scalar(None, pa.string())
 _PROBE = 16
 """Values that are tried first, so that a column of text is recognized cheaply."""
 
 
-class Booleans:
-    """A column read as booleans."""
-
-    def matches(self, values: Any) -> Any:
-        """A boolean array that tells which values are booleans."""
-        return pc.is_in(pc.utf8_lower(values), pa.array(_TRUE + _FALSE))
-
-    def observe(self, values: Any) -> None:
-        """Does nothing: there is only one boolean type."""
-
-    def type(self) -> Any:
-        """The Arrow type of the column."""
-        return pa.bool_()
-
-    def convert(self, values: Any) -> Any:
-        """The values in the column's type."""
-        return pc.if_else(pc.is_valid(values), pc.is_in(pc.utf8_lower(values), pa.array(_TRUE)), None)
-
-
-Interpretation = Numbers | Dates | Booleans
-
-
 @dataclass(frozen=True, slots=True)
 class Conventions:
     """What the file as a whole says about its ambiguous columns.
 
-    `marks` and `orders` are the decimal marks and date orders that other columns have proved. `assumes_point`: the format
+    `proved`: the values of the options `decimal` and `dates` that other columns have proved. `assumes_point`: the format
     normally uses a decimal point.
     """
 
-    marks: frozenset[str]
-    orders: frozenset[str]
+    proved: frozenset[str]
     assumes_point: bool
 
 
@@ -74,18 +59,25 @@ class Column:
     """One column: `observe` all batches, `decide`, then `convert` the same batches.
 
     `exact`: text is kept as it is. Otherwise it is trimmed, and empty cells are null.
+    `typed`: the format distinguishes numbers from text.
     """
 
     def __init__(
-        self, name: str, options: LoadOptions, *, exact: bool = False, as_text: bool = False
+        self,
+        name: str,
+        options: LoadOptions,
+        *,
+        exact: bool = False,
+        typed: bool = False,
+        as_text: bool = False,
     ) -> None:
         self.name = name
         self.type: Any = pa.string()
         self.is_empty = True
-        self.has_typed_numbers = False
-        """Whether some cells are a `Number`. Set it before `observe`."""
+        self._typed, self._guesses_mark = typed, not options.decimal
+        self._ambiguous: dict[tuple[str, str], str] = {}
         marks = [_MARKS[options.decimal]] if options.decimal else list(_MARKS.values())
-        orders = [options.dates] if options.dates else ["dmy", "mdy"]
+        orders = [options.dates] if options.dates else ["dmy", "mdy", "ymd"]
         self._possible: list[Interpretation] = [*map(Numbers, marks), *map(Dates, orders), Booleans()]
         self._exact, self._as_text = exact, as_text
         self._chosen: Interpretation | None = None
@@ -93,6 +85,12 @@ class Column:
         self._matched = self._placeholders = 0
         self._text_reason: str | None = None
         self._has_serial_dates = bool(_DATE_NAME.search(name))
+
+    def tagged(self, cells: Sequence[str | None]) -> Sequence[str | None]:
+        """A batch in which each `Number` has the prefix `TYPED`, as `observe` and `convert` expect it."""
+        if not self._typed:
+            return cells
+        return [TYPED + cell if type(cell) is Number and cell != "NaN" else cell for cell in cells]
 
     def observe(self, cells: Any, lines: Sequence[int]) -> None:
         """Takes a batch into account. `lines` are the line numbers of its cells."""
@@ -131,71 +129,91 @@ class Column:
     def _explain_text(self, values: Any, distinct: Any, matches: Any, lines: Sequence[int]) -> None:
         """Names the first value that made a column text, if most values have a type and it is not an identifier."""
         odd = distinct.filter(pc.invert(matches))[0]
-        if self._matched + matches.true_count > matches.false_count and not odd.as_py().isdecimal():
+        if self._matched + matches.true_count >= matches.false_count and not odd.as_py().isdecimal():
             line = lines[pc.index(values, odd).as_py()]
-            self._text_reason = f"of {quoted(odd.as_py())} on line {line}"
+            self._text_reason = f"of {quoted(odd.as_py().lstrip(TYPED))} on line {line}"
 
     def _keep_example(self, kind: str, values: Any, mask: Any) -> None:
         if kind not in self._examples and mask.true_count:
             self._examples[kind] = values.filter(mask)[0].as_py()
 
     def _keep_examples(self, distinct: Any) -> None:
-        if self.has_typed_numbers:
-            self._keep_example("comma", distinct, pc.match_substring(distinct, ","))
         if self._has_serial_dates:
-            self._has_serial_dates = not pc.match_substring_regex(distinct, _SERIAL_DATE).false_count
+            self._has_serial_dates = not pc.match_substring_regex(
+                untagged(distinct), _SERIAL_DATE
+            ).false_count
+        texts = distinct.filter(pc.invert(pc.starts_with(distinct, TYPED))) if self._typed else distinct
         if isinstance(self._possible[0], Dates):
-            self._keep_example("short year", distinct, pc.match_substring_regex(distinct, SHORT_YEAR))
-        if len(self._possible) < 2 or "ambiguous" in self._examples:
-            return
-        if isinstance(self._possible[0], Numbers):
-            self._keep_example("ambiguous", distinct, pc.match_substring_regex(distinct, "[.,]"))
-            return
-        numeric = distinct.filter(pc.match_substring_regex(distinct, r"(?:^|^\pL+\.?,? )\d\d?[-/.]"))
-        differs = [parse(text, "dmy") != parse(text, "mdy") for text in numeric.to_pylist()]
-        self._keep_example("ambiguous", numeric, pa.array(differs, pa.bool_()))
+            self._keep_example("short year", texts, pc.match_substring_regex(texts, SHORT_YEAR))
+        elif isinstance(self._possible[0], Numbers):
+            self._keep_example("text", texts, pc.is_valid(texts))
+            self._keep_example("list", texts, pc.match_substring_regex(texts, r"^\d+,\d+$"))
+            self._keep_example("doubtful", texts, pc.match_substring_regex(texts, _PHONE_LIKE))
+        for first, second in combinations(self._possible, 2):
+            pair = option_value(first), option_value(second)
+            if pair not in self._ambiguous and (example := disagreement(first, second, texts)):
+                self._ambiguous[pair] = example
 
     def proves(self) -> str | None:
-        """The decimal mark or date order that this column proves, if any."""
-        if len(self._possible) != 1 or not self._matched or isinstance(only := self._possible[0], Booleans):
+        """The value of the option `decimal` or `dates` that this column proves, if any."""
+        if len(self._possible) != 1 or not self._matched or self._possible[0].type() is None:
             return None
-        if self.has_typed_numbers and "comma" not in self._examples:
-            return None  # typed numbers do not show how the author writes numbers as text
-        return only.mark if isinstance(only, Numbers) else only.order
+        return option_value(self._possible[0])
 
     def decide(self, conventions: Conventions, notes: list[str]) -> None:
         """Chooses the type. Raises UnreadableFile if the column is ambiguous."""
         if self._possible and self._matched:
-            is_ambiguous = (
-                len(self._possible) > 1 and "ambiguous" in self._examples and not self.has_typed_numbers
-            )
-            chosen = self._resolved(conventions, notes) if is_ambiguous else self._possible[0]
-            if chosen.type() is not None:
+            chosen = self._resolved(conventions, notes)
+            if isinstance(chosen, Numbers) and chosen.holds_addresses:
+                self._text_reason = "its values look like IP addresses"
+            elif (
+                isinstance(chosen, Numbers)
+                and chosen.has_significant_zeros
+                and self._typed
+                and self._guesses_mark
+            ):
+                self._text_reason = (
+                    "final zeros may matter, as in 1.1 and 1.10; the option 'decimal' converts it"
+                )
+            elif chosen.type() is not None:
                 self._chosen, self.type = chosen, chosen.type()
             elif isinstance(chosen, Dates):
                 self._text_reason = "only some of its values have a time zone"
         notes.extend(f"Column {quoted(self.name)}{remark}." for remark in self._remarks())
 
     def _resolved(self, conventions: Conventions, notes: list[str]) -> Interpretation:
-        first, second = self._possible[:2]
-        example = self._examples["ambiguous"]
-        if isinstance(first, Numbers):
-            proved, usual = conventions.marks, conventions.assumes_point and "," not in example
-            option, choices, preferred = "decimal", ("point", "comma"), "."
-        else:
-            proved, usual = conventions.orders, "." in example[:3]
-            option, choices, preferred = "dates", ("dmy", "mdy"), "dmy"
-        if len(proved) != 1 and (proved or not usual):
-            raise UnreadableFile(
-                f"Column {quoted(self.name)} is ambiguous: {quoted(example)} can mean {_meaning(first, example)} or "
-                f"{_meaning(second, example)}. Set the option '{option}' to {' or '.join(choices)}."
+        possible = {option_value(each): each for each in self._possible}
+        pair = next((pair for pair in combinations(possible, 2) if pair in self._ambiguous), None)
+        if pair is None:
+            if (
+                conventions.assumes_point
+                and self._guesses_mark
+                and list(possible) == ["comma"]
+                and "list" in self._examples
+            ):
+                self._examples["doubtful"] = self._examples["list"]  # `1,2` may be two choices in a survey
+            return self._possible[0]
+        example, is_number = self._ambiguous[pair], "point" in possible
+        if is_number:
+            option, usual = (
+                "decimal",
+                {"point"} if conventions.assumes_point and "," not in example else set(),
             )
-        chosen = first if not proved or preferred in proved else second
+        else:
+            option, usual = "dates", {"dmy"} if "." in example[:3] else set()
+        proved = conventions.proved & set(_MARKS) if is_number else conventions.proved - set(_MARKS)
+        choice, *conflicting = proved or usual or {""}
+        if conflicting or choice not in possible:
+            meanings = " or ".join(meaning(possible[each], example) for each in pair)
+            raise UnreadableFile(
+                f"Column {quoted(self.name)} is ambiguous: {quoted(example)} can mean {meanings}. "
+                f"Set the option '{option}' to {' or '.join(possible)}."
+            )
         notes.append(
-            f"Column {quoted(self.name)}: {quoted(example)} was read as {_meaning(chosen, example)}. "
+            f"Column {quoted(self.name)}: {quoted(example)} was read as {meaning(possible[choice], example)}. "
             f"The option '{option}' overrides this."
         )
-        return chosen
+        return possible[choice]
 
     def _remarks(self) -> list[str]:
         chosen, examples, remarks = self._chosen, self._examples, []
@@ -207,20 +225,28 @@ class Column:
             remarks.append(
                 f": placeholders such as {quoted(examples['placeholder'])} are null ({self._placeholders:,})"
             )
-        if isinstance(chosen, Numbers) and chosen.currencies:
-            remarks.append(f": the currency symbol {min(chosen.currencies)} was removed")
-        if isinstance(chosen, Numbers) and self._has_serial_dates:
-            remarks.append(
-                " holds numbers that may be spreadsheet dates; if so, format them as dates and load again"
-            )
+        if isinstance(chosen, Numbers):
+            remarks.extend(self._number_remarks(chosen))
         if isinstance(chosen, Dates) and (short := examples.get("short year")):
             remarks.append(
-                f": {quoted(short)} was read as {_meaning(chosen, short)}; two-digit years mean 1969 to 2068"
+                f": {quoted(short)} was read as {meaning(chosen, short)}; two-digit years mean 1969 to 2068"
             )
         return remarks
 
+    def _number_remarks(self, numbers: Numbers) -> Iterator[str]:
+        if numbers.currencies:
+            yield f": the currency symbol {min(numbers.currencies)} was removed"
+        if self._has_serial_dates:
+            yield " holds numbers that may be spreadsheet dates; if so, format them as dates and load again"
+        if text := self._examples.get("text" if self._typed else "doubtful"):
+            yield f": text such as {quoted(text)} was read as a number; the option 'text' overrides this"
+        elif numbers.has_significant_zeros:
+            yield ": final zeros were dropped, so 1.10 equals 1.1; the option 'text' overrides this"
+
     def convert(self, cells: Any) -> Any:
         """A batch in the column's type."""
+        if self._chosen is None and self._typed:
+            cells = untagged(cells)
         if self._chosen is None and self._exact:
             return cells
         if self._as_text:
@@ -243,7 +269,3 @@ def _trimmed(cells: Any) -> Any:
     if pc.any(pc.starts_with(values, '="')).as_py():
         values = pc.replace_substring_regex(values, '^="([^"]*)"$', r"\1")
     return pc.if_else(pc.equal(values, ""), _NULL, values)
-
-
-def _meaning(interpretation: Interpretation, text: str) -> str:
-    return str(interpretation.convert(pa.array([text]))[0].as_py())

@@ -37,7 +37,10 @@ _NAME_DAY = re.compile(r"([^\W\d]+)\.?[- ](\d\d?)(?:st|nd|rd|th)?,?[- ](\d{4})")
 _ISO = r"^[1-9]\d{3}-\d\d-\d\d"
 _ISO_TIME = rf"{_ISO}[T ]\d\d:\d\d(?::\d\d(?:\.\d{{1,6}})?)?"
 _DATE, _LOCAL, _INSTANT = pa.date32(), pa.timestamp("us"), pa.timestamp("us", "UTC")
-_ISO_FORMS = {f"{_ISO}$": _DATE, f"{_ISO_TIME}$": _LOCAL, rf"{_ISO_TIME}(?:Z|[-+]\d\d:\d\d)$": _INSTANT}
+_ISO_INSTANT = rf"{_ISO}[T ]\d\d:\d\d:\d\d(?:\.\d{{1,6}})?(?:Z|[-+]\d\d:\d\d)$"
+_ISO_FORMS = {f"{_ISO}$": _DATE, f"{_ISO_TIME}$": _LOCAL, _ISO_INSTANT: _INSTANT}
+_TIME_RANGE = re.compile(r"\s\d\d?:\d\d(?:\s?[ap]m)?(?:-\d+|\s?-\d\d:\d\d)$")
+"""`10:00-11:00` is more often a range than a time with an offset, which programs write with seconds or a `T`."""
 SHORT_YEAR = r"^\d\d?[-/. ]+(?:\d\d?|\pL+)[-/. ]+\d\d(?:$|[ ,T])"
 """Matches dates that have two digits for the year, in the syntax of Arrow."""
 
@@ -108,6 +111,8 @@ def _from_iso(values: Any) -> Any:
 def parse(text: str, order: str) -> dt.date | None:
     """The date or datetime that the text spells, or None."""
     text = text.lower()
+    if _TIME_RANGE.search(text):
+        return None
     time = _TIME.search(text)
     day = _date(text[: time.start()] if time else text, order)
     if day is None or time is None:

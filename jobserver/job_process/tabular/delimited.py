@@ -27,6 +27,7 @@ _SNIFFED = 2**14
 _LONGEST_LINE = 2**26
 _NO_SEPARATOR = "\uffff"
 """A code point that Unicode guarantees not to be a character."""
+_ESCAPE = re.compile(r"\\.?")
 _HINT = re.compile(r'"?sep=(.)"?[,;\t]*\s*')
 """The first line with which Excel is told the separator."""
 
@@ -40,7 +41,12 @@ class Dialect:
     escape: str = ""
 
     def reader(self, lines: Iterable[str], *, strict: bool = True) -> Any:
-        """A `csv.reader` for this dialect."""
+        """A `csv.reader` for this dialect. A backslash escapes only a quote or another backslash."""
+        if self.escape:
+            kept = ("\\\\", f"\\{self.quote}")
+            lines = (
+                _ESCAPE.sub(lambda found: "\\" * (found[0] not in kept) + found[0], line) for line in lines
+            )
         return csv.reader(
             lines,
             delimiter=self.separator or _NO_SEPARATOR,
@@ -52,7 +58,9 @@ class Dialect:
         )
 
 
-def read_rows(text: TextIO, options: LoadOptions, *, tabs: bool) -> tuple[Dialect, Iterator[Row]]:
+def read_rows(
+    text: TextIO, options: LoadOptions, notes: list[str], *, tabs: bool
+) -> tuple[Dialect, Iterator[Row]]:
     """The dialect and the rows of a file that was opened with `newline=""`. `tabs`: the file is said to be TSV."""
     csv.field_size_limit(_LONGEST_LINE)
     lines = _lines(text)
@@ -62,8 +70,40 @@ def read_rows(text: TextIO, options: LoadOptions, *, tabs: bool) -> tuple[Dialec
         head[0], separator = "\n", hint[1] if separator is None else separator
     sample = head[max((options.header or 1) - 1, 0) :]
     dialect = _dialect(sample, separator, options.quote, tabs=tabs)
+    is_padded = _is_padded(sample, dialect)
+    if dialect.separator == "\t" and options.quote is None and not is_padded:
+        dialect = _tab_dialect(text, dialect, notes)
+        text.seek(0)
+        lines = islice(_lines(text), len(head), None)
+    if dialect.escape:
+        notes.append(
+            f"\\{dialect.quote} was read as {dialect.quote} and \\\\ as \\. Other backslashes were kept."
+        )
     every = chain(head, lines)
-    return dialect, _rows(_unpadded(every, dialect) if _is_padded(sample, dialect) else every, dialect)
+    return dialect, _rows(_unpadded(every, dialect) if is_padded else every, dialect)
+
+
+def _tab_dialect(text: TextIO, dialect: Dialect, notes: list[str]) -> Dialect:
+    """Decides from the whole file whether cells are quoted, because many programs write TSV without any quoting."""
+    text.seek(0)
+    reader, start, merged = dialect.reader(_lines(text)), 1, 0
+    try:
+        for cells in reader:
+            if reader.line_num > start and not merged and any("\t" in cell for cell in cells):
+                tabs = {line.count("\t") for line in "\t".join(cells).splitlines()}
+                merged = start if len(tabs) == 1 else 0
+            start = reader.line_num + 1
+    except csv.Error:
+        notes.append(
+            f"Quotes were read as ordinary characters because of line {start}. The option 'quote' overrides this."
+        )
+        return Dialect("\t", quote="")
+    if merged:
+        raise UnreadableFile(
+            f"Line {merged} is ambiguous: its quote may start a cell with several lines, or be an ordinary character. "
+            f"Set the option 'quote' to {dialect.quote} or none."
+        )
+    return dialect
 
 
 def _lines(text: TextIO) -> Iterator[str]:
@@ -103,8 +143,7 @@ def _dialect(sample: list[str], separator: str | None, quote: str | None, *, tab
         return dialect
     if f"\\{dialect.quote}" in text and _parses(sample, escaped := replace(dialect, escape="\\")):
         return escaped
-    # Many programs write TSV without any quoting.
-    return replace(dialect, quote="") if dialect.separator == "\t" and quote is None else dialect
+    return dialect
 
 
 def _best_separators(sample: list[str], *, tabs: bool) -> list[str]:

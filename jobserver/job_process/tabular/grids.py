@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
+import re
+from collections import deque
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 
@@ -10,16 +11,24 @@ from jobserver.job_process.tabular.errors import UnreadableFile, quoted
 from jobserver.job_process.tabular.layout import (
     Row,
     chosen_start,
+    data_in_header,
     detected_start,
     filled,
     footer_length,
+    has_only_labels,
     holds_units,
+    is_unlabelled_total,
 )
 from jobserver.model.loads import LoadOptions
 
 _HEAD = 100
 """The number of rows in which the header is searched."""
 _LONGEST_FOOTER = 10
+_RULE = re.compile(r"[-+=:| ]*---[-+=:| ]*")
+"""A horizontal line, as database clients and Markdown draw it."""
+_SUBTOTAL = re.compile(
+    r"\b(?:(?:sub)?total[es]?|(?:zwischen|gesamt)?summe|gesamt|sum|average)\b", re.IGNORECASE
+)
 
 
 class Grid:
@@ -27,6 +36,7 @@ class Grid:
 
     def __init__(self, rows: Iterator[Row], options: LoadOptions, notes: list[str], *, ragged: bool) -> None:
         self._notes, self._footer, self.ragged = notes, options.footer, ragged
+        self._counts: dict[str, tuple[int, int]] = {}
         head = list(islice(rows, _HEAD + (options.header or 0)))
         while not any(filled(cells) for _, cells in head):
             if not (head := list(islice(rows, _HEAD))):
@@ -39,35 +49,46 @@ class Grid:
         width = max(len(cells) for _, cells in head[start:])
         self.names = [cell.strip() for cell in self._header] if self._header else [""] * width
         """The cells of the header. They may be empty or repeated."""
-        if not has_header and options.header is None:
-            notes.append(
-                f"Line {head[start][0]} looks like data, so the columns are numbered. "
-                f"If it holds the column names, set the option 'header' to {head[start][0]}."
-            )
         data = head[start + has_header :]
-        if (
-            has_header
-            and options.header is None
-            and data
-            and holds_units(data[0][1], [cells for _, cells in data[1:]])
-        ):
-            self._note_skipped([data.pop(0)], "as a row of units", "header")
+        if options.header is None:
+            self._note_doubtful_header(head[start][0], [cells for _, cells in data])
+            if has_header and data and holds_units(data[0][1], [cells for _, cells in data[1:]]):
+                self._note_skipped([data.pop(0)], "as a row of units", "header")
         self._rest = chain(data, rows)
+
+    def _note_doubtful_header(self, line: int, below: list[list[str]]) -> None:
+        if self._header is None:
+            self._notes.append(
+                f"Line {line} looks like data, so the columns are numbered. "
+                f"If it holds the column names, set the option 'header' to {line}."
+            )
+        elif value := data_in_header(self._header, below):
+            self._notes.append(
+                f"Line {line} was read as the column names, although it contains {quoted(value)}. "
+                "If it is data, set the option 'header' to 0."
+            )
 
     def rows(self) -> Iterator[Row]:
         """The data rows, none shorter than the header. Raises UnreadableFile."""
-        width, short, first_short = len(self.names), 0, 0
+        width = len(self.names)
         for line, cells in self._without_footer(self._data()):
             if len(cells) < width:
-                short, first_short = short + 1, first_short or line
+                if not self.ragged:
+                    self._count("Rows with fewer cells than the header were filled with nulls", line)
                 cells += [""] * (width - len(cells))
             elif len(cells) > width and not self.ragged:
                 cells = self._trimmed(line, cells)
+            elif len(cells) > width and self._header and filled(cells[width:]):
+                self._count("Rows with more cells than the header were given numbered columns", line)
+            if width > 1 and len(label := cells[0] or cells[1]) < 40 and _SUBTOTAL.search(label):
+                self._count("Rows that may be totals were loaded as data", line)
             yield line, cells
-        if short and not self.ragged:
-            self._notes.append(
-                f"Rows with fewer cells than the header were filled with nulls ({short:,}, the first on line {first_short})."
-            )
+        for what, (count, line) in self._counts.items():
+            self._notes.append(f"{what} ({count:,}, the first on line {line}).")
+
+    def _count(self, what: str, line: int) -> None:
+        count, first = self._counts.get(what, (0, line))
+        self._counts[what] = count + 1, first
 
     def _trimmed(self, line: int, cells: list[str]) -> list[str]:
         width = len(self.names)
@@ -80,22 +101,23 @@ class Grid:
 
     def _data(self) -> Iterator[tuple[Row, bool]]:
         """The rows that are not empty, comments or copies of the header, and whether each follows an empty row."""
-        skipped: Counter[str] = Counter()
-        first: dict[str, Row] = {}
-        after_gap, is_table = False, len(self.names) > 1
+        after_gap, adjacent, is_table = False, 0, len(self.names) > 1
         for row in self._rest:
             cells = row[1]
             if not (cells and cells[0].strip()) and not filled(cells):
                 after_gap = True
             elif is_table and (cells == self._header or (cells[0][:2] == "# " and len(cells) == 1)):
                 what = "Repeated headers" if cells == self._header else "Comments"
-                skipped[what] += 1
-                first.setdefault(what, row)
+                self._count(f"{what} were skipped", row[0])
+            elif is_table and "--" in (cells[0] or cells[1]) and _RULE.fullmatch("".join(cells)):
+                self._count("Horizontal lines were skipped", row[0])
             else:
+                if after_gap and adjacent > 1 and has_only_labels(cells):
+                    self._count(
+                        "Rows after an empty row that may start another table were loaded as data", row[0]
+                    )
                 yield row, after_gap
-                after_gap = False
-        for what, count in skipped.items():
-            self._notes.append(f"{what} were skipped ({count:,}, the first on line {first[what][0]}).")
+                after_gap, adjacent = False, 1 if after_gap else adjacent + 1
 
     def _without_footer(self, rows: Iterable[tuple[Row, bool]]) -> Iterator[Row]:
         last: deque[tuple[Row, bool]] = deque()
@@ -108,6 +130,8 @@ class Grid:
         footer = footer_length(list(last), filled(self.names)) if self._footer is None else self._footer
         end = max(len(tail) - footer, 0)
         yield from tail[:end]
+        if end and is_unlabelled_total([cells for _, cells in tail[:end]]):
+            self._count("Rows that may be totals were loaded as data", tail[end - 1][0])
         self._note_skipped(tail[end:], "below the data", "footer")
 
     def _note_skipped(self, rows: list[Row], where: str, option: str) -> None:

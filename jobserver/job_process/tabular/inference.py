@@ -6,6 +6,7 @@ Between the passes, the batches are kept in a compressed temporary file, so the 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import zip_longest
 from typing import IO, Any, TypeVar
 
@@ -15,7 +16,6 @@ from jobserver.job_process.tabular.columns import Column, Conventions
 from jobserver.job_process.tabular.errors import UnreadableFile, quoted
 from jobserver.job_process.tabular.grids import Grid
 from jobserver.job_process.tabular.json_columns import JsonColumn
-from jobserver.job_process.tabular.numbers import Number
 from jobserver.model.loads import LoadOptions
 
 T = TypeVar("T")
@@ -39,14 +39,13 @@ class TextTable:
 
     def add_grid(self, grid: Grid) -> None:
         """Reads the rows of a text file or worksheet. Raises UnreadableFile."""
+        kind = partial(Column, typed=grid.ragged)
         for name in grid.names:
-            self._add_column(name, Column)
+            self._add_column(name, kind)
         for lines, rows in self._batched(grid.rows(), lambda cells: sum(map(len, cells)) + 50 * len(cells)):
             cells = list(zip_longest(*rows, fillvalue=""))
             while len(self.columns) < len(cells):
-                self._add_column("", Column)
-            for column, values in zip(self.columns, cells, strict=True) if grid.ragged else ():
-                column.has_typed_numbers |= Number in map(type, values)
+                self._add_column("", kind)
             self._add_batch(cells, lines)
 
     def add_records(self, records: Iterable[tuple[int, dict[str, Any]]]) -> None:
@@ -68,7 +67,7 @@ class TextTable:
                 f"The option 'text' names {quoted(min(unknown))}, but the columns are {names}."
             )
         proved = frozenset(filter(None, (column.proves() for column in self.columns)))
-        conventions = Conventions(proved & {".", ","}, proved - {".", ","}, assumes_point)
+        conventions = Conventions(proved, assumes_point)
         self._kept = [at for at, column in enumerate(self.columns) if column.name or not column.is_empty]
         for number, at in enumerate(self._kept, 1):
             self.columns[at].name = self.columns[at].name or f"column_{number}"
@@ -117,7 +116,10 @@ class TextTable:
 
     def _add_batch(self, cells: Iterable[Sequence[str | None]], lines: list[int]) -> None:
         try:
-            arrays = [pa.array(each, pa.string()) for each in cells]
+            arrays = [
+                pa.array(column.tagged(each), pa.string())
+                for column, each in zip(self.columns, cells, strict=False)
+            ]
         except UnicodeEncodeError as error:
             raise UnreadableFile(f"The value {quoted(error.object)} is not valid Unicode.") from None
         for column, array in zip(self.columns, arrays, strict=False):

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any
 
 import pyarrow as pa
 
-from jobserver.job_process.tabular.columns import Booleans, Column, Conventions
+from jobserver.job_process.tabular.columns import Column, Conventions
 from jobserver.job_process.tabular.dates import Dates
 from jobserver.job_process.tabular.errors import quoted
+from jobserver.job_process.tabular.interpretations import Booleans
 from jobserver.job_process.tabular.json_records import DECODER
 from jobserver.job_process.tabular.numbers import Number, Numbers, is_double
 from jobserver.model.loads import LoadOptions
@@ -98,8 +99,7 @@ class JsonColumn(Column):
     """A column of JSON values. Strings stay strings unless they are dates, or stand among numbers or booleans."""
 
     def __init__(self, name: str, options: LoadOptions, *, as_text: bool) -> None:
-        # The decimal mark of a JSON number is a point, whatever the options say.
-        super().__init__(name, replace(options, decimal="point"), exact=True, as_text=as_text)
+        super().__init__(name, options, exact=True, typed=True, as_text=as_text)
         self._kinds: set[type] = set()
         self._shape = _Shape()
 
@@ -107,7 +107,6 @@ class JsonColumn(Column):
         """Records the JSON types of a batch, and returns it as text for `observe`."""
         kinds = set(map(type, values))
         self._kinds |= kinds - {type(None)}
-        self.has_typed_numbers |= Number in kinds
         if kinds <= {str, Number, type(None)}:
             return values
         for value in values if kinds & {dict, list} else ():

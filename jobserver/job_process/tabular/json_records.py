@@ -13,6 +13,8 @@ from jobserver.job_process.tabular.numbers import Number
 
 _BLOCK = 2**20
 _LONGEST_RECORD = 2**26
+_DEEPEST_PATH = 4
+_MOST_NAMED = 10
 _SPACE = re.compile(r"(?:[\s\ufeff\x1a\x1e]+|//[^\n]*\n|```\w*\s|```\Z)*")
 """White space, and also comments and the code fence of text that was copied from a web page."""
 
@@ -118,12 +120,16 @@ def read_records(
     text: TextIO, key: str | None, notes: list[str], *, lines: bool
 ) -> Iterator[tuple[int, Any]]:
     """Each record with its line number. `key`: the member that holds them. `lines`: a single object is one record."""
-    if not lines or key is not None:
-        key = _key_of_records(_Scanner(text), key, notes)
+    path = _path_of_records(_Scanner(text), key, notes) if not lines or key is not None else None
     scanner = _Scanner(text)
-    if key is not None:
-        yield from _member(scanner, key)
+    if path is not None:
+        for found, elements in _members(scanner):
+            yield from (element for element in elements if found == path)
         return
+    if not lines and scanner.peek() == "{":
+        line, record = scanner.line, scanner.value()
+        yield from ((line, row) for row in ([record] if scanner.peek() else _rows_of(record, notes)))
+        scanner.take(",")
     while scanner.peek():
         if not lines and scanner.take("["):
             yield from _elements(scanner)
@@ -139,37 +145,66 @@ def _elements(scanner: _Scanner) -> Iterator[tuple[int, Any]]:
         yield scanner.line, scanner.value()
 
 
-def _member(scanner: _Scanner, key: str) -> Iterator[tuple[int, Any]]:
-    scanner.take("{")
-    for _ in scanner.items("}"):
-        found = scanner.key()
-        if scanner.take("["):
-            yield from (element for element in _elements(scanner) if found == key)
-        else:
-            scanner.value()
+def _members(
+    scanner: _Scanner, path: tuple[str, ...] = ()
+) -> Iterator[tuple[tuple[str, ...], Iterator[tuple[int, Any]]]]:
+    """The path of each value in nested objects, and its elements if it is an array. The caller must read them all."""
+    if len(path) < _DEEPEST_PATH and scanner.take("{"):
+        for _ in scanner.items("}"):
+            yield from _members(scanner, (*path, scanner.key()))
+    elif scanner.take("["):
+        yield path, _elements(scanner)
+    else:
+        scanner.value()
+        yield path, iter(())
 
 
-def _key_of_records(scanner: _Scanner, wanted: str | None, notes: list[str]) -> str | None:
-    """The member that holds the records, if the file is a single object with an array of objects."""
-    holds_records: dict[str, bool] = {}
-    for _ in scanner.items("}") if scanner.take("{") else ():
-        key = scanner.key()
-        if scanner.take("["):
-            holds_records[key] = dict in {type(element) for _, element in _elements(scanner)}
-        else:
-            scanner.value()
-            holds_records[key] = False
-    keys = [] if scanner.peek() else [key for key, holds in holds_records.items() if holds]
-    choices = ", ".join(map(quoted, keys))
-    if wanted is not None and wanted not in keys:
+def _path_of_records(scanner: _Scanner, wanted: str | None, notes: list[str]) -> tuple[str, ...] | None:
+    """The path of the least nested array of objects, if the file is a single object that has one."""
+    arrays: dict[str, tuple[str, ...]] = {}
+    others: dict[str, None] = {}
+    for path, elements in _members(scanner) if scanner.peek() == "{" else ():
+        if dict in {type(element) for _, element in elements}:
+            arrays[".".join(path)] = path
+        elif len(others) < _MOST_NAMED:
+            others[".".join(path)] = None
+    if scanner.peek():
+        arrays.clear()
+    choices = ", ".join(map(quoted, list(arrays)[:_MOST_NAMED]))
+    if wanted is not None and wanted not in arrays:
         raise UnreadableFile(
             f"The file has no array of records under the key {quoted(wanted)}; it has {choices or 'none'}."
         )
-    if wanted is None and len(keys) > 1:
+    depth = min(map(len, arrays.values()), default=0)
+    keys = [wanted] if wanted is not None else [key for key, path in arrays.items() if len(path) == depth]
+    if len(keys) > 1:
         raise UnreadableFile(
             f"The file has several arrays of records. Set the option 'sheet' to one of {choices}."
         )
-    chosen = wanted or next(iter(keys), None)
-    if chosen is not None and (others := [quoted(key) for key in holds_records if key != chosen]):
-        notes.append(f"Loaded the records under {quoted(chosen)}, but not {', '.join(others[:10])}.")
-    return chosen
+    if keys and (rest := [quoted(key) for key in (*arrays, *others) if key != keys[0]]):
+        notes.append(f"Loaded the records under {quoted(keys[0])}, but not {', '.join(rest[:_MOST_NAMED])}.")
+    return arrays[keys[0]] if keys else None
+
+
+def _rows_of(document: dict[str, Any], notes: list[str]) -> list[dict[str, Any]]:
+    """The rows of a file that is one object. It may hold a table by columns, as pandas and R write it."""
+    values = list(document.values())
+    kinds = set(map(type, values))
+    if kinds == {dict} and all(values) and all(key.isdecimal() for value in values for key in value):
+        index = list(dict.fromkeys(key for value in values for key in value))
+        label = "index"
+        while label in document:
+            label += "_"
+        is_default = index == list(map(str, range(len(index))))
+        columns = document if is_default else {label: dict(zip(index, index, strict=True)), **document}
+        rows = [{name: column.get(key) for name, column in columns.items()} for key in index]
+    elif kinds == {list} and len(set(map(len, values))) == 1 and "columns" not in document:
+        rows = [dict(zip(document, row, strict=True)) for row in zip(*values, strict=True)]
+    else:
+        if kinds & {dict, list}:
+            notes.append(
+                "The file is one object and was loaded as one row. For several rows, export an array of objects."
+            )
+        return [document]
+    notes.append("Each key was read as a column. To load one row instead, set the option 'format' to jsonl.")
+    return rows

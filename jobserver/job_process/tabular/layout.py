@@ -3,17 +3,24 @@
 from __future__ import annotations
 
 import re
-from itertools import takewhile
+from itertools import accumulate, takewhile
 
 from jobserver.job_process.tabular.columns import PLACEHOLDERS
+from jobserver.job_process.tabular.dates import parse
 from jobserver.job_process.tabular.errors import UnreadableFile
 
 Row = tuple[int, list[str]]
 """The line number on which a row starts, and its cells."""
 
-_VALUE = re.compile(r"[-+−(]?[$€£]?\d[\d\s.,:/'TZ+-]*[)%$€£]?|true|false", re.IGNORECASE)
+_VALUE = re.compile(r"[-+−(]?[$€£]?\d[\d\s.,:/'TZ+-]*(?:e[-+]\d+)?[)%$€£]?|true|false", re.IGNORECASE)
 _PERIOD = re.compile(r"(?:19|20)\d\d(?:[-/]\d\d?){0,2}|\d\d?[./]\d\d?[./]\d{2,4}")
 _UNIT = re.compile(r"\D{1,12}[23]?|[\[(].*[\])]")
+_IDENTIFIER = re.compile(
+    r"\w@\w+\.\w|://|\d:\d\d:\d\d|\b[\da-f]{8}-[\da-f]{4}-|\d\.\d+\.\d|\d{5}", re.IGNORECASE
+)
+"""Part of an address, a time or a generated key."""
+_END = re.compile(r"```|\\\.|\(\d+ rows?(?: affected)?\)")
+"""The last line of a code fence, or of the output of a database client."""
 _TOTAL = re.compile(r"(?:grand )?totals?:?|sum:?|summe:?|gesamt(?:summe)?:?|totale?:?", re.IGNORECASE)
 
 
@@ -24,7 +31,18 @@ def filled(cells: list[str]) -> int:
 
 def _values(cells: list[str]) -> list[str]:
     """The cells that look like numbers, dates or booleans."""
-    return [cell.strip() for cell in cells if _VALUE.fullmatch(cell.strip())]
+    return [
+        cell.strip() for cell in cells if _VALUE.fullmatch(cell.strip()) or parse(cell.strip()[:60], "dmy")
+    ]
+
+
+def _extent(cells: list[str]) -> int:
+    """The position of the last cell that is not blank."""
+    return max((at for at, cell in enumerate(cells, 1) if cell.strip()), default=0)
+
+
+def _mostly_wider(rows: list[list[str]], extent: int) -> bool:
+    return sum(_extent(cells) > extent for cells in rows) > len(rows) / 2
 
 
 def chosen_start(head: list[Row], header: int) -> tuple[int, bool]:
@@ -43,23 +61,35 @@ def detected_start(head: list[Row]) -> tuple[int, bool]:
     rows = rows[_block_start(rows) :]
     widths = sorted(filled(cells) for _, cells in rows)
     usual = widths[len(widths) * 3 // 4]
-    while len(rows) > 1 and _is_title([cells for _, cells in rows[:4]], usual):
+    while len(rows) > 1 and _is_title([cells for _, cells in rows], usual):
         del rows[0]
     return rows[0][0], _is_header(rows[0][1], [cells for _, cells in rows[1:]])
 
 
 def _block_start(rows: list[tuple[int, list[str]]]) -> int:
-    """The first row after an empty row that has only labels and is wider than everything above it; otherwise 0."""
-    for index in range(1, len(rows)):
-        (at, cells), above = rows[index], [each for _, each in rows[:index]]
-        if at == rows[index - 1][0] + 1 or _values(cells) or cells == above[0]:
+    """The first row of labels that starts a table below a preamble, such as the account details of a statement; or 0."""
+    table = [cells for _, cells in rows]
+    widths = accumulate(map(filled, table), max)
+    for index, ((at, cells), widest) in enumerate(zip(rows[1:], widths, strict=False), 1):
+        above, below = table[:index], table[index + 1 :]
+        if filled(cells) < max(widest, 2) or cells == above[0] or _values(cells):
             continue
-        widest = max(map(filled, above))
+        after_gap = at > rows[index - 1][0] + 1
         # Lines such as `Exported:,2026-01-31` are as wide as a table with two columns.
-        labelled = all(each[0].rstrip().endswith(":") or filled(each) == 1 for each in above)
-        if filled(cells) > widest or (labelled and filled(cells) == widest > 1):
+        if after_gap and all(each[0].rstrip().endswith(":") or filled(each) == 1 for each in above):
+            return index
+        if filled(cells) > widest and _mostly_wider(below, max(map(_extent, above))):
+            if after_gap or (len(cells) > max(map(len, above)) and _labels_values(cells, below)):
+                return index
+        elif index == 1 and after_gap and _labels_values(cells, below) and rows[2][0] == at + 1:
             return index
     return 0
+
+
+def _labels_values(cells: list[str], below: list[list[str]]) -> bool:
+    """Whether one of the cells is a label above a column of values."""
+    labels = (at for at, cell in enumerate(cells) if cell.strip().lower() not in ("", *PLACEHOLDERS))
+    return any(_has_only_values(_column(below, at)) for at in labels)
 
 
 def _is_title(rows: list[list[str]], usual: int) -> bool:
@@ -68,16 +98,20 @@ def _is_title(rows: list[list[str]], usual: int) -> bool:
     if first[0].startswith("# ") and filled(first) != usual:
         return True
     if usual == 1:  # only a second label above the values shows that the first one is a title
-        labels = len(list(takewhile(lambda row: not _values(row), rows)))
-        return first[0].startswith("```") or (" " in first[0].strip() and 1 < labels < len(rows))
+        labels = len(list(takewhile(lambda row: not _values(row), rows[:4])))
+        return first[0].startswith("```") or (" " in first[0].strip() and 1 < labels < len(rows[:4]))
+    if _values(first) and _values(second) and len(first) == len(second) and filled(first) == 1:
+        return False  # the first row of data has empty cells
     if filled(first) == 1:
         return bool(first[0].strip()) or usual > 2  # `,amount` is the header of a column with an index
     if filled(first) >= filled(second):
         return False
+    if not first[0].rstrip().endswith(":") and not _mostly_wider(below, filled(first)):
+        return False  # the second row is too wide, and the first is not too narrow
     if _values(second):
         return filled(first) <= usual / 2 and len(first) < len(second)
     is_sparse = filled(first) <= usual / 2 or first[0].rstrip().endswith(":")
-    return is_sparse or len(first) < len(second) or (bool(below) and all(map(_values, below)))
+    return is_sparse or _labels_values(second, below)
 
 
 def _is_header(cells: list[str], below: list[list[str]]) -> bool:
@@ -91,6 +125,27 @@ def _is_header(cells: list[str], below: list[list[str]]) -> bool:
         return True
     # A label above a column of values shows that the row is a header, even if other names are numbers.
     return any(len(cell) > 4 and not _values([cell]) and _has_only_values(column) for cell, column in columns)
+
+
+def data_in_header(cells: list[str], below: list[list[str]]) -> str | None:
+    """A cell of the header that could be data: a value, an identifier, or text that recurs in its column."""
+    rows = [row for row in below if row != cells]
+    doubtful = (
+        cell for at, cell in enumerate(cells) if _IDENTIFIER.search(cell) or cell.strip() in _column(rows, at)
+    )
+    return next(iter(_values(cells)), None) or next(doubtful, None)
+
+
+def has_only_labels(cells: list[str]) -> bool:
+    """Whether a row could be the header of a table with several columns."""
+    return filled(cells) > 1 and not _values(cells)
+
+
+def is_unlabelled_total(tail: list[list[str]]) -> bool:
+    """Whether the last row has only values, and is the only one without a first cell."""
+    *above, last = tail
+    is_first_blank = len(above) > 1 and not last[0].strip() and all(cells[0].strip() for cells in above)
+    return is_first_blank and len(_values(last)) == filled(last)
 
 
 def holds_units(cells: list[str], below: list[list[str]]) -> bool:
@@ -120,9 +175,10 @@ def footer_length(tail: list[tuple[Row, bool]], width: int) -> int:
     end = len(tail)
     for at in range(len(tail) - 1, 0, -1):
         (_, cells), after_gap = tail[at]
-        if (width < 2 and cells != ["```"]) or filled(cells) > 1 or _values(cells):
+        is_end = len(cells) == 1 and _END.fullmatch(cells[0])
+        if (width < 2 and not is_end) or filled(cells) > 1 or _values(cells):
             break
-        if after_gap or cells == ["```"] or (len(cells) == 1 and width > 2 and " " in cells[0].strip()):
+        if after_gap or is_end or (len(cells) == 1 and width > 2 and " " in cells[0].strip()):
             end = at
     if end > 1 and width > 1:
         label, *others = [cell.strip() for cell in tail[end - 1][0][1] if cell.strip()]

@@ -14,13 +14,22 @@ _SPACES = " \u00a0\u202f\u2009'’"
 _CURRENCY = "[$€£¥₹]"
 _PLAIN = r"^-?(?:0|[1-9]\d{0,14})(?:\.\d+)?$"
 _PHONE = r"^\+[\d ]{7,}$"
+_OCTET = r"(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
+_ADDRESS = rf"^{_OCTET}(?:\.{_OCTET}){{3}}$"
 _LARGEST_DECIMAL = 38
+TYPED = "\ufdd0"
+"""The prefix of a `Number` in an Arrow array. Unicode guarantees that this code point is not a character."""
 
 
 class Number(str):
     """The digits of a value that the file itself types as a number, as JSON and xlsx do. Its decimal mark is never in doubt."""
 
     __slots__ = ()
+
+
+def untagged(values: Any) -> Any:
+    """The values without the prefix `TYPED`."""
+    return pc.utf8_ltrim(values, TYPED)
 
 
 def _pattern(mark: str, group: str) -> str:
@@ -31,7 +40,8 @@ def _pattern(mark: str, group: str) -> str:
     digits = rf"(?:(?:0|[1-9]\d*|{grouped})(?:[{mark}]\d+)?|[{mark}]\d+)"
     scientific = rf"\d+[{mark}]\d+[eE][-+]?\d{{1,3}}|\d[eE][-+]\d{{1,3}}"
     amount = rf"(?:{_CURRENCY}[{_SPACES}]?-?{digits}|{digits}(?:[{_SPACES}]?{_CURRENCY})?)"
-    return rf"^(?:[-+−]?(?:{amount}|{scientific})|\({amount}\)|{digits}-|-?(?:inf|Infinity))$"
+    typed = rf"{TYPED}-?(?:\d+(?:\.\d+)?(?:[eE][-+]?\d+)?|inf|Infinity)"
+    return rf"^(?:[-+−]?(?:{amount}|{scientific})|\({amount}\)|{digits}-|-?(?:inf|Infinity)|{typed})$"
 
 
 _PATTERNS = {".": _pattern(".", ","), ",": _pattern(",", ".")}
@@ -39,7 +49,7 @@ _PATTERNS = {".": _pattern(".", ","), ",": _pattern(",", ".")}
 
 @dataclass(slots=True)
 class Numbers:
-    """A column read as numbers with this decimal mark. The other fields describe the values seen so far."""
+    """A column read as numbers with this decimal mark in its text cells. The other fields describe the values seen so far."""
 
     mark: str
     has_fractions: bool = False
@@ -48,6 +58,21 @@ class Numbers:
     whole_digits: int = 0
     scale: int = 0
     currencies: set[str] = field(default_factory=set)
+    dotted: int = 0
+    addresses: int = 0
+    shortest_scale: int = _LARGEST_DECIMAL
+    padded_scale: int = 0
+    """The most decimals of a text cell that ends in a zero."""
+
+    @property
+    def holds_addresses(self) -> bool:
+        """Whether all values with points are IPv4 addresses, which resemble numbers with thousands separators."""
+        return self.addresses == self.dotted > 0
+
+    @property
+    def has_significant_zeros(self) -> bool:
+        """Whether final zeros may distinguish values, as in the versions 1.1 and 1.10."""
+        return self.padded_scale > self.shortest_scale
 
     def matches(self, values: Any) -> Any:
         """A boolean array that tells which values are such numbers."""
@@ -62,6 +87,7 @@ class Numbers:
             symbols = pc.struct_field(pc.extract_regex(values, f"(?P<symbol>{_CURRENCY})"), 0)
             self.currencies.update(filter(None, pc.unique(symbols).to_pylist()))
         self.has_fractions = self.has_fractions or pc.any(pc.match_substring_regex(plain, "[.eEn]")).as_py()
+        self._observe_spelling(values, plain)
         self.whole_digits = max(self.whole_digits, _longest(plain, r"^-?(?P<digits>\d*)"))
         self.scale = max(self.scale, _longest(plain, r"\.(?P<digits>\d*)") if self.has_fractions else 0)
         if pc.any(pc.match_substring_regex(plain, "[eEn]")).as_py():
@@ -70,9 +96,19 @@ class Numbers:
             self.fits_long = self.fits_long and not self.has_fractions and -(2**63) <= Decimal(text) < 2**63
             self.fits_double = self.fits_double and is_double(text)
 
+    def _observe_spelling(self, values: Any, plain: Any) -> None:
+        if self.mark == ",":
+            self.dotted += pc.match_substring(values, ".").true_count
+            self.addresses += pc.match_substring_regex(values, _ADDRESS).true_count
+        if self.has_fractions:
+            scales = pc.utf8_length(pc.struct_field(pc.extract_regex(plain, r"\.(?P<digits>\d+)$"), 0))
+            is_padded = pc.and_not(pc.ends_with(plain, "0"), pc.starts_with(values, TYPED))
+            self.shortest_scale = min(self.shortest_scale, pc.min(scales).as_py() or _LARGEST_DECIMAL)
+            self.padded_scale = max(self.padded_scale, pc.max(scales.filter(is_padded)).as_py() or 0)
+
     def type(self) -> Any:
         """The Arrow type of the column, or None if only text keeps its values intact."""
-        if len(self.currencies) > 1:
+        if len(self.currencies) > 1 or self.holds_addresses:
             return None
         if not self.has_fractions:
             return pa.int64() if self.fits_long else None
@@ -89,10 +125,14 @@ class Numbers:
         """The numbers as a program writes them."""
         if self.mark == "." and pc.all(pc.match_substring_regex(values, _PLAIN)).as_py():
             return values
+        is_typed = pc.starts_with(values, TYPED)
+        if not is_typed.false_count:
+            return untagged(values)
         group = "," if self.mark == "." else "."
         plain = pc.replace_substring_regex(values, rf"[{group}{_SPACES}]|{_CURRENCY}|^\+", "")
         plain = pc.replace_substring_regex(plain, r"^\((.*)\)$|^(.*)-$|^−(.*)$", r"-\1\2\3")
-        return pc.replace_substring(pc.replace_substring(plain, self.mark, "."), "--", "-")
+        plain = pc.replace_substring(pc.replace_substring(plain, self.mark, "."), "--", "-")
+        return pc.if_else(is_typed, untagged(values), plain)
 
 
 def _longest(values: Any, pattern: str) -> int:

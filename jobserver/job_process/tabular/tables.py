@@ -21,7 +21,6 @@ from jobserver.job_process.tabular.grids import Grid
 from jobserver.job_process.tabular.inference import TextTable
 from jobserver.job_process.tabular.json_columns import as_cell
 from jobserver.job_process.tabular.json_records import read_records
-from jobserver.job_process.tabular.numbers import Number
 from jobserver.job_process.tabular.parquet import ParquetSource
 from jobserver.model.loads import EXTENSIONS, LoadOptions, extension_of
 
@@ -95,7 +94,7 @@ def _read_text(
         if form in ("json", "jsonl"):
             _read_json(text, options, table, notes, lines=form == "jsonl")
             return
-        dialect, rows = delimited.read_rows(text, options, tabs=form == "tsv")
+        dialect, rows = delimited.read_rows(text, options, notes, tabs=form == "tsv")
         table.add_grid(Grid(rows, options, notes, ragged=False))
         table.decide(notes, assumes_point=dialect.separator != ";")
     finally:
@@ -121,7 +120,7 @@ def _read_json(
         raise UnreadableFile("The file has no records.")
     if isinstance(first[1], list):
         rows = (
-            (line, [_grid_cell(cell, options) for cell in row])
+            (line, [as_cell(cell) or "" for cell in row])
             for line, row in _all_of(list, chain([first], records))
         )
         table.add_grid(Grid(rows, replace(options, footer=options.footer or 0), notes, ragged=True))
@@ -130,12 +129,6 @@ def _read_json(
     else:
         table.add_records((line, {"value": value}) for line, value in chain([first], records))
     table.decide(notes, assumes_point=True)
-
-
-def _grid_cell(value: Any, options: LoadOptions) -> str:
-    if isinstance(value, Number) and options.decimal == "comma":
-        return Number(value.replace(".", ","))
-    return as_cell(value) or ""
 
 
 def _all_of(kind: type, records: Iterable[tuple[int, Any]]) -> Iterator[tuple[int, Any]]:

@@ -31,10 +31,9 @@ def read_rows(file: IO[bytes], options: LoadOptions, notes: list[str]) -> Iterat
     try:
         sheet = _chosen_sheet(_workbook(file, results=True), options.sheet, notes)
         formulas = _rows(_workbook(file, results=False)[sheet.title]) if _has_formulas(file) else repeat(())
-        mark = "," if options.decimal == "comma" else "."
         for line, (cells, sources) in enumerate(zip(_rows(sheet), formulas, strict=False), 1):
             _check_results(cells, sources)
-            yield line, [_text(cell, mark) for cell in cells]
+            yield line, [_text(cell) for cell in cells]
     except _DAMAGED as error:
         raise UnreadableFile(f"The file is not a valid xlsx workbook: {error}") from error
 
@@ -104,7 +103,7 @@ def _check_results(cells: Any, sources: Any) -> None:
             )
 
 
-def _text(cell: Any, decimal_mark: str) -> str:
+def _text(cell: Any) -> str:
     value = cell.value
     if value is None or isinstance(value, str):
         return value or ""
@@ -117,12 +116,14 @@ def _text(cell: Any, decimal_mark: str) -> str:
         minutes, seconds = divmod(abs(value).total_seconds(), 60)
         return f"{'-' * (value.days < 0)}{minutes // 60:02.0f}:{minutes % 60:02.0f}:{seconds:02g}"
     if isinstance(value, int) or (isinstance(value, float) and value.is_integer() and abs(value) < 1e21):
-        return _padded(int(value), cell.number_format)
-    return Number(str(value).replace(".", decimal_mark)) if isinstance(value, float) else str(value)
+        shown = _padded(int(value), cell.number_format)
+        return Number(shown) if shown == str(int(value)) else shown
+    return Number(value) if isinstance(value, float) else str(value)
 
 
 def _padded(number: int, number_format: str) -> str:
     """The number as the sheet shows it, if its format adds leading zeros."""
+    number_format = re.sub(r"^\[[^]]*\]|;.*", "", number_format)  # only its first section
     pattern = number_format.replace("\\", "")
     if number < 0 or not _ZEROS.fullmatch(number_format) or len(str(number)) > pattern.count("0"):
         return str(number)

@@ -1,0 +1,55 @@
+"""The ways to read a column of text, and how they differ."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from jobserver.job_process.tabular.dates import Dates, parse
+from jobserver.job_process.tabular.numbers import Numbers
+
+_TRUE, _FALSE = ("true", "wahr", "vrai"), ("false", "falsch", "faux")
+
+
+class Booleans:
+    """A column read as booleans."""
+
+    def matches(self, values: Any) -> Any:
+        """A boolean array that tells which values are booleans."""
+        return pc.is_in(pc.utf8_lower(values), pa.array(_TRUE + _FALSE))
+
+    def observe(self, values: Any) -> None:
+        """Does nothing: there is only one boolean type."""
+
+    def type(self) -> Any:
+        """The Arrow type of the column."""
+        return pa.bool_()
+
+    def convert(self, values: Any) -> Any:
+        """The values in the column's type."""
+        return pc.if_else(pc.is_valid(values), pc.is_in(pc.utf8_lower(values), pa.array(_TRUE)), None)
+
+
+Interpretation = Numbers | Dates | Booleans
+
+
+def option_value(interpretation: Interpretation) -> str:
+    """The value of the option `decimal` or `dates` that selects this interpretation, if there is one."""
+    if isinstance(interpretation, Numbers):
+        return "point" if interpretation.mark == "." else "comma"
+    return interpretation.order if isinstance(interpretation, Dates) else ""
+
+
+def disagreement(first: Interpretation, second: Interpretation, texts: Any) -> str | None:
+    """A value that both interpretations accept, but read differently."""
+    if isinstance(first, Dates) and isinstance(second, Dates):
+        numeric = texts.filter(pc.match_substring_regex(texts, r"(?:^|^\pL+\.?,? )\d\d?[-/.]")).to_pylist()
+        return next((text for text in numeric if parse(text, first.order) != parse(text, second.order)), None)
+    return next(iter(texts.filter(pc.match_substring_regex(texts, "[.,]"))[:1].to_pylist()), None)
+
+
+def meaning(interpretation: Interpretation, text: str) -> str:
+    """The converted value, for a message."""
+    return str(interpretation.convert(pa.array([text]))[0].as_py())
