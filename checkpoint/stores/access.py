@@ -13,11 +13,29 @@ WEB_PORT = 9870
 
 
 @dataclass(frozen=True, slots=True)
+class Keytab:
+    """A Kerberos principal and the file that contains its keys."""
+
+    principal: str
+    file: Path
+
+    @classmethod
+    def of_plain(cls, plain: Mapping[str, str] | None) -> Keytab | None:
+        """Reads the result of `plain`, or None. Raises KeyError."""
+        return None if plain is None else cls(plain["principal"], Path(plain["file"]))
+
+    def plain(self) -> dict[str, str]:
+        """The keytab in JSON's types."""
+        return {"principal": self.principal, "file": str(self.file)}
+
+
+@dataclass(frozen=True, slots=True)
 class HdfsAccess:
     """How to reach a cluster. `timeout` is in seconds, for one answer.
 
     `namenodes` are URLs of WebHDFS in any order, standbys included, but no observers: they answer with what was true a moment
-    ago. If `user` is None, it is that of this process.
+    ago. If `user` is None, it is that of this process. Without a `keytab`, Kerberos uses the ticket cache. `tls_ca` is the CA
+    bundle that verifies NameNodes and DataNodes.
     """
 
     namenodes: tuple[str, ...]
@@ -25,6 +43,8 @@ class HdfsAccess:
     auth: Auth = "simple"
     token_file: Path | None = None
     timeout: float = 10.0
+    keytab: Keytab | None = None
+    tls_ca: Path | None = None
 
     @classmethod
     def of_plain(cls, plain: Mapping[str, Any]) -> HdfsAccess:
@@ -32,12 +52,14 @@ class HdfsAccess:
         values = dict(plain)
         if values.get("auth", "simple") not in get_args(Auth):
             raise ValueError(f"unknown auth {values['auth']!r}; expected one of {', '.join(get_args(Auth))}")
-        token = values.get("token_file")
+        token, ca = values.get("token_file"), values.get("tls_ca")
         return cls(
             **{
                 **values,
                 "namenodes": tuple(values["namenodes"]),
                 "token_file": None if token is None else Path(token),
+                "keytab": Keytab.of_plain(values.get("keytab")),
+                "tls_ca": None if ca is None else Path(ca),
             }
         )
 
@@ -49,4 +71,7 @@ class HdfsAccess:
             "auth": self.auth,
             "token_file": None if self.token_file is None else str(self.token_file),
             "timeout": self.timeout,
+            # omitted if unset, because `driver.python` may have an older release that rejects unknown keys
+            **({"keytab": self.keytab.plain()} if self.keytab else {}),
+            **({"tls_ca": str(self.tls_ca)} if self.tls_ca else {}),
         }

@@ -28,9 +28,18 @@ import hdfs
 import requests
 from hdfs.util import HdfsError
 
-from checkpoint.errors import AlreadyExists, CheckpointError, Corrupt, Missing, StoreUnavailable, Trouble
+from checkpoint.errors import (
+    AlreadyExists,
+    CheckpointError,
+    Corrupt,
+    LoginFailed,
+    Missing,
+    StoreUnavailable,
+    Trouble,
+)
 from checkpoint.files import PIECE, digest_of_pieces
 from checkpoint.stores.access import WEB_PORT, HdfsAccess
+from checkpoint.stores.kerberos import Login, Negotiate, challenge
 
 logging.getLogger("hdfs").setLevel(logging.WARNING)  # below that it logs every call
 CONNECT_TIMEOUT = 3.0
@@ -234,6 +243,11 @@ class WebHdfs:
             # not WebHDFS answered, or a proxy in front of it is in trouble
             raise StoreUnavailable(f"{path}: invalid WebHDFS response ({error!r})") from error
         except requests.RequestException as error:
+            if untrusted := re.search(r"certificate verify failed: [^(]*", str(error)):
+                raise StoreUnavailable(
+                    f"the TLS certificate of HDFS was rejected ({untrusted[0].strip()}). For a private "
+                    "certificate authority, set webhdfs.tls_ca"
+                ) from error
             text = f"{path}: no response from HDFS ({_short(str(error))})"
             raise StoreUnavailable(text, Trouble.AWAY) from error
 
@@ -247,14 +261,20 @@ class _Client(hdfs.Client):  # type: ignore[misc]
 class _YoungConnections(requests.adapters.HTTPAdapter):
     """Sends nothing on a connection that is older than `KEPT`. To repeat a failed call would not do: it may have been done."""
 
-    def __init__(self) -> None:
+    def __init__(self, ca: Path | None = None) -> None:
+        """`ca` is set for each request, because REQUESTS_CA_BUNDLE would override a setting of the session."""
         super().__init__()
+        self._ca = ca
         self._since = time.monotonic()
 
     def send(self, *args: Any, **kwargs: Any) -> requests.Response:
         if time.monotonic() - self._since > KEPT:
             self.close()  # calls under way keep theirs
             self._since = time.monotonic()
+        if self._ca is not None:
+            if not self._ca.exists():
+                raise StoreUnavailable(f"webhdfs.tls_ca ({self._ca}) does not exist")
+            kwargs["verify"] = str(self._ca)
         return super().send(*args, **kwargs)
 
 
@@ -279,7 +299,9 @@ def _no_namenode(path: str, answer: requests.Response) -> StoreUnavailable:
 
 def _in_our_words(path: str, error: HdfsError) -> CheckpointError:
     kind, text = error.exception or "", _short(str(error.message))
-    if kind in ("FileNotFoundException", "ParentNotDirectoryException"):
+    # only the superuser gets ParentNotDirectoryException for a path below a file
+    below_file = kind == "AccessControlException" and text.endswith("(is not a directory)")
+    if below_file or kind in ("FileNotFoundException", "ParentNotDirectoryException"):
         return Missing(f"{path} does not exist")
     if kind == "FileAlreadyExistsException":
         return AlreadyExists(f"{path}: {text}")
@@ -310,6 +332,7 @@ def _entry(plain: Mapping[str, Any]) -> Entry:
 def _simple(access: HdfsAccess) -> Any:
     session = requests.Session()
     session.params = {"user.name": access.user or getpass.getuser()}
+    session.hooks["response"].append(_reject_challenge)
     return _client(access, session)
 
 
@@ -345,20 +368,20 @@ class _TokenOf:
 
 
 def _kerberos(access: HdfsAccess) -> Any:
-    try:
-        from hdfs.ext.kerberos import KerberosClient
-    except ImportError as error:
-        text = "webhdfs.auth is 'kerberos', but Kerberos support is not installed. Run: pip install 'hdfs[kerberos]'"
-        raise StoreUnavailable(text, Trouble.REFUSED) from error
     session = requests.Session()
-    KerberosClient(_urls(access), session=session)  # gives the session its proof
+    session.auth = Negotiate(Login(access.keytab).begin)
     return _client(access, session)
+
+
+def _reject_challenge(response: requests.Response, **_: Any) -> None:
+    if response.status_code == 401 and challenge(response) is not None:
+        raise LoginFailed("HDFS requires Kerberos authentication. Set kerberos.principal and kerberos.keytab")
 
 
 def _client(access: HdfsAccess, session: requests.Session) -> Any:
     timeout = (min(CONNECT_TIMEOUT, access.timeout), access.timeout)
     for scheme in ("http://", "https://"):
-        session.mount(scheme, _YoungConnections())
+        session.mount(scheme, _YoungConnections(access.tls_ca))
     return _Client(_urls(access), session=session, timeout=timeout)
 
 

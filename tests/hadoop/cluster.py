@@ -98,18 +98,21 @@ class SecureHadoop:
             "KRB5_CONFIG": str(self.kdc.config),
             "KRB5CCNAME": f"FILE:{self.folder}/jobs.cache",
             "HADOOP_CONF_DIR": str(self.conf),
+        }
+
+    def ticket_cache(self, cache: Path) -> dict[str, str]:
+        """The additional variables of a client that uses a ticket cache instead of the `kerberos` settings."""
+        return {
+            "KRB5CCNAME": f"FILE:{cache}",
             "JAVA_TOOL_OPTIONS": f"-Djava.security.krb5.conf={self.kdc.config}",
-            "KRB5_CLIENT_KTNAME": str(self.keytab),
-            "REQUESTS_CA_BUNDLE": str(self.ca),
         }
 
     def settings(self, name: str) -> dict[str, dict[str, Any]]:
         """The settings of a job server that logs in with the keytab and has its checkpoints in the directory `name`."""
-        login = {"spark.kerberos.principal": PRINCIPAL, "spark.kerberos.keytab": str(self.keytab)}
         return {
             "checkpoint": {"root": f"{self.url}/user/{USER}/{name}"},
-            "webhdfs": {"namenodes": [self.web_url], "auth": "kerberos"},
-            "driver": {"spark_conf": login},
+            "webhdfs": {"namenodes": [self.web_url], "tls_ca": str(self.ca)},
+            "kerberos": {"principal": PRINCIPAL, "keytab": str(self.keytab)},
         }
 
     def request(self, method: str, url: str, body: Any = None) -> Any:
