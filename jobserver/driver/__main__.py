@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from jobserver.driver.config import BrokenConfig, DriverConfig
-from jobserver.driver.jvm import archive, bytecode_patches, java_classes
+from jobserver.driver.jvm import archive, bytecode_patches, credentials, java_classes, kerberos
 from jobserver.driver.jvm.java import find_java
 from jobserver.driver.jvm.jvm import HEAP_FULL, Jvm, JvmFailed, cause_of
 from jobserver.driver.jvm.yielding import Courtesy
@@ -51,6 +51,7 @@ JVM_ASKED_EVERY = 1.0
 """Seconds between two questions to the JVM whether Spark runs."""
 REFUSALS = 3
 """After so many refused calls in a row, the JVM's gateway counts as closed."""
+_failing = threading.Lock()
 
 
 class Ending:
@@ -62,6 +63,7 @@ class Ending:
     def __init__(self) -> None:
         self._asked = threading.Event()
         self.reason = ""
+        self.started = False
         self.last_word: Callable[[str, bool], None] = lambda why, heap_full: None
 
     def ask(self, reason: str) -> None:
@@ -108,7 +110,7 @@ def main() -> None:
     except Exception as error:
         # Spark's own failures have no common class; the server must hear of any of them
         log.exception("the driver failed to start")
-        fail(options.ready_fd, f"{type(error).__name__}: {error}")
+        fail(options.ready_fd, kerberos.failure(str(error)) or f"{type(error).__name__}: {error}")
 
 
 def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> None:
@@ -125,7 +127,7 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {HURRY})  # the server starts drivers with this signal blocked
     wait_for_master(config.spark_conf.get("spark.master", ""))
     jvm = start_spark_jvm(config)
-    last_step = jvm.watch(lambda code: ending.jvm_ended(code, config.driver_memory))
+    last_step = jvm.watch(partial(jvm_exited, jvm, config, options.ready_fd, ending))
     # import everything, Spark above all, while the JVM starts
     importlib.import_module("jobserver.driver.commands")
     from jobserver.driver.jobs.processes import start_template
@@ -137,12 +139,20 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
     java_classes.keep_in(config.archive_dir)
     spark = connect(jvm, config)
     check_user(spark, config.proxy_user)
+    credentials.keep_logged_in(spark.context, config)
     if reason := bytecode_patches.reason_to_skip(config.spark_conf, versions.installed()):
         log.warning("bytecode patches are disabled because %s. %s", reason, bytecode_patches.CONSEQUENCES)
     else:
         quicken_closures(spark)
     run(config, options, ending, listener, jvm, spark, courtesy, template)
     last_step.join()
+
+
+def jvm_exited(jvm: Jvm, config: DriverConfig, ready_fd: int, ending: Ending, code: int) -> None:
+    """End the driver. Code 1 during the start means that Java or Spark rejected something, so the server must not retry."""
+    if code == 1 and not ending.started:
+        fail(ready_fd, jvm.failure())
+    ending.jvm_ended(code, config.driver_memory)
 
 
 def run(
@@ -171,12 +181,14 @@ def run(
     driver.end, ending.last_word = ending.ask, driver.last_word
     driver.hurry = courtesy.end if config.warm_up else jvm.optimizer.activated
     driver.yield_more, driver.share, driver.yield_less = courtesy.resume, courtesy.share, courtesy.pause
+    driver.storage_trouble = watch_storage(driver)
     listener.serve(Commands(driver, ending.ask, jvm.process.pid, silence).received)
     facts = process_facts(config, listener.port, jvm, spark)
     write_private(config.dir / "driver.json", json.dumps(facts))
     driver.lifetime.heard(time.monotonic())
     if config.warm_up:
         driver.rehearsal.begin()
+    ending.started = True
     tell_server(options.ready_fd, facts)
     stage_turns.begin(spark)
     maker = make_archive_beside(config, options.config)
@@ -223,6 +235,19 @@ def watch_markers(driver: Driver, ending: Ending) -> None:
         except Exception:
             # an error proves nothing, and the watch must go on
             log.exception("failed to check the checkpoint store for newer epochs")
+
+
+def watch_storage(driver: Driver) -> Callable[[], str | None]:
+    """Check Spark's access to the context's checkpoint periodically. Returns a function that reports the current problem."""
+
+    def access() -> None:
+        if driver.journal is not None:
+            folder = driver.journal.folder
+            credentials.access(driver.spark.context, folder.files.url(folder.context_id))
+
+    storage = credentials.StorageCheck(access)
+    credentials.repeat("storage-check", storage.check, credentials.CHECK_INTERVAL)
+    return storage.trouble
 
 
 def watch_spark(runs: Callable[[], bool], end: Callable[[str], None]) -> Callable[[], float]:
@@ -288,9 +313,10 @@ def tell_server(descriptor: int, message: dict[str, Any]) -> None:
 
 def fail(descriptor: int, why: str) -> None:
     """Tell the server that the driver cannot start, and end. The JVM ends with this process, as its stdin is closed."""
-    log.error("the driver failed to start: %s", why)
-    tell_server(descriptor, {"error": why})
-    leave(1, "failed to start")
+    with _failing:  # the main thread and the JVM's watcher can both notice the failure
+        log.error("the driver failed to start: %s", why)
+        tell_server(descriptor, {"error": why})
+        leave(1, "failed to start")
 
 
 def leave(code: int, reason: str) -> None:

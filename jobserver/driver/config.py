@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from checkpoint.stores.access import HdfsAccess
+from checkpoint.stores.access import HdfsAccess, Keytab
+from jobserver.driver.jvm import kerberos
 from jobserver.model.launch_spec import LOCAL
 
 SMALL_MEMORY = 2 * 1024**3
@@ -26,6 +27,7 @@ class DriverConfig:
     * `tls_cert`, `tls_key`: the files with which it offers TLS to servers; empty: it offers none.
     * `ports`: those that it and its Spark may listen on, as `first-last`; None: any.
     * `proxy_user`: the user for whom Spark works, if it is not the user of the process.
+    * `kerberos`: the server's keytab. `keytab`: the one that the JVM uses, which Spark's settings may name instead.
     """
 
     driver_id: str
@@ -45,6 +47,8 @@ class DriverConfig:
     java_options: tuple[str, ...] = ()
     driver_memory: str = "1g"
     proxy_user: str | None = None
+    kerberos: Keytab | None = None
+    keytab: Keytab | None = None
     archive_dir: Path | None = None
     orphan_timeout: float = 60.0
     unbound_timeout: float = 5.0
@@ -86,7 +90,11 @@ def parse(plain: Mapping[str, Any]) -> DriverConfig:
                 values[key] = Path(values[key])
         if values.get("hdfs") is not None:
             values["hdfs"] = HdfsAccess.of_plain(values["hdfs"])
-        values["spark_conf"] = {key: _text(value) for key, value in (values.get("spark_conf") or {}).items()}
+        conf = {key: _text(value) for key, value in (values.get("spark_conf") or {}).items()}
+        values["kerberos"] = Keytab.of_plain(values.get("kerberos"))
+        values["spark_conf"], values["keytab"] = kerberos.login(
+            conf, values["kerberos"], values.get("proxy_user")
+        )
         config = DriverConfig(
             **values,
             java_executable=_executable(java),

@@ -16,7 +16,7 @@ from jobserver.driver.config import (
     slots_of,
     spark_settings,
 )
-from jobserver.driver.jvm import archive, java_classes
+from jobserver.driver.jvm import archive, java_classes, kerberos
 from jobserver.driver.jvm.java import PATCH, Java, command, environment, find_java
 from jobserver.driver.jvm.jvm import Jvm, start_jvm
 from jobserver.driver.jvm.yielding import may_be_lowered
@@ -58,6 +58,8 @@ def jvm_environment(config: DriverConfig, java: Java, settings: dict[str, str]) 
     env = environment(os.environ, java, config.reached_at, sys.executable, settings)
     if config.hdfs is not None and config.hdfs.user is not None:
         env["HADOOP_USER_NAME"] = config.hdfs.user  # Spark writes as the same user as our own HDFS client
+    if config.keytab is not None and kerberos.KEYTAB not in settings:
+        env |= kerberos.variables(config.keytab)
     return env
 
 

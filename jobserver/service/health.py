@@ -95,7 +95,8 @@ class Vitals:
     async def health(self) -> Health:
         """Down without SQL. Degraded without ZooKeeper or the checkpoint store, or when SQL or that store can only be read.
 
-        Degraded also while something cannot be reached between machines, or a context of this server has no executors.
+        Degraded also while something cannot be reached between machines, or a context of this server has no executors or
+        its Spark cannot access the checkpoint store.
         """
         down, files = await asyncio.gather(self._without_sql(), self._without_files())
         unwritten = None if down is not None else await self._store.write_trouble()
@@ -109,6 +110,8 @@ class Vitals:
         if self._coordination.link is not Link.CONNECTED:
             zookeeper = "ZooKeeper is unavailable; running contexts continue, but failover to another server is not possible"
         parts = [reason for reason in (zookeeper, unwritten, files) if reason is not None] + self._warnings()
+        if files is None:  # otherwise every context would repeat the same problem
+            parts += [text for keeper in self._registry.owned() if (text := keeper.watch.storage_trouble)]
         return Health(down, (*parts, *concerning(self._me, self._coordination.servers), *self._starved()))
 
     def _starved(self) -> list[str]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from urllib.parse import urlsplit
 
 from jobserver.local.processes import end_all, session_of
-from tests.hadoop.cluster import Lifetimes
+from tests.hadoop.cluster import Lifetimes, SecureHadoop
 from tests.integration.live_cluster import Live
 
 JOBS = """
@@ -44,6 +45,17 @@ class Updates:
         for context in self._contexts:
             found = self._live.value(self._code, "job:read", context, timeout=TIMEOUT)
             assert found == [list(range(self.count)), self.count - 1]
+
+    def owners(self, hadoop: SecureHadoop, context: str) -> set[str]:
+        """The HDFS users who own the files of the DataFrame's stored versions."""
+
+        def entries(path: str) -> list[dict[str, str]]:
+            return list(hadoop.webhdfs("GET", path, "op=LISTSTATUS")["FileStatuses"]["FileStatus"])
+
+        root = urlsplit(self._live.cluster.picture.checkpoint_root).path
+        rows = f"{root}/default/{self._live.seen(context)['id']}/objects/rows"
+        files = [file for version in entries(rows) for file in entries(f"{rows}/{version['pathSuffix']}")]
+        return {file["owner"] for file in files}
 
     def continue_for(self, seconds: float) -> None:
         """The last update starts after `seconds`. The drivers must stay the same, and the servers healthy."""

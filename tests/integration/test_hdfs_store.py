@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.server
 import json
+import sys
 import threading
 import time
 import uuid
@@ -278,7 +279,8 @@ def test_every_refusal_of_hdfs_is_trouble_in_one_sentence_and_never_damage(
             assert "\n" not in str(caught.value)
 
 
-def test_an_access_without_its_proof_is_refused_with_what_to_do(tmp_path) -> None:
+def test_an_access_without_its_proof_is_refused_with_what_to_do(tmp_path, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "gssapi", None)  # `make hadoop` installs it
     for access, words in (
         (HdfsAccess(("http://nn:9870",), auth="token"), "webhdfs.token_file"),
         (HdfsAccess(("http://nn:9870",), auth="token", token_file=tmp_path / "none"), "cannot be read"),

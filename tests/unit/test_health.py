@@ -142,10 +142,20 @@ async def test_a_watch_looks_at_once_and_again_whatever_it_meets(
         await running
 
 
-def vitals_of(files: FileStore, watch: WriteWatch) -> Vitals:
+def vitals_of(files: FileStore, watch: WriteWatch, *storage_troubles: str | None) -> Vitals:
+    keepers = [SimpleNamespace(watch=SimpleNamespace(storage_trouble=text)) for text in storage_troubles]
+    registry = SimpleNamespace(owned=lambda: keepers)
     store = SimpleNamespace(find_jobs=AsyncMock(return_value=[]), write_trouble=AsyncMock(return_value=None))
     coordination = SimpleNamespace(link=Link.CONNECTED, servers={})
-    return Vitals("s1", store, coordination, files, None, None, watch)  # type: ignore[arg-type]
+    return Vitals("s1", store, coordination, files, registry, None, watch)  # type: ignore[arg-type]
+
+
+async def test_a_context_whose_spark_cannot_access_the_store_degrades_its_server(faulty: FaultyFiles) -> None:
+    server = vitals_of(faulty, WriteWatch(faulty, "s1"), None, "Spark cannot access the store")
+    assert (await server.health()).degraded == ("Spark cannot access the store",)
+    faulty.inject(Fault.DOWN, "names")
+    (why,) = (await server.health()).degraded
+    assert "checkpoint store is unavailable" in why
 
 
 async def test_a_server_whose_checkpoint_store_takes_no_data_says_that_it_is_degraded_and_why(

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from jobserver.driver.config import BrokenConfig, DriverConfig, is_small
-from jobserver.driver.jvm import bytecode_patches
+from jobserver.driver.jvm import bytecode_patches, kerberos
 
 _OPENED = (
     "java.base/java.lang",
@@ -63,12 +63,15 @@ QUIET = ("-Xshare:auto", "-Xlog:disable", "-Xlog:all=error:stderr")
 
 @dataclass(frozen=True, slots=True)
 class Java:
-    """A Java installation, Spark's jars, and what else this machine has for Spark: Hadoop's settings and jars."""
+    """A Java installation, Spark's jars, and what else this machine has for Spark: Hadoop's settings and jars, and
+    the JVM options that locate its Kerberos configuration.
+    """
 
     executable: Path
     home: Path
     spark_home: Path
     hadoop: tuple[str, ...] = ()
+    kerberos: tuple[str, ...] = ()
 
     @property
     def jars(self) -> Path:
@@ -91,7 +94,8 @@ def find_java(config: DriverConfig) -> Java:
         raise BrokenConfig("pyspark is not installed")
     executable = Path(found).resolve()
     hadoop = [part for name in _HADOOP for part in os.environ.get(name, "").split(":") if part]
-    return Java(executable, executable.parent.parent, Path(spec.origin).parent, tuple(hadoop))
+    realms = () if config.kerberos is None else kerberos.java_options(os.environ)
+    return Java(executable, executable.parent.parent, Path(spec.origin).parent, tuple(hadoop), realms)
 
 
 def archive_key(java: Java, flags: tuple[str, ...]) -> str:
@@ -148,6 +152,7 @@ def command(
         # so that temporary files of a killed JVM are removed with the driver's folder
         f"-Djava.io.tmpdir={properties.parent}",
         "-Dio.netty.tryReflectionSetAccessible=true",
+        *java.kerberos,
         *shlex.split(conf.get("spark.driver.extraJavaOptions", "")),
         "-cp",
         ":".join(classpath),

@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from jobserver.driver.jvm import kerberos
 from jobserver.driver.jvm.yielding import Optimizer
 
 ORPHAN_LIMIT = 120.0
@@ -54,7 +55,7 @@ class Jvm:
                 self.optimizer.look()
                 look = time.monotonic() + _LOOK
             if self.process.poll() is not None:
-                raise JvmFailed(f"the JVM exited with code {self.process.returncode}: {_end_of(self.log)}")
+                raise JvmFailed(self.failure())
             if os.getppid() == _PARENT:
                 limit = time.monotonic() + ORPHAN_LIMIT
             elif time.monotonic() > limit:
@@ -66,6 +67,10 @@ class Jvm:
         self.info_file.unlink()
         port, length = struct.unpack_from(">ii", data)
         return port, data[8 : 8 + length].decode()
+
+    def failure(self) -> str:
+        """Why the JVM has exited during its start, according to its log."""
+        return f"the JVM exited with code {self.process.returncode}: {_end_of(self.log)}"
 
     def watch(self, ended: Callable[[int], None]) -> threading.Thread:
         """Start a thread that calls `ended` with the exit code when the JVM has ended, and return that thread."""
@@ -123,5 +128,9 @@ def _die_with_parent() -> None:
 
 def _end_of(log: Path) -> str:
     with contextlib.suppress(OSError):
-        return log.read_text(errors="replace")[-2000:].strip()
+        text = log.read_text(errors="replace")
+        messages = "\n".join(
+            line for line in text.splitlines() if not line.startswith("\t")
+        )  # no stack frames
+        return kerberos.failure(text) or messages[-2000:].strip()
     return "(no log)"

@@ -1,0 +1,128 @@
+"""Keeps Spark's access to Hadoop working: renews the delegation tokens that Spark does not renew, and checks the storage.
+
+Spark's own client can lose access while WebHDFS still works, because the two have separate credentials and configuration.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from jobserver.driver.config import DriverConfig
+from jobserver.driver.jvm import java_classes, kerberos
+from jobserver.driver.jvm.jvm import JvmFailed
+from jobserver.pyspark_compat import handles
+
+log = logging.getLogger(__name__)
+
+CHECK_INTERVAL = 15.0
+"""Seconds between storage checks. Hadoop keeps an idle connection for 10 s, which would hide expired credentials."""
+CHECK_TIMEOUT = 30.0
+"""Seconds after which a pending check is reported."""
+RENEWAL_INTERVAL = 3600.0
+"""Maximum seconds between renewals. A token does not state its renewal interval, which is a day by default."""
+RENEWAL_RETRY = 15.0
+"""Seconds between attempts to renew the tokens."""
+
+
+def reason(error: Exception) -> str:
+    """One line on an exception from the JVM."""
+    text = str(error)
+    lines = [line for line in text.splitlines() if line and not line.startswith("An error occurred while")]
+    return kerberos.failure(text) or (lines or [repr(error)])[0].removeprefix(": ")[:500]
+
+
+class StorageCheck:
+    """Checks periodically that Spark can access the checkpoint store. `access` raises an exception if it cannot."""
+
+    def __init__(self, access: Callable[[], None], clock: Callable[[], float] = time.monotonic) -> None:
+        self._access = access
+        self._clock = clock
+        self._failure: str | None = None
+        self._started: float | None = None
+
+    def trouble(self) -> str | None:
+        """Why Spark cannot access the store, or None if the last check succeeded. Does not block."""
+        started = self._started
+        if self._failure is None and started is not None and self._clock() - started > CHECK_TIMEOUT:
+            return f"no response for {self._clock() - started:.0f} s"
+        return self._failure
+
+    def check(self) -> float:
+        """Checks once, and logs a change. Returns the seconds until the next check."""
+        before, self._started = self._failure, self._clock()
+        try:
+            self._access()
+            self._failure = None
+        except Exception as error:  # noqa: BLE001 - Spark's exceptions have no common class
+            self._failure = reason(error)
+        self._started = None
+        if self._failure is not None and before is None:
+            log.warning("Spark cannot access the checkpoint store: %s", self._failure)
+        elif self._failure is None and before is not None:
+            log.info("Spark can access the checkpoint store again")
+        return CHECK_INTERVAL
+
+
+def access(context: Any, url: str) -> None:
+    """Looks up `url` with the file system client and the credentials of Spark. Local directories need no check."""
+    if not url.startswith("file:"):
+        path = handles.jvm(context).org.apache.hadoop.fs.Path(url)
+        path.getFileSystem(handles.java_context(context).hadoopConfiguration()).exists(path)
+
+
+class TokenRenewal:
+    """Replaces delegation tokens. `replace` does so, and returns the shortest lifetime of the new ones in seconds."""
+
+    def __init__(self, replace: Callable[[], float]) -> None:
+        self._replace = replace
+        self._failing = False
+
+    def renew(self) -> float:
+        """Tries once, and logs the first of consecutive failures. Returns the seconds until the next attempt."""
+        try:
+            delay = renewal_delay(self._replace())
+        except Exception as error:  # noqa: BLE001 - Spark's exceptions have no common class
+            if not self._failing:
+                log.warning(
+                    "cannot renew delegation tokens, retrying every %g s: %s", RENEWAL_RETRY, reason(error)
+                )
+            self._failing = True
+            return RENEWAL_RETRY
+        self._failing = False
+        log.info("renewed the delegation tokens; the next renewal is in %.0f s", delay)
+        return delay
+
+
+def renewal_delay(lifetime: float) -> float:
+    """Seconds until tokens with this lifetime are replaced."""
+    return min(lifetime / 2, RENEWAL_INTERVAL)
+
+
+def keep_logged_in(context: Any, config: DriverConfig) -> None:
+    """Starts to renew delegation tokens, unless Spark does. Raises JvmFailed if Hadoop ignores the server's keytab."""
+    if not handles.jvm(context).org.apache.hadoop.security.UserGroupInformation.isSecurityEnabled():
+        if config.kerberos is not None:
+            raise JvmFailed(
+                "kerberos.keytab is set, but Kerberos is disabled in Spark's Hadoop configuration. Set "
+                "HADOOP_CONF_DIR to a directory whose core-site.xml sets hadoop.security.authentication to kerberos"
+            )
+        return
+    java_class = java_classes.compiled(context, "DelegationTokens")
+    tokens = java_classes.new(context, java_class, handles.java_context(context).sc())
+    if tokens.needRenewal():
+        repeat("token-renewal", TokenRenewal(tokens.replace).renew, renewal_delay(tokens.lifetime()))
+
+
+def repeat(name: str, step: Callable[[], float], delay: float) -> None:
+    """Calls `step` in a daemon thread after `delay` seconds, and then again after the seconds that it returns."""
+
+    def run() -> None:
+        time.sleep(delay)
+        while True:
+            time.sleep(step())
+
+    threading.Thread(target=run, name=name, daemon=True).start()
