@@ -124,7 +124,7 @@ class Negotiate:
     begin: Callable[[str], Handshake]
 
     def __call__(self, request: requests.PreparedRequest) -> requests.PreparedRequest:
-        request.register_hook("response", self._authenticate)
+        request.hooks["response"].append(self._authenticate)
         return request
 
     def _authenticate(self, response: requests.Response, **options: Any) -> requests.Response:
