@@ -282,7 +282,8 @@ class Conversations:
 
         Raises Refused and TimedOut, and Unavailable if no server answers in time.
         """
-        deadline: float | None = None
+        # An upload may take longer than the retry timeout, which therefore starts at its first failure.
+        deadline = None if isinstance(body, FileBody) else self._now() + self._patience
         trouble, asked = "no request was sent", 0
         distrusted: set[int] = set()
         while True:
@@ -296,7 +297,7 @@ class Conversations:
                 raise Unavailable(
                     f"{server.url} did not respond, so the outcome of {method} {path} is unknown"
                 )
-            if deadline is None:  # not earlier, because an upload may take longer than the retry timeout
+            if deadline is None:
                 deadline = self._now() + self._patience
             heard = None if response is UNSENT else response
             trouble = f"{server.url} is not responding" if heard is None else _sentence(heard)
