@@ -7,7 +7,7 @@ PYTEST := $(BIN)/python -m pytest -rs
 # For suites in which a single test takes many minutes.
 LONG_PYTEST := $(PYTEST) --timeout=3600
 
-.PHONY: setup demo drill fences quick test release-check scala parity differential spark35 sim reuse deployment hosts clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences quick test release-check scala parity differential spark35 sim reuse deployment hosts hadoop clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -66,6 +66,7 @@ release-check:
 	$(MAKE) deployment FROM=$(RELEASED)
 	$(MAKE) spark35 ALL=1
 	$(MAKE) hosts
+	$(MAKE) hadoop
 	$(MAKE) fences
 	$(MAKE) s3
 	$(MAKE) drill
@@ -104,6 +105,12 @@ s3: setup
 # The cluster of docs/machines.md with Spark and HDFS, on hosts made of namespaces. It needs root.
 hosts: setup
 	$(LONG_PYTEST) --capture=no -vv tests/hosts $(PART)
+
+# A KDC, Kerberized HDFS and YARN on the loopback address, with two-minute tickets and tokens. It needs a JDK, a C compiler, curl
+# and the Debian packages krb5-kdc, krb5-admin-server, krb5-user and libkrb5-dev. One part: PART="-k webhdfs"
+hadoop: setup
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock 'hdfs[kerberos]'
+	$(LONG_PYTEST) tests/hadoop $(PART)
 
 # Airflow, notebooks, dbt, JDBC and Spark Connect clients on one cluster. They are installed at their first use. One part: PART="-k dbt"
 clients: setup

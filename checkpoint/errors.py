@@ -2,6 +2,7 @@
 
 CheckpointError                   whose fault          what to do
 ├── StoreUnavailable              the store            repeat later; if it was a write, its outcome is unknown
+│   └── LoginFailed               Kerberos             the request was not executed; fix the keytab, the ticket or the KDC
 ├── Corrupt                       the store's disks    it says itself that all copies are broken: proof of damage
 ├── Missing                       the caller           the file is not there (proof of damage only if a manifest names it)
 ├── AlreadyExists                 a race               the name is taken by a durable file; read it to learn whose
@@ -41,6 +42,13 @@ class StoreUnavailable(CheckpointError):
         super().__init__(text)
         self.trouble = trouble
         self.kind = kind
+
+
+class LoginFailed(StoreUnavailable):
+    """Kerberos authentication failed, so the store did not execute the request."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(text, Trouble.REFUSED)
 
 
 class Corrupt(CheckpointError):

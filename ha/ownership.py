@@ -398,7 +398,7 @@ def _table() -> dict[tuple[Phase, type], Rule]:
         ((Phase.ADOPTING,), AdoptFailed, _not_adopted),
         ((Phase.BASING,), BaseReady, _based),
         ((Phase.STARTING,), DriverReady, _ready),
-        ((Phase.STARTING,), StartFailed, _not_started),
+        ((Phase.BASING, Phase.STARTING), StartFailed, _not_started),
         ((Phase.PLANNING,), JobsPlanned, _planned),
         ((Phase.PLANNING,), DriverLost, _driver_lost_in_plan),
         ((Phase.OWNING, *MOVING, Phase.RECLAIMING), DriverLost, _driver_lost),

@@ -20,11 +20,16 @@ def serve(config: Path, parent_pipe: int | None = None) -> None:
     settings = load(config)
     log_to_stderr(settings.server.log_level)
     # imported only now, so that a bad settings file is refused at once
+    from checkpoint.errors import LoginFailed
     from jobserver.daemon.predefined_contexts import check_predefined
     from jobserver.daemon.serving import run
+    from jobserver.model.errors import SettingsRefused
 
     check_predefined(settings)
-    run(settings, parent_pipe)
+    try:
+        run(settings, parent_pipe)
+    except LoginFailed as error:
+        raise SettingsRefused(str(error)) from error
 
 
 def log_to_stderr(level: str) -> None:

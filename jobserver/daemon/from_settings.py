@@ -15,6 +15,7 @@ from checkpoint.files import FileStore
 from checkpoint.stores.access import HdfsAccess
 from checkpoint.stores.opening import access_of, is_hdfs, open_s3, open_store
 from checkpoint.stores.s3_access import S3Access, is_s3
+from jobserver.daemon.kerberos import keytab_of
 from jobserver.daemon.retention import Limits
 from jobserver.local.java import find_java
 from jobserver.model import ContextRecord
@@ -52,6 +53,7 @@ def launcher_settings(settings: Settings, secret: str) -> LauncherSettings:
         checkpoint_root=checkpoint_root(settings),
         hdfs=hdfs_access(settings),
         s3=s3_access(settings),
+        kerberos=keytab_of(settings.kerberos),
         cluster=settings.cluster.name,
         cluster_secret=secret,
         orphan_timeout=settings.driver.orphan_timeout,
@@ -88,13 +90,15 @@ def hdfs_access(settings: Settings) -> HdfsAccess | None:
     """How HDFS is reached; None if the checkpoints are in a directory."""
     if not is_hdfs(settings.checkpoint.root):
         return None
-    chosen = settings.webhdfs
+    chosen, keytab = settings.webhdfs, keytab_of(settings.kerberos)
     return HdfsAccess(
         tuple(chosen.namenodes) or access_of(settings.checkpoint.root).namenodes,
         chosen.user,
-        chosen.auth,
+        chosen.auth if keytab is None else "kerberos",
         None if chosen.token_file is None else chosen.token_file.absolute(),
         chosen.timeout,
+        keytab,
+        None if chosen.tls_ca is None else chosen.tls_ca.absolute(),
     )
 
 

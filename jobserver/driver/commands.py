@@ -270,6 +270,7 @@ class Commands:
             "standby": self._driver.standby_progress(),
             "no_executors": self._driver.spark.executors.missed(),
             "store_trouble": self._driver.store_trouble.plain(),
+            "storage_trouble": self._driver.storage_trouble(),
             "data": self._driver.data(),
         }
 

@@ -76,6 +76,7 @@ class Driver:
         self.attempts = Attempts()
         self.journal: Journal | None = None
         self.end: Callable[[str], None] = lambda reason: None
+        self.storage_trouble: Callable[[], str | None] = lambda: None
         self.hurry: Callable[[], None] = lambda: None
         self.yield_more: Callable[[], None] = lambda: None
         self.share: Callable[[], None] = lambda: None

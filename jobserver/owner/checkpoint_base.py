@@ -7,9 +7,9 @@ import logging
 
 from checkpoint.base import Base
 from checkpoint.epoch import Step, begin_epoch
-from checkpoint.errors import StoreUnavailable
+from checkpoint.errors import LoginFailed, StoreUnavailable
 from checkpoint.transplant import source_of, transplant
-from jobserver.model import ContextRecord, Fence
+from jobserver.model import ContextRecord, ContextState, Fence
 from jobserver.model.launch_spec import flatten
 from jobserver.owner.fail_points import Point
 from jobserver.owner.parts import TakeoverParts
@@ -28,6 +28,7 @@ async def make_base(context: ContextRecord, fence: Fence, parts: TakeoverParts) 
     text = dict(flatten(context.settings)).get("restore-from")
     source = None if text is None else source_of(text)
     secret = parts.checkpoint_secret
+    logged = False
     while True:
         try:
             if source is not None:
@@ -42,5 +43,9 @@ async def make_base(context: ContextRecord, fence: Fence, parts: TakeoverParts) 
                 lambda step: parts.reached(_POINTS[step], context.id),
             )
         except StoreUnavailable as error:
-            log.warning("context %s: the checkpoint store is unavailable: %s", context.name, error)
+            if isinstance(error, LoginFailed) and context.state is ContextState.STARTED:
+                raise  # a new context has no data to wait for
+            if not logged:
+                log.warning("context %s: the checkpoint store is unavailable: %s", context.name, error)
+            logged = True
             await asyncio.sleep(STORE_RETRY)

@@ -22,13 +22,14 @@ PING_INTERVAL = 1.0
 
 
 class DriverWatch:
-    """`store_trouble`, `stuck_jobs`, `starved` and `data` are what the driver told last. Belongs to the event loop."""
+    """The public attributes are what the driver told last. Belongs to the event loop."""
 
     def __init__(self, context_id: str, times: KeeperTimes, give_up: Callable[[Takeover, str], None]) -> None:
         self._context_id = context_id
         self._times = times
         self._give_up = give_up
         self.store_trouble: Mapping[str, int] = {}
+        self.storage_trouble: str | None = None
         self.stuck_jobs = 0
         self.starved: Starved | None = None
         self.data: dict[str, Any] | None = None
@@ -54,6 +55,10 @@ class DriverWatch:
             answer = await takeover.link.request(Request.PING, timeout=limit)
             silence = answer.get("jvm_silence", 0.0)
             self.store_trouble = answer.get("store_trouble", {})
+            self.storage_trouble = (cause := answer.get("storage_trouble")) and (
+                f"Spark cannot access the checkpoint store in context {takeover.context.name}; updates of "
+                f"named DataFrames fail ({cause})"
+            )
             stuck = int(answer.get("abandoned", 0))
             self.data = answer.get("data")
             why = answer.get("no_executors")

@@ -214,6 +214,8 @@ class Takeover:
             base = await make_base(self.context, self.fence, self._parts)
         except checkpoint_errors.Superseded as error:
             return Superseded(f"the checkpoint has the marker of a newer epoch: {error}")
+        except checkpoint_errors.LoginFailed as error:
+            return StartFailed(spent=False, hopeless=True, why=str(error))
         except checkpoint_errors.CheckpointError as error:
             return WorkFailed(f"could not prepare the checkpoint: {error}")
         for report in base.damaged:

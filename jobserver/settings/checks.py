@@ -247,6 +247,16 @@ def _drivers_can_be_reached(s: Settings) -> Iterator[str]:
         )
 
 
+def _kerberos_is_complete(s: Settings) -> Iterator[str]:
+    if (s.kerberos.principal is None) != (s.kerberos.keytab is None):
+        yield "Only one of kerberos.principal and kerberos.keytab is set. Set both, or neither."
+    if s.kerberos.principal is not None and (s.webhdfs.auth == "token" or s.webhdfs.user is not None):
+        yield (
+            "kerberos.principal is set, so WebHDFS authenticates with Kerberos. Remove webhdfs.auth, "
+            "webhdfs.token_file and webhdfs.user."
+        )
+
+
 def _proxy_users_can_be(s: Settings) -> Iterator[str]:
     rule = s.access.proxy_users
     if rule == "caller" and s.access.users_file is None:
@@ -301,6 +311,7 @@ RULES: tuple[Callable[[Settings], Iterator[str]], ...] = (
     _ports_differ,
     _advertised_can_be_reached,
     _drivers_can_be_reached,
+    _kerberos_is_complete,
     _proxy_users_can_be,
     _proxy_users_belong_to_contexts,
 )

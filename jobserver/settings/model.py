@@ -232,8 +232,20 @@ class WebHdfsSettings(Section):
     token_file: LocalPath | None = None
     """With `auth: token`, the file that contains the delegation token. It is read for each request, so a new token takes
     effect immediately."""
+    tls_ca: LocalPath | None = None
+    """CA bundle for verifying the certificates of NameNodes and DataNodes, if a private certificate authority issued them."""
     timeout: Annotated[Duration, Positive] = 10.0
     """Timeout for an HDFS request, after which the next NameNode is tried. Safe range: 2s to 30s."""
+
+
+class KerberosSettings(Section):
+    """The Kerberos login of servers, drivers and Spark. Tickets and delegation tokens are renewed automatically."""
+
+    principal: Annotated[str, Field(pattern=r"^\S+$")] | None = None
+    """Principal to log in as, such as `jobs@EXAMPLE.ORG`. `_HOST` stands for this machine's fully qualified name. Setting
+    a principal implies `webhdfs.auth: kerberos`."""
+    keytab: LocalPath | None = None
+    """Keytab file that contains the principal's keys. It is read at each login, so it can be replaced without a restart."""
 
 
 class S3Settings(Section):
@@ -498,6 +510,7 @@ class Settings(Section):
     database: DatabaseSettings = DatabaseSettings()
     checkpoint: CheckpointSettings = CheckpointSettings()
     webhdfs: WebHdfsSettings = WebHdfsSettings()
+    kerberos: KerberosSettings = KerberosSettings()
     s3: S3Settings = S3Settings()
     contexts: ContextsSettings = ContextsSettings()
     driver: DriverSettings = DriverSettings()

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
-from checkpoint.stores.access import HdfsAccess
+from checkpoint.stores.access import HdfsAccess, Keytab
 from checkpoint.stores.s3_access import S3Access
 from ha.processes import start_ticks
 from jobserver.model import DriverRecord
@@ -75,6 +75,7 @@ class LauncherSettings:
     tls_cert: Path | None = None
     tls_key: Path | None = None
     ports: str | None = None
+    kerberos: Keytab | None = None
 
 
 class Launcher(Protocol):
@@ -193,6 +194,7 @@ class ProcessLauncher:
             "checkpoint_root": settings.checkpoint_root,
             "hdfs": settings.hdfs.plain() if settings.hdfs else None,
             **({"s3": settings.s3.plain()} if settings.s3 else {}),
+            **({"kerberos": settings.kerberos.plain()} if settings.kerberos else {}),
             "cluster": settings.cluster,
             "cluster_secret": settings.cluster_secret,
             "orphan_timeout": settings.orphan_timeout,
