@@ -136,8 +136,20 @@ webhdfs:
   # With `auth: token`, the file that contains the delegation token. It is read for each request, so a new
   # token takes effect immediately.
   token_file: null
+  # CA bundle for verifying the certificates of NameNodes and DataNodes, if a private certificate authority
+  # issued them.
+  tls_ca: null
   # Timeout for an HDFS request, after which the next NameNode is tried. Safe range: 2s to 30s.
   timeout: 10s
+
+# The Kerberos login of servers, drivers and Spark. Tickets and delegation tokens are renewed automatically.
+kerberos:
+  # Principal to log in as, such as `jobs@EXAMPLE.ORG`. `_HOST` stands for this machine's fully qualified
+  # name. Setting a principal implies `webhdfs.auth: kerberos`.
+  principal: null
+  # Keytab file that contains the principal's keys. It is read at each login, so it can be replaced without a
+  # restart.
+  keytab: null
 
 # S3 access, if `checkpoint.root` is on S3. Credentials come from the standard AWS sources, such as the environment.
 s3:

@@ -1,6 +1,7 @@
 /*
- * Replaces the delegation tokens of a Spark application that runs as a proxy user or with a ticket cache. Spark obtains tokens
- * for such an application at startup and never renews them. Compiled by Janino: no lambdas, no generics.
+ * Replaces the delegation tokens of a Spark application. Spark never renews those of a proxy user or of a ticket cache. With a
+ * keytab it does, but it stops for good after one renewal in which the NameNode issues no token.
+ * Compiled by Janino: no lambdas, no generics.
  */
 package jobserver;
 
@@ -29,11 +30,10 @@ public final class DelegationTokens implements PrivilegedExceptionAction {
         this.manager = new HadoopDelegationTokenManager(context.conf(), context.hadoopConfiguration(), null);
     }
 
-    /** Whether the application has tokens that Spark does not renew, and a Kerberos login to obtain new ones. */
+    /** Whether the application has tokens, and a Kerberos login to obtain new ones. */
     public boolean needRenewal() throws Exception {
         return this.user.getCredentials().numberOfTokens() > 0
-                && UserGroupInformation.getLoginUser().hasKerberosCredentials()
-                && !this.manager.renewalEnabled();
+                && UserGroupInformation.getLoginUser().hasKerberosCredentials();
     }
 
     /** The shortest maximum lifetime of the current tokens, in seconds. */
@@ -59,7 +59,7 @@ public final class DelegationTokens implements PrivilegedExceptionAction {
     private Credentials obtain() throws Exception {
         UserGroupInformation real = this.user.getRealUser();
         if (real == null) {
-            return (Credentials) this.run(); // Spark creates that user from the ticket cache
+            return (Credentials) this.run(); // Spark creates that user from the keytab or the ticket cache
         }
         if (real.isFromKeytab()) {
             real.checkTGTAndReloginFromKeytab();

@@ -1,4 +1,4 @@
-"""Keeps Spark's access to Hadoop working: renews the delegation tokens that Spark does not renew, and checks the storage.
+"""Keeps Spark's access to Hadoop working: renews its delegation tokens and checks the storage.
 
 Spark's own client can lose access while WebHDFS still works, because the two have separate credentials and configuration.
 """
@@ -103,7 +103,7 @@ def renewal_delay(lifetime: float) -> float:
 
 
 def keep_logged_in(context: Any, config: DriverConfig) -> None:
-    """Starts to renew delegation tokens, unless Spark does. Raises JvmFailed if Hadoop ignores the server's keytab."""
+    """Starts to renew delegation tokens. Raises JvmFailed if Hadoop ignores the server's keytab."""
     if not handles.jvm(context).org.apache.hadoop.security.UserGroupInformation.isSecurityEnabled():
         if config.kerberos is not None:
             raise JvmFailed(
