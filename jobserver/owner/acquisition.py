@@ -7,7 +7,7 @@ import logging
 
 from jobserver.model import ContextRecord
 from jobserver.owner.parts import TakeoverParts
-from jobserver.standby.pool import StartedDriver
+from jobserver.standby.starter import StartedDriver
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +47,7 @@ class Acquisition:
         """With `standby: cold` a failover starts a new driver: the kept ones are for other contexts. Raises ContextInitFailed."""
         spec = self._parts.spec_of(context)
         if not is_failover:
-            return await self._parts.pool.take(spec)
+            return await self._parts.pool.take_for_new_context(spec)
         kept = await self._parts.given.hot(context.id)
         mode = self._parts.standby_of(context)
         if kept is None and mode == "cold":
@@ -55,7 +55,9 @@ class Acquisition:
         if kept is None and mode == "hot" and not context.asleep:
             log.warning("context %s: no hot standby is available on any server", context.name)
         if kept is None and self._parts.pool.lacks(spec):
-            kept = await self._parts.given.warm(spec)
+            kept = await self._parts.given.warm(
+                context.id, spec, is_default=spec == self._parts.pool.default.spec
+            )
             if kept is None:
                 log.warning(
                     "context %s: no warm driver is available on any server; waiting for a driver to start",

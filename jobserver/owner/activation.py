@@ -12,7 +12,7 @@ from jobserver.model.protocol import Refused, Request
 from jobserver.owner.fail_points import Point
 from jobserver.owner.parts import TakeoverParts
 from jobserver.standby.link import RefusedByDriver
-from jobserver.standby.pool import StartedDriver, answers_within
+from jobserver.standby.starter import StartedDriver, answers_within
 
 
 async def activate(

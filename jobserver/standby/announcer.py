@@ -69,6 +69,7 @@ class Announcer:
             picture = replace(
                 self._me,
                 warm=self._pool.ready,
+                warm_for=self._pool.warm_for,
                 hot=self._standbys.hot,
                 readying=self._standbys.readying,
                 awake=self._awake,

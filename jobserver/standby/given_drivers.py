@@ -11,7 +11,7 @@ from jobserver.model.launch_spec import LaunchSpec
 from jobserver.peers.questions import GiveHotDriver, GiveWarmDriver, Peers, Question
 from jobserver.standby.hot import HotStandbys
 from jobserver.standby.link import Connect, LinkBroken
-from jobserver.standby.pool import StartedDriver
+from jobserver.standby.starter import StartedDriver
 
 log = logging.getLogger(__name__)
 
@@ -44,13 +44,14 @@ class GivenDrivers:
                     return driver
         return None
 
-    async def warm(self, spec: LaunchSpec) -> StartedDriver | None:
-        """A warm driver of another server: for the second of two failovers in a row, which finds this server's pool empty.
+    async def warm(self, context_id: str, spec: LaunchSpec, *, is_default: bool) -> StartedDriver | None:
+        """A warm driver of another server, for a failover that finds none here. `is_default`: the spec is the default one.
 
         It may run on another machine than its new owner; the next planned move brings them together.
         """
-        others = [info for info in self._coordination.servers.values() if info.id != self._me and info.warm]
-        for info in sorted(others, key=lambda one: -one.warm):
+        others = [info for info in self._coordination.servers.values() if info.id != self._me]
+        fitting = [info for info in others if (info.warm if is_default else context_id in info.warm_for)]
+        for info in sorted(fitting, key=lambda one: -one.warm):
             driver = await self._given(info.url, GiveWarmDriver(spec.digest), "warm")
             if driver is not None:
                 return driver

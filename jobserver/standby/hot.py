@@ -17,9 +17,12 @@ from ha.coordination import Coordination
 from ha.placement import HotWish, hot_standbys
 from jobserver.model import ContextRecord, ContextState, DriverRecord
 from jobserver.model.errors import JobServerError, MoveRefused
-from jobserver.model.launch_spec import LaunchSpec, flatten, heap_bytes
+from jobserver.model.launch_spec import LaunchSpec, heap_bytes
 from jobserver.model.protocol import Message, Request
-from jobserver.standby.pool import HAND_OVER, DriverPool, StartedDriver, answers_within
+from jobserver.standby.pool import HAND_OVER, DriverPool
+from jobserver.standby.preparation import Preparation
+from jobserver.standby.starter import StartedDriver, answers_within, ignore_close
+from jobserver.standby.warm_placement import mode_of
 from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
@@ -36,7 +39,6 @@ REHEARSAL_LOOK = 0.25
 """Seconds between two questions whether it has."""
 FILLING = 20.0
 """Seconds that a planned move waits at most until its driver has cached what the old one had cached."""
-MODES = ("cold", "warm", "hot")
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +69,7 @@ class HotStandbys:
         self._pool = pool
         self._spec_of = spec_of
         self._settings = settings
+        self._preparation = Preparation(me, coordination, pool, spec_of, settings.mode)
         self._bound: dict[str, StartedDriver] = {}
         self._starting: set[str] = set()
         self._rehearsing: set[str] = set()
@@ -88,12 +91,13 @@ class HotStandbys:
 
     async def tend(self) -> None:
         """Starts the drivers that this server should keep, lets go of the others, and fills the pool. Raises StoreUnavailable."""
-        if not self._readying:  # a JVM that starts would slow a planned move
-            self._pool.refill()
-        if self._bound or self._pool.ready:
+        self._refill()
+        if self._bound or self._pool.waiting:
             await asyncio.gather(self._pool.look(LOOK_TIMEOUT), self._look())
         async with self._tending:
             living = {context.id: context for context in await self._store.active_contexts()}
+            await self._preparation.update(living.values())
+            self._refill()
             mine, kept = self._chosen(living)
             for context_id in [bound for bound in self._bound if bound not in kept]:
                 log.info(
@@ -102,7 +106,13 @@ class HotStandbys:
                 )
                 self._drop(self._bound.pop(context_id))
                 self.on_change()
-            await self._start([living[context_id] for context_id in sorted(mine - self._bound.keys())])
+            missing = [living[context_id] for context_id in sorted(mine - self._bound.keys())]
+            # A download must not delay other standbys or planned moves, so a later call starts that driver.
+            await self._start([one for one in missing if self._pool.packages.prefetch(self._spec_of(one))])
+
+    def _refill(self) -> None:
+        if not self._readying:  # a JVM that starts would slow a planned move
+            self._pool.refill()
 
     async def _start(self, contexts: list[ContextRecord]) -> None:
         """One after the other; all are announced before, so that a server which joins meanwhile does not start the same."""
@@ -192,7 +202,7 @@ class HotStandbys:
         self._promised.pop(context_id, None)
         if driver is None:
             return None
-        driver.link.on_closed = _nothing
+        ignore_close(driver)
         self.on_change()
         return None if driver.link.closed else driver
 
@@ -303,15 +313,4 @@ class HotStandbys:
             self.on_change()
 
     def _drop(self, driver: StartedDriver) -> None:
-        driver.link.on_closed = _nothing
         self._pool.discard(driver)
-
-
-def mode_of(context: ContextRecord, default: str) -> str:
-    """What the context's standbys keep ready: its setting `standby`, else the server's."""
-    chosen = dict(flatten(context.settings)).get("standby", default)
-    return chosen if chosen in MODES else default
-
-
-def _nothing(_why: str) -> None:
-    return None

@@ -21,6 +21,7 @@ from jobserver.peers.questions import Answer, Question
 from jobserver.service.binaries import Binaries
 from jobserver.service.jobs import Submission
 from jobserver.settings import Settings
+from jobserver.standby.packages import no_jars
 from jobserver.store.metadata import Metadata
 from tests.fakes.coordination import FakeCoordination, FakeEnsemble
 from tests.fakes.database import FakeStore
@@ -142,6 +143,8 @@ class FakeServer:
                 self.store,
                 self.files,
                 MachineLauncher(cluster, machine),
+                resolve_packages=lambda request: cluster.resolve_packages(name, request),
+                available_memory=lambda: cluster.available_memory,
             ),
         )
         self.registry, self.pool, self.standbys = core.registry, core.pool, core.standbys
@@ -188,6 +191,8 @@ class FakeCluster:
         self.machines: dict[str, str] = {}
         """Where each driver was started."""
         self.by_url: dict[str, FakeServer] = {}
+        self.resolve_packages: Callable[..., Any] = lambda _server, request: no_jars(request)
+        self.available_memory: int | None = None
         self._lives = 0
 
     async def start(self, name: str, machine: str | None = None) -> FakeServer:

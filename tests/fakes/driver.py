@@ -319,6 +319,8 @@ class FakeLauncher:
         self.freeze_next = False
         self.warm_slowly = False
         self.hurried = 0
+        self.specs: dict[str, LaunchSpec] = {}
+        """What each driver was started with, by its id."""
 
     async def start(self, spec: LaunchSpec, *, warm_up: bool) -> DriverRecord:
         if self.broken is not None:
@@ -331,6 +333,7 @@ class FakeLauncher:
             self.freeze_next = False
             driver.freeze()
         self.drivers.append(driver)
+        self.specs[driver.record.driver_id] = spec
         return driver.record
 
     def kill(self, driver: DriverRecord) -> bool:

@@ -454,11 +454,11 @@ async def test_a_draining_server_gives_no_waiting_driver_away_and_starts_none(tm
     server.pool.refill()
     await until(lambda: server.pool.ready == 1, "a warm driver waits")
     await server.drainer.begin(grace=1.0, keep_drivers=False)
-    assert server.pool.hand_over(server.pool._spec.digest) is None
+    assert server.pool.hand_over(server.pool.default.spec.digest) is None
     with pytest.raises(MoveRefused, match="draining"):
         await server.standbys.make_ready("any", 1.0)
     await server.drainer.end()
-    assert server.pool.hand_over(server.pool._spec.digest) is not None
+    assert server.pool.hand_over(server.pool.default.spec.digest) is not None
     await server.pool.close()
     await cluster.close()
 

@@ -10,6 +10,7 @@ from ha.clock import now
 from ha.ownership import Phase, Superseded
 from jobserver.model.errors import ContextInitFailed
 from jobserver.standby.pool import AFTER_ANSWER, REFILL_DELAY, DriverPool
+from jobserver.standby.starter import DriverStarter
 from tests.fakes.cluster import SPEC, FakeCluster, submission, until
 from tests.fakes.driver import FakeLauncher
 from tests.sim.loop import SimLoop
@@ -32,7 +33,7 @@ class SlowLauncher(FakeLauncher):
 async def taken_while_it_starts():
     """The launcher, its pool, and who waits for the driver that the pool has begun to start."""
     launcher = SlowLauncher()
-    pool = DriverPool(launcher, SPEC, 1)
+    pool = DriverPool(DriverStarter(launcher), SPEC, 1)
     pool.refill()
     await launcher.asked.wait()
     taker = asyncio.create_task(pool.take(SPEC))
@@ -59,7 +60,7 @@ async def test_a_driver_that_was_still_being_started_is_told_as_a_cold_one():
 
 async def test_a_driver_that_is_ready_when_its_taker_gives_up_is_ended():
     launcher, pool, taker = await taken_while_it_starts()
-    pool._starting.add_done_callback(lambda done: taker.cancel())
+    pool.default._starting.add_done_callback(lambda done: taker.cancel())
     launcher.go_on.set()
     with pytest.raises(asyncio.CancelledError):
         await taker
@@ -73,13 +74,13 @@ def warming():
     """A launcher whose drivers are warmed up when the test lets them, and a pool of one that begins to be filled."""
     launcher = FakeLauncher()
     launcher.warm_slowly = True
-    pool = DriverPool(launcher, SPEC, 1)
+    pool = DriverPool(DriverStarter(launcher), SPEC, 1)
     return launcher, pool
 
 
 async def begun(launcher, pool):
     pool.refill()
-    await until(lambda: pool._warming is not None, "its driver runs")
+    await until(lambda: pool.default._warming is not None, "its driver runs")
     return launcher.drivers[-1]
 
 
@@ -99,7 +100,7 @@ async def test_a_driver_that_runs_and_is_not_warm_yet_is_taken_as_it_is_and_repl
     assert taken.record == driver.record
     driver.kill()  # its warm-up is not answered, and that is not the pool's affair
     await until(lambda: len(launcher.drivers) == 2, "the next one is started")
-    await until(lambda: pool._warming is not None, "it runs")
+    await until(lambda: pool.default._warming is not None, "it runs")
     launcher.drivers[1].end_warm_up(warm=True)
     await until(lambda: pool.ready == 1, "it is warm")
     await pool.close()
@@ -136,7 +137,7 @@ async def test_a_pool_that_is_closed_ends_the_driver_that_is_being_warmed_up(war
 
 async def test_a_warm_driver_that_is_frozen_is_replaced():
     launcher = FakeLauncher()
-    pool = DriverPool(launcher, SPEC, 1)
+    pool = DriverPool(DriverStarter(launcher), SPEC, 1)
     pool.refill()
     await until(lambda: pool.ready == 1, "it waits in the pool")
     frozen = launcher.drivers[0]
@@ -155,7 +156,7 @@ async def test_a_takeover_passes_over_a_frozen_warm_driver_long_before_the_time_
     server = await cluster.start("s1")
     try:
         context = await server.contexts.create("ctx", {})
-        await server.pool._fill_now()
+        await server.pool.default.fill_now()
         active, frozen = cluster.launcher.drivers
         frozen.freeze()
         active.kill()
@@ -210,7 +211,7 @@ async def test_a_second_failover_in_a_row_takes_the_warm_driver_of_another_serve
 
 async def test_a_warm_driver_for_other_settings_is_not_given_away():
     launcher = FakeLauncher()
-    pool = DriverPool(launcher, SPEC, 1)
+    pool = DriverPool(DriverStarter(launcher), SPEC, 1)
     pool.refill()
     await until(lambda: pool.ready == 1, "it is ready")
     assert pool.hand_over(replace(SPEC, driver_memory="2g").digest) is None
@@ -221,7 +222,7 @@ async def test_a_warm_driver_for_other_settings_is_not_given_away():
 
 async def test_a_pool_that_waits_to_be_filled_is_filled_sooner_when_it_is_asked_to():
     launcher = FakeLauncher()
-    pool = DriverPool(launcher, SPEC, 1)
+    pool = DriverPool(DriverStarter(launcher), SPEC, 1)
     pool.refill(3600.0)
     pool.refill(7200.0)
     assert pool.ready == 0
@@ -255,7 +256,7 @@ def test_a_pool_whose_drivers_do_not_get_ready_waits_longer_after_each_try():
             raise ContextInitFailed("the driver was not ready within 60 s")
 
     async def asked_each_second():
-        pool = DriverPool(Overloaded(), SPEC, 1)
+        pool = DriverPool(DriverStarter(Overloaded()), SPEC, 1)
         for _ in range(1000):
             pool.refill()
             await asyncio.sleep(1.0)

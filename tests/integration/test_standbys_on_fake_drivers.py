@@ -175,7 +175,7 @@ async def test_a_cold_context_leaves_the_warm_drivers_to_others_failovers(tmp_pa
     server = await cluster.start("s1")
     try:
         context = await server.contexts.create("ctx", {"standby": "cold"})
-        await server.pool._fill_now()
+        await server.pool.default.fill_now()
         cluster.launcher.living()[0].kill()
         await until(lambda: cluster.store.contexts[context.id].last_failover, "restored")
         assert cluster.store.contexts[context.id].last_failover.kind == "restored-cold"

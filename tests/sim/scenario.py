@@ -156,7 +156,7 @@ class Scenario:
     """One run. `seed` decides all that is left: latencies, start times, which writes go wrong.
 
     `one_host`: all servers are on one machine; `sharing` are those that share one otherwise. `idle_timeout`: seconds after
-    which contexts sleep; 0: never.
+    which contexts sleep; 0: never. `own_configuration`: contexts have packages, so default warm drivers do not fit them.
     """
 
     seed: int
@@ -172,12 +172,14 @@ class Scenario:
     sharing: tuple[str, ...] = ()
     idle_timeout: float = 0.0
     start_asleep: bool = False
+    own_configuration: bool = False
 
     @property
     def context_settings(self) -> dict[str, Any]:
         """With which its contexts are created."""
         sleepy = {"idle-timeout": f"{self.idle_timeout:g}s", "start-asleep": self.start_asleep}
-        return sleepy if self.idle_timeout else {}
+        own = {"spark.jars.packages": "org.example:format:1.0"} if self.own_configuration else {}
+        return (sleepy if self.idle_timeout else {}) | own
 
     @property
     def standby(self) -> str:
@@ -216,7 +218,8 @@ def scenario_of(seed: int, often: tuple[What, ...] = TWO_OWNERS, share: float = 
         sharing=random.choice(((), (), SERVERS[:2])),
     )
     scenario = _sleepy(random, scenario) if random.random() < 0.33 else scenario
-    return _with_dashboard(random, scenario) if random.random() < 0.2 else scenario
+    scenario = _with_dashboard(random, scenario) if random.random() < 0.2 else scenario
+    return replace(scenario, own_configuration=random.random() < 0.3 and not scenario.start_asleep)
 
 
 def _with_dashboard(random: Random, scenario: Scenario) -> Scenario:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Mapping, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -14,6 +14,7 @@ from jobserver.daemon.chores import chores
 from jobserver.model import DriverRecord
 from jobserver.model.errors import ContextInitFailed, JobServerError
 from jobserver.model.launch_spec import LaunchSpec
+from jobserver.model.packages import PackageRequest
 from jobserver.peers.http import GRACE
 from jobserver.peers.questions import Answer, Question
 from jobserver.settings import Settings
@@ -25,7 +26,7 @@ from jobserver.settings.model import (
     HaSettings,
 )
 from jobserver.standby.link import DriverLink
-from jobserver.standby.pool import StartedDriver
+from jobserver.standby.starter import StartedDriver
 from jobserver.standby.witnesses import LostOwners
 from tests.fakes.peers import as_heard
 from tests.sim import blocking, network
@@ -89,6 +90,7 @@ class SimServer:
                 launcher=Launcher(world, self.process),
                 connect=self._connect,
                 run=blocking.run,
+                resolve_packages=self._resolve_packages,
                 watch_deaths=self._watch_deaths,
                 new_id=world.new_id,
                 new_token=world.new_token,
@@ -100,6 +102,10 @@ class SimServer:
 
     def _watch_deaths(self, me: ServerInfo, died: Died) -> Deaths:
         return AllDeaths(self._world.watch_deaths(me, died), self.links.telling(died))
+
+    async def _resolve_packages(self, request: PackageRequest) -> Sequence[str]:
+        await asyncio.sleep(self._world.random.uniform(0.1, 2.0))
+        return ()
 
     async def _connect(self, driver: DriverRecord, *, timeout: float) -> DriverLink:
         target = self._world.drivers[driver.driver_id]
@@ -126,7 +132,7 @@ class SimServer:
 
     def waiting(self) -> list[StartedDriver]:
         """Its warm and hot drivers."""
-        return [*self.pool._warm, *self.standbys._bound.values()]
+        return [*self.pool.waiting, *self.standbys._bound.values()]
 
     def serve(self, request: Coroutine[Any, Any, None]) -> None:
         """Carries a request out in this process."""

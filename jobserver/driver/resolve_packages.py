@@ -1,0 +1,97 @@
+"""``python -m jobserver.driver.resolve_packages``: downloads Maven packages with SparkSubmit, without starting Spark.
+
+It reads a JSON object from stdin, because repository URLs may contain passwords: `settings` of Spark, the `java` command, a
+`folder` for lock files, and a `timeout` in seconds. It prints a JSON object with the URLs of the `jars`, or with an `error`.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import json
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+
+from jobserver.driver.config import properties_text
+from jobserver.jars.locations import spark_jars
+from jobserver.model.errors import LocalPartFailed
+from jobserver.model.packages import JAVA_OPTIONS, PACKAGES
+
+_APPLICATION = """
+public class ListJars {
+    public static void main(String[] arguments) throws Exception {
+        try (java.io.OutputStream out = new java.io.FileOutputStream(arguments[0])) {
+            out.write(System.getProperty("spark.jars", "").getBytes("UTF-8"));
+        }
+    }
+}
+"""
+"""The application that is submitted. SparkSubmit gives it the resolved jars in a system property."""
+_COMPILER = "org.codehaus.janino.SimpleCompiler"
+_URL_CREDENTIALS = re.compile(r"(?<=://)[^/\s]*@")
+_NETWORK_ERROR = re.compile(r"Server access error|SERVER ERROR|Host \S+ not found", re.IGNORECASE)
+
+
+def main() -> None:
+    """Resolves the packages of one request."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # a normal exit removes the temporary files
+    request = json.load(sys.stdin)
+    settings = request["settings"]
+    name = hashlib.sha256(settings[PACKAGES].encode()).hexdigest()[:16]
+    try:
+        # The servers of a machine share Ivy's cache, in which two downloads of the same file would collide.
+        with (Path(request["folder"]) / f"packages-{name}.lock").open("ab") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            json.dump({"jars": resolve(request["java"], settings, request["timeout"])}, sys.stdout)
+    except (LocalPartFailed, OSError, ValueError) as error:
+        json.dump({"error": str(error)}, sys.stdout)
+
+
+def resolve(java: str, settings: Mapping[str, str], timeout: float) -> list[str]:
+    """Returns the URLs of the packages' jars and of their dependencies. Raises LocalPartFailed."""
+    with tempfile.TemporaryDirectory(prefix="jobserver-packages-") as name:
+        folder = Path(name)
+        (folder / "spark.properties").write_text(properties_text(settings))
+        (folder / "ListJars.java").write_text(_APPLICATION)
+        try:
+            done = subprocess.run(
+                _command(java, settings),
+                cwd=folder,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                timeout=timeout,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            raise LocalPartFailed(f"the download did not finish within {timeout:g} s") from None
+        if done.returncode != 0:
+            raise LocalPartFailed(cause_in(done.stdout.decode(errors="replace")))
+        return [jar for jar in (folder / "jars").read_text(encoding="utf-8").split(",") if jar]
+
+
+def cause_in(output: str) -> str:
+    """The lines of SparkSubmit's output that explain its failure, without the passwords in URLs."""
+    lines = [line.strip() for line in _URL_CREDENTIALS.sub("***@", output).splitlines() if line.strip()]
+    thrown = [line.split('"main" ', 1)[-1] for line in lines if line.startswith("Exception in thread")]
+    network = [line for line in lines if _NETWORK_ERROR.search(line)]
+    return "; ".join([*(thrown or lines or ["SparkSubmit printed nothing"])[-1:], *network[:1]])[:2000]
+
+
+def _command(java: str, settings: Mapping[str, str]) -> list[str]:
+    properties = [option for option in shlex.split(settings.get(JAVA_OPTIONS, "")) if option.startswith("-D")]
+    return [
+        *(java, "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", *properties),
+        *("-cp", f"{spark_jars()}/*", "org.apache.spark.deploy.SparkSubmit"),
+        *("--master", "local", "--properties-file", "spark.properties"),
+        *("--class", _COMPILER, "spark-internal", "ListJars.java", "ListJars", "jars"),
+    ]
+
+
+if __name__ == "__main__":
+    main()

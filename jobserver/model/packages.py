@@ -1,0 +1,75 @@
+"""The Maven packages of a driver (`spark.jars.packages`), and the settings that replace them once they are resolved. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from jobserver.model.launch_spec import LaunchSpec
+
+PACKAGES = "spark.jars.packages"
+JAVA_OPTIONS = "spark.driver.extraJavaOptions"
+RESOLVED = "spark.jobserver.resolvedPackages"
+"""The setting in which a server gives a driver the URLs of the resolved jars, separated by commas."""
+_RESOLUTION = (
+    PACKAGES,
+    "spark.jars.excludes",
+    "spark.jars.repositories",
+    "spark.jars.ivy",
+    "spark.jars.ivySettings",
+    JAVA_OPTIONS,  # for proxies and trust stores
+)
+_CHANGING = re.compile(r"-SNAPSHOT\b|:latest\.|\+\s*(,|$)|[\[\]()]")
+"""Ivy's notations for versions whose content changes over time."""
+
+
+@dataclass(frozen=True, slots=True)
+class PackageRequest:
+    """Everything that decides which jars a driver gets. `python` selects the PySpark installation.
+
+    `settings` may contain repository passwords, so it must not be logged.
+    """
+
+    settings: tuple[tuple[str, str], ...] = field(repr=False)
+    python: str
+
+    @property
+    def coordinates(self) -> str:
+        """The value of `spark.jars.packages`."""
+        return dict(self.settings)[PACKAGES]
+
+    @property
+    def changing(self) -> bool:
+        """Whether a snapshot or a version range may give other jars at the next resolution."""
+        return _CHANGING.search(self.coordinates) is not None
+
+
+def request_of(spec: LaunchSpec) -> PackageRequest | None:
+    """The packages that a driver needs, or None if it needs none."""
+    conf = dict(spec.spark_conf)
+    if not conf.get(PACKAGES, "").strip():
+        return None
+    return PackageRequest(tuple((key, conf[key]) for key in _RESOLUTION if key in conf), spec.python)
+
+
+def with_jars(spec: LaunchSpec, jars: Sequence[str]) -> LaunchSpec:
+    """The spec of a driver that uses these jars instead of resolving its packages."""
+    return replace(
+        spec, spark_conf=tuple(sorted({**dict(spec.spark_conf), RESOLVED: ",".join(jars)}.items()))
+    )
+
+
+def for_spark_submit(settings: Mapping[str, str]) -> dict[str, str]:
+    """Replaces the packages by their resolved jars, if there are any.
+
+    SparkSubmit does the same with the jars that it resolves. They are on Python's path, too, because some contain modules.
+    """
+    if RESOLVED not in settings:
+        return dict(settings)
+    merged = {
+        key: ",".join(filter(None, [settings.get(key), settings[RESOLVED]]))
+        for key in ("spark.jars", "spark.submit.pyFiles")
+    }
+    kept = {key: value for key, value in settings.items() if key not in (PACKAGES, RESOLVED)}
+    return kept | {key: value for key, value in merged.items() if value}

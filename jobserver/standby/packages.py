@@ -1,0 +1,137 @@
+"""Resolves `spark.jars.packages` once per server, before a driver starts and outside its start timeout."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import math
+import os
+import signal
+import sys
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+from ha.clock import now
+from jobserver.model.errors import ContextInitFailed
+from jobserver.model.launch_spec import LaunchSpec
+from jobserver.model.packages import PACKAGES, PackageRequest, request_of, with_jars
+
+log = logging.getLogger(__name__)
+
+RETRY_AFTER = 300.0
+"""Seconds until a failed resolution is repeated in the background. A driver start repeats it at once."""
+
+Resolve = Callable[[PackageRequest], Coroutine[Any, Any, Sequence[str]]]
+"""Returns the URLs of the jars. Raises ContextInitFailed."""
+
+
+async def no_jars(_request: PackageRequest) -> Sequence[str]:
+    """The resolver for launchers whose drivers have no JVM."""
+    return ()
+
+
+class PackageCache:
+    """The resolved packages of one server. Belongs to the event loop."""
+
+    def __init__(self, resolve: Resolve = no_jars) -> None:
+        self._resolve = resolve
+        self._jars: dict[PackageRequest, Sequence[str]] = {}
+        self._running: dict[PackageRequest, asyncio.Task[Sequence[str]]] = {}
+        self._retry_at: dict[PackageRequest, float] = {}
+
+    async def resolved(self, spec: LaunchSpec) -> LaunchSpec:
+        """The spec with the jars of its packages. Raises ContextInitFailed.
+
+        If the caller is canceled, the download continues, so that a takeover that times out does not lose it.
+        """
+        request = request_of(spec)
+        if request is None:
+            return spec
+        jars = self._jars.get(request)
+        if jars is None or request.changing or not all(map(_exists, jars)):
+            jars = await asyncio.shield(self._resolution(request))
+        return with_jars(spec, jars)
+
+    def prefetch(self, spec: LaunchSpec) -> bool:
+        """Starts to resolve the packages in the background, if necessary. Returns whether they are already resolved."""
+        request = request_of(spec)
+        if request is None or request in self._jars:
+            return True
+        if self._retry_at.get(request, -math.inf) <= now():
+            self._resolution(request)
+        return False
+
+    async def close(self) -> None:
+        """Stops all downloads."""
+        running = list(self._running.values())
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)
+
+    def _resolution(self, request: PackageRequest) -> asyncio.Task[Sequence[str]]:
+        if request not in self._running:
+            log.info("resolving the packages %s", request.coordinates)
+            self._running[request] = asyncio.create_task(self._resolve(request), name="resolve-packages")
+            self._running[request].add_done_callback(partial(self._finished, request))
+        return self._running[request]
+
+    def _finished(self, request: PackageRequest, task: asyncio.Task[Sequence[str]]) -> None:
+        del self._running[request]
+        if task.cancelled():
+            return
+        if (error := task.exception()) is not None:
+            log.error("%s", error)
+            self._retry_at[request] = now() + RETRY_AFTER
+            return
+        log.info("resolved the packages %s", request.coordinates)
+        self._jars[request] = task.result()
+        self._retry_at.pop(request, None)
+
+
+def _exists(jar: str) -> bool:
+    """False if someone has cleared Ivy's directory."""
+    return Path(unquote(urlsplit(jar).path)).exists()
+
+
+@dataclass(frozen=True, slots=True)
+class SparkResolver:
+    """Resolves packages in a process with the driver's PySpark. `folder` holds lock files; `timeout` is in seconds."""
+
+    java: str
+    folder: Path
+    timeout: float
+
+    async def __call__(self, request: PackageRequest) -> Sequence[str]:
+        """See `Resolve`."""
+        try:
+            reply = await self._run(request)
+        except OSError as error:
+            reply = {"error": str(error)}
+        if "error" in reply:
+            raise ContextInitFailed(f"could not resolve {PACKAGES} {request.coordinates}: {reply['error']}")
+        return tuple(reply["jars"])
+
+    async def _run(self, request: PackageRequest) -> dict[str, Any]:
+        order = {"java": self.java, "folder": str(self.folder), "timeout": self.timeout}
+        pipe = asyncio.subprocess.PIPE
+        command = (request.python or sys.executable, "-m", "jobserver.driver.resolve_packages")
+        process = await asyncio.create_subprocess_exec(
+            *command, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True
+        )
+        try:
+            out, err = await process.communicate(
+                json.dumps(order | {"settings": dict(request.settings)}).encode()
+            )
+        except asyncio.CancelledError:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGTERM)
+            raise
+        if process.returncode != 0:
+            return {"error": err.decode(errors="replace")[-500:].strip() or f"exit code {process.returncode}"}
+        return dict(json.loads(out))

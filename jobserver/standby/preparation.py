@@ -1,0 +1,57 @@
+"""Prepares this server for the contexts that it would take over, with their packages and their warm drivers."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable
+
+from ha.coordination import Coordination
+from jobserver.model import ContextRecord
+from jobserver.model.errors import JobServerError
+from jobserver.model.launch_spec import LaunchSpec
+from jobserver.standby.pool import DriverPool
+from jobserver.standby.warm_placement import Viewpoint, ranked, wants_warm_driver
+
+
+class Preparation:
+    """One per server, whose id is `me`. `mode` is the server's standby mode."""
+
+    def __init__(
+        self,
+        me: str,
+        coordination: Coordination,
+        pool: DriverPool,
+        spec_of: Callable[[ContextRecord], LaunchSpec],
+        mode: str,
+    ) -> None:
+        self._me = me
+        self._coordination = coordination
+        self._pool = pool
+        self._spec_of = spec_of
+        self._mode = mode
+        self._specs: dict[str, LaunchSpec] = {}
+
+    async def update(self, living: Iterable[ContextRecord]) -> None:
+        """Starts the downloads, and tells the pool which configurations to keep."""
+        view = Viewpoint(
+            self._me, self._coordination.servers, self._coordination.owners, set(self._pool.warm_for)
+        )
+        if self._me not in view.servers:
+            return  # between two ZooKeeper sessions, the roles are unknown
+        self._pool.packages.prefetch(self._pool.default.spec)
+        custom = [pair for pair in self._with_specs(living) if pair[1] != self._pool.default.spec]
+        for context, spec in custom:
+            if not context.adhoc and view.role(context) is not None:
+                self._pool.packages.prefetch(spec)
+        await self._pool.keep(ranked([pair for pair in custom if wants_warm_driver(*pair, self._mode)], view))
+
+    def _with_specs(self, living: Iterable[ContextRecord]) -> list[tuple[ContextRecord, LaunchSpec]]:
+        """The specs are cached, because a context's settings never change and a cluster may have thousands of contexts."""
+        pairs = []
+        for context in living:
+            with contextlib.suppress(
+                JobServerError
+            ):  # an older release accepted settings that no driver starts with
+                pairs.append((context, self._specs.get(context.id) or self._spec_of(context)))
+        self._specs = {context.id: spec for context, spec in pairs}
+        return pairs

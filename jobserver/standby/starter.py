@@ -1,0 +1,109 @@
+"""Starts drivers that have no context yet, connects to them, waits for their warm-up, and discards them."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+
+from jobserver.model import DriverRecord
+from jobserver.model.errors import ContextInitFailed, DriverFailed
+from jobserver.model.launch_spec import LaunchSpec
+from jobserver.model.protocol import Refused, Request
+from jobserver.standby.launcher import Launcher
+from jobserver.standby.link import Connect, DriverLink, LinkBroken, RefusedByDriver
+from jobserver.standby.packages import PackageCache
+from jobserver.standby.start_lock import StartLock, no_lock
+
+CONNECT_TIMEOUT = 5.0
+"""Seconds to connect to a driver that has just reported that it is ready."""
+
+
+@dataclass(frozen=True, slots=True)
+class StartedDriver:
+    """A driver without a context, and this server's connection to it. `how` is "hot", "warm" or "cold"."""
+
+    record: DriverRecord
+    link: DriverLink
+    how: str
+
+
+class DriverStarter:
+    """One per server. Belongs to the event loop."""
+
+    def __init__(
+        self,
+        launcher: Launcher,
+        lock: StartLock = no_lock,
+        connect: Connect = DriverLink.connect,
+        warm_up_timeout: float = 60.0,
+        packages: PackageCache | None = None,
+    ) -> None:
+        self.launcher = launcher
+        self.lock = lock
+        self.packages = packages or PackageCache()
+        self._connect = connect
+        self._warm_up_timeout = warm_up_timeout
+        self._closing: set[asyncio.Task[None]] = set()
+
+    async def start(self, spec: LaunchSpec, *, warm_up: bool, how: str) -> StartedDriver:
+        """Starts a driver for a spec that `packages.resolved` has returned. Raises ContextInitFailed."""
+        record = await self.launcher.start(spec, warm_up=warm_up)
+        try:
+            link = await self._connect(record, timeout=CONNECT_TIMEOUT)
+        except LinkBroken as error:
+            self.launcher.kill(record)
+            raise ContextInitFailed(f"the driver started but is not responding: {error.message}") from error
+        except asyncio.CancelledError:
+            self.launcher.kill(record)
+            raise
+        return StartedDriver(record, link, how)
+
+    async def until_warm(self, driver: StartedDriver) -> StartedDriver:
+        """Waits until the driver is warm, and kills it if its warm-up fails. Raises ContextInitFailed."""
+        try:
+            if (failure := await self.warm_up_failure(driver)) is not None:
+                raise failure
+        except BaseException:
+            self.discard(driver)
+            raise
+        return driver
+
+    async def warm_up_failure(self, driver: StartedDriver) -> ContextInitFailed | None:
+        """Waits until the driver's warm-up is over. Returns None if it succeeded."""
+        try:
+            reply = await driver.link.request(Request.WARM, timeout=self._warm_up_timeout)
+        except RefusedByDriver as refused:
+            # a driver of an older release does not know the request, and is warm as soon as it runs
+            if refused.code == Refused.UNKNOWN:
+                return None
+            return ContextInitFailed(f"the driver's warm-up failed: {refused.sentence}")
+        except DriverFailed as error:
+            return ContextInitFailed(f"the driver's warm-up failed: {error.message}")
+        return None if reply.get("warm") else ContextInitFailed("the driver's warm-up was interrupted")
+
+    def discard(self, driver: StartedDriver) -> None:
+        """Kills a driver that is not needed. A driver on another machine is asked to shut down."""
+        ignore_close(driver)
+        if not self.launcher.kill(driver.record):
+            driver.link.tell(Request.SHUTDOWN, reason="the takeover that requested this driver has ended")
+        self.disconnect(driver)
+
+    def disconnect(self, driver: StartedDriver) -> None:
+        """Closes the connection to a driver in the background."""
+        closing = asyncio.ensure_future(driver.link.close())
+        self._closing.add(closing)
+        closing.add_done_callback(self._closing.discard)
+
+
+async def answers_within(driver: StartedDriver, timeout: float) -> bool:
+    """Whether a waiting driver responds to a ping."""
+    try:
+        await driver.link.request(Request.PING, timeout=timeout)
+    except DriverFailed:
+        return False
+    return True
+
+
+def ignore_close(driver: StartedDriver) -> None:
+    """Removes the callback for the end of the driver's connection."""
+    driver.link.on_closed = lambda _why: None

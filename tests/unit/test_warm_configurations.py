@@ -1,0 +1,113 @@
+"""Which configurations get a warm driver, what happens to one that cannot start, and how available memory is measured."""
+
+import asyncio
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from itertools import pairwise
+
+import pytest
+
+from ha.clock import now
+from ha.coordination import OwnerNode, ServerInfo
+from jobserver.model import ContextRecord, ContextState, DriverRecord
+from jobserver.model.errors import ContextInitFailed
+from jobserver.model.launch_spec import LaunchSpec
+from jobserver.standby.memory import available_memory
+from jobserver.standby.pool import DriverPool
+from jobserver.standby.starter import DriverStarter
+from jobserver.standby.warm_placement import Configuration, Viewpoint, ranked, wants_warm_driver
+from tests.sim.loop import SimLoop
+
+SERVERS = {name: ServerInfo(name, name, name, name, 1, 1, "0") for name in ("me", "other")}
+DRIVER = DriverRecord("d", "host", 1, 1, 1, "secret", 1)
+GIB = 2**30
+
+
+def context(name, age=0, state=ContextState.RUNNING):
+    started = datetime(2026, 1, 1, tzinfo=UTC) - timedelta(days=age)
+    return ContextRecord(name, name, {}, state, False, started, driver=DRIVER)
+
+
+def spec(name):
+    return LaunchSpec((("spark.own", name),), "1g", "")
+
+
+def order(contexts, owners, served=()):
+    nodes = {name: OwnerNode(name, server, server, 1) for name, server in owners.items()}
+    found = ranked([(one, spec(one.name)) for one in contexts], Viewpoint("me", SERVERS, nodes, served))
+    return [one.contexts[0].name for one in found]
+
+
+def test_being_the_standby_ranks_above_being_the_owner_and_then_age_decides():
+    contexts = [context("owned", 9), context("young", 1), context("old", 2)]
+    assert order(contexts, {"owned": "me", "young": "other", "old": "other"}) == ["old", "young", "owned"]
+
+
+def test_during_a_failover_a_driver_is_kept_but_none_is_started():
+    contexts = [context("calm", 9), context("orphan"), context("restarting", state=ContextState.RESTARTING)]
+    owners = {"calm": "other", "restarting": "me"}
+    assert order(contexts, owners) == ["calm"]
+    assert order(contexts, owners, served={"orphan", "restarting"}) == ["orphan", "restarting", "calm"]
+
+
+def test_a_context_that_has_never_started_gets_no_driver():
+    assert order([context("new", state=ContextState.STARTED)], {"new": "me"}) == []
+
+
+def test_sleeping_and_ad_hoc_contexts_get_no_driver():
+    awake = context("c")
+    contexts = (awake, replace(awake, driver=None), replace(awake, adhoc=True))
+    assert [wants_warm_driver(one, spec("c"), "warm") for one in contexts] == [True, False, False]
+
+
+def attempts(names):
+    """When each configuration is started within 700 s, if no driver ever starts and the limit is 1."""
+    seen = {name: [] for name in names}
+
+    class Failing:
+        async def start(self, spec, *, warm_up):
+            seen[dict(spec.spark_conf)["spark.own"]].append(now())
+            raise ContextInitFailed("the JVM exited")
+
+    async def maintain():
+        pool = DriverPool(DriverStarter(Failing()), spec("default"), 0, limit=1)
+        for _ in range(700):
+            await pool.keep([Configuration(spec(name), (context(name),)) for name in names])
+            pool.refill()
+            await asyncio.sleep(1.0)
+        await pool.close()
+
+    SimLoop(100_000).run(maintain())
+    return seen
+
+
+def test_a_configuration_that_cannot_start_is_retried_less_and_less_often():
+    times = attempts(["broken"])["broken"]
+    assert [round(later - one) for one, later in pairwise(times)] == [10, 20, 40, 80, 160, 300]
+
+
+def test_after_three_failures_a_configuration_yields_its_place():
+    seen = attempts(["first", "second"])
+    assert seen["first"][2] < seen["second"][0] < seen["first"][3]
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ({}, 8),
+        ({"memory.max": "max", "memory.stat": "anon 1"}, 8),
+        ({"memory.max": 6 * GIB, "memory.stat": f"anon {4 * GIB}\nfile {GIB}"}, 2),
+        ({"pod/memory.max": 5 * GIB, "pod/memory.stat": f"anon {2 * GIB}", "pod/app/memory.max": "max"}, 3),
+        ({"memory/memory.limit_in_bytes": 2 * GIB, "memory/memory.stat": f"rss 1\ntotal_rss {GIB}"}, 1),
+    ],
+    ids=["no control group", "no limit", "container", "limit of a parent", "version 1"],
+)
+def test_available_memory_respects_the_limits_of_control_groups(tmp_path, files, expected):
+    system = {
+        "proc/meminfo": f"MemFree: 1 kB\nMemAvailable:   {8 * 2**20} kB",
+        "proc/self/cgroup": "4:memory:/pod/app\n3:cpu:/\n0::/pod/app",
+    }
+    for name, text in (system | {f"sys/fs/cgroup/{name}": text for name, text in files.items()}).items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert available_memory(tmp_path) == expected * GIB
