@@ -19,8 +19,14 @@ import org.apache.hadoop.fs.Path;
 import org.apache.spark.SparkContext;
 import org.apache.spark.api.java.JavaSparkContext;
 import org.apache.spark.rdd.RDD;
+import org.apache.spark.sql.DataFrameReader;
+import org.apache.spark.sql.connector.catalog.Identifier;
+import org.apache.spark.sql.connector.catalog.Table;
+import org.apache.spark.sql.connector.catalog.TableCatalog;
 import org.apache.spark.sql.execution.datasources.*;
 import org.apache.spark.sql.execution.metric.SQLMetrics;
+import org.apache.spark.sql.types.StructField;
+import org.apache.spark.sql.types.StructType;
 import org.apache.spark.storage.StorageLevel;
 import org.objenesis.ObjenesisStd;
 import scala.Option;
@@ -95,6 +101,9 @@ public final class PlanReader {
                     return MethodUtils.invokeStaticMethod(this.plans.datasets, "ofRows", new Object[] {this.plans.session, parts[0]});
                 case "object": return ((Class) parts[0]).getField("MODULE$").get(null);
                 case "files": return this.files(parts);
+                case "catalog": return MethodUtils.invokeMethod(call(this.plans.state, "catalogManager"), "catalog", parts);
+                case "delta": return this.delta((String) parts[0], (String) parts[1], parts[2], (StructType) parts[3]);
+                case "iceberg": return iceberg((TableCatalog) parts[0], (Identifier) parts[1], (String) parts[2], (StructType) parts[3]);
                 case "map": return map(parts);
                 case "copy": return copy((Class) parts[0], (Map) parts[1]);
                 case "made": return made((Class) parts[0], (Object[]) parts[1]);
@@ -161,6 +170,45 @@ public final class PlanReader {
                 this.plans.listings.put(key, made(InMemoryFileIndex.class, given));
             }
             return this.plans.listings.get(key);
+        }
+
+        /** Opens the table with Delta's public reader, and returns the relation in the resulting plan. */
+        private Object delta(String path, String version, Object saved, StructType schema) throws Exception {
+            Map options = new HashMap();
+            for (Iterator i = list(saved).iterator(); i.hasNext();) {
+                scala.Tuple2 option = (scala.Tuple2) i.next();
+                if (!option._1().toString().matches("(?i)path|versionAsOf|timestampAsOf")) {
+                    options.put(option._1(), option._2());
+                }
+            }
+            if (version != null) {
+                options.put("versionAsOf", version);
+            }
+            DataFrameReader reader = (DataFrameReader) call(this.plans.session, "read");
+            Object plan = call(reader.format("delta").options(options).load(path), "logicalPlan");
+            LogicalRelation read = (LogicalRelation) list(call(plan, "collectLeaves")).get(0);
+            checkColumns(path, schema, read.relation().schema());
+            return read.relation();
+        }
+
+        private static Object iceberg(TableCatalog catalog, Identifier name, String version, StructType schema) throws Exception {
+            Table table = catalog.loadTable(name);
+            if (version != null && SavedPlans.icebergVersion(table) == null) { // a name such as t.branch_b selects its own
+                table = catalog.loadTable(name, version);
+            }
+            checkColumns(table.name(), schema, table.schema());
+            return table;
+        }
+
+        /** A saved plan is not analyzed again, so it would misread a column whose type has changed. */
+        private static void checkColumns(String table, StructType saved, StructType now) throws IOException {
+            StructField[] columns = saved.fields();
+            for (int i = 0; i < columns.length; i++) {
+                String name = columns[i].name();
+                if (!Arrays.asList(now.fieldNames()).contains(name) || !now.apply(name).dataType().sameType(columns[i].dataType())) {
+                    throw new IOException("column " + name + " of " + table + " has been removed or has changed its type");
+                }
+            }
         }
 
         /** Makes an RDD one of this application. */

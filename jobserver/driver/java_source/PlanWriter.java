@@ -26,6 +26,7 @@ import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.catalyst.catalog.SessionCatalog;
 import org.apache.spark.sql.catalyst.plans.logical.*;
 import org.apache.spark.sql.catalyst.trees.TreeNode;
+import org.apache.spark.sql.connector.catalog.CatalogPlugin;
 import org.apache.spark.sql.connector.catalog.Table;
 import org.apache.spark.sql.execution.SparkPlan;
 import org.apache.spark.sql.execution.datasources.*;
@@ -38,10 +39,12 @@ import scala.Product;
 public final class PlanWriter {
     /** Plain values that are not serializable. */
     static final List COPIED = Arrays.asList(
-        "Column ColumnName WindowSpec RelationalGroupedDataset ExpressionInfo IdentifierImpl".split(" "));
+        "Column ColumnName WindowSpec RelationalGroupedDataset ExpressionInfo IdentifierImpl PathIdentifier".split(" "));
     /** RDDs that need nothing of their application but a new id. */
     static final List PLAIN_RDDS = Arrays.asList(
         "MapPartitionsRDD MapPartitionsWithEvaluatorRDD SQLExecutionRDD PythonRDD PairwiseRDD HadoopRDD EmptyRDD UnionRDD".split(" "));
+    static final String DELTA_FILES = "org.apache.spark.sql.delta.files.TahoeLogFileIndex";
+    static final String ICEBERG_TABLE = "org.apache.iceberg.spark.source.SparkTable";
     /** Classes that are made again by their constructors: the fields that these take. */
     static final Map MADE = new HashMap();
 
@@ -133,6 +136,10 @@ public final class PlanWriter {
                 return new StandIn("broadcast", new Object[] {((Broadcast) value).value()});
             } else if (value instanceof RDD && ((RDD) value).checkpointData().isDefined()) {
                 throw new IOException("it is based on a Spark checkpoint");
+            } else if (value instanceof HadoopFsRelation && is(((HadoopFsRelation) value).location(), DELTA_FILES)) {
+                return delta((HadoopFsRelation) value);
+            } else if (value instanceof CatalogPlugin) {
+                return new StandIn("catalog", new Object[] {((CatalogPlugin) value).name()});
             } else if (MADE.containsKey(name)) {
                 return made(value.getClass(), fields(value, (String) MADE.get(name)));
             } else if (name.equals("JDBCRelation")) {
@@ -177,9 +184,38 @@ public final class PlanWriter {
             if (constructor(node.getClass(), given.toArray()) == null) {
                 return node;
             }
+            if (node instanceof DataSourceV2Relation && is(((DataSourceV2Relation) node).table(), ICEBERG_TABLE)) {
+                given.set(0, iceberg((DataSourceV2Relation) node));
+            }
             Object tags = tags().get(node);
             Boolean analyzed = Boolean.valueOf(plan && ((LogicalPlan) node).analyzed());
             return new StandIn("node", new Object[] {node.getClass(), given.toArray(), tags, analyzed});
+        }
+
+        private static boolean is(Object value, String className) {
+            return value.getClass().getName().equals(className);
+        }
+
+        /** A Delta table is saved as its path, and with time travel as its version, too. */
+        private static Object delta(HadoopFsRelation relation) throws Exception {
+            Object files = relation.location();
+            if (!list(call(files, "partitionFilters")).isEmpty()) {
+                throw new IOException("it reads the directory of one partition of a Delta table");
+            }
+            String path = call(files, "path").toString();
+            Option version = (Option) call(files, "versionToUse");
+            Object[] parts = {path, version.isEmpty() ? null : version.get().toString(), relation.options(), relation.schema()};
+            return new StandIn("delta", parts);
+        }
+
+        /** An Iceberg table is saved as its catalog and name, and with time travel as its snapshot or branch, too. */
+        private static Object iceberg(DataSourceV2Relation relation) throws Exception {
+            if (relation.catalog().isEmpty() || relation.identifier().isEmpty()) {
+                throw new IOException("it reads an Iceberg table that is in no catalog");
+            }
+            Table table = relation.table();
+            Object[] parts = {relation.catalog().get(), relation.identifier().get(), SavedPlans.icebergVersion(table), table.schema()};
+            return new StandIn("iceberg", parts);
         }
 
         /** Stored rows are saved as a read of their files, which earlier releases can restore, too. */

@@ -99,6 +99,17 @@ public final class SavedPlans {
         return found;
     }
 
+    /** The branch or the snapshot id that an Iceberg table was asked to read, or null if it follows the main branch. */
+    public static String icebergVersion(Object table) throws Exception {
+        Object version = call(table, "branch");
+        // Iceberg for Spark 4.1 has this field, and reports a snapshot id even without time travel.
+        Field timeTravel = FieldUtils.getField(table.getClass(), "timeTravel", true);
+        if (version == null && (timeTravel == null || timeTravel.get(table) != null)) {
+            version = call(table, "snapshotId");
+        }
+        return version == null ? null : version.toString();
+    }
+
     /** Part of the stored format. */
     public static final class StandIn implements Serializable {
         private static final long serialVersionUID = 1L;
