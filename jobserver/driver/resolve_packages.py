@@ -26,9 +26,9 @@ from jobserver.model.packages import JAVA_OPTIONS, PACKAGES
 _APPLICATION = """
 public class ListJars {
     public static void main(String[] arguments) throws Exception {
-        try (java.io.OutputStream out = new java.io.FileOutputStream(arguments[0])) {
-            out.write(System.getProperty("spark.jars", "").getBytes("UTF-8"));
-        }
+        java.io.OutputStream out = new java.io.FileOutputStream(arguments[0]);
+        out.write(System.getProperty("spark.jars", "").getBytes("UTF-8"));
+        out.close();
     }
 }
 """
