@@ -7,7 +7,7 @@ PYTEST := $(BIN)/python -m pytest -rs
 # For suites in which a single test takes many minutes.
 LONG_PYTEST := $(PYTEST) --timeout=3600
 
-.PHONY: setup demo drill fences quick test release-check scala parity differential spark35 sim reuse deployment hosts hadoop clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences quick test release-check scala parity differential spark35 lake bench-lake sim reuse deployment hosts hadoop clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -65,6 +65,7 @@ release-check:
 	$(MAKE) quick
 	$(MAKE) deployment FROM=$(RELEASED)
 	$(MAKE) spark35 ALL=1
+	$(MAKE) lake
 	$(MAKE) hosts
 	$(MAKE) hadoop
 	$(MAKE) fences
@@ -79,6 +80,15 @@ ON_SPARK := cells_on_spark.py driver executors_elsewhere.py scala same_as_spark 
 spark35:
 	@$(MAKE) --no-print-directory test VENV=.venv-spark35 SPARK=$(SPARK35) \
 	  TESTS="$(ON_SPARK:%=tests/integration/test_%)"
+
+# The recipes of docs/data-sources.md, in a separate environment with a PySpark that Delta Lake and Iceberg support. The first run
+# downloads 750 MB of jars. One part: PART="-k delta"
+LAKE := VENV=.venv-lake SPARK=4.1.4
+lake:
+	@$(MAKE) --no-print-directory test $(LAKE) PROCESSES=0 TESTS='--timeout=3600 tests/lake $(PART)'
+
+bench-lake:
+	@$(MAKE) --no-print-directory bench $(LAKE) BENCH="failover_delta $(BENCH)"
 
 # The whole cluster on fakes in virtual time. One seed with its story: python -m tests.sim --story 7
 # What broke a promise is kept; with the change that mends it, it belongs into tests/sim/regressions.

@@ -40,6 +40,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "failover": ("failover", {"standby": "warm"}),
     "failover_hot": ("failover", {"standby": "hot"}),
     "failover_scala": ("scala_jobs", {"run": "run_failover"}),
+    "failover_delta": ("failover_delta", {}),
     "failover_size": ("failover_size", {}),
     "failover_count": ("failover_size", {"run": "run_counts"}),
     "switchover": ("switchover", {}),

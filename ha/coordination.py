@@ -43,7 +43,8 @@ class ServerInfo:
     """A living server as it announces itself.
 
     * `host` names the boot and the pid namespace of its machine. `pid_started`: in kernel ticks since boot.
-    * `warm`: how many started drivers without a context it has.
+    * `warm`: how many warm drivers with the default configuration it has. `warm_for`: ids of the contexts with another
+      configuration for which it has one. A digest of the configuration would allow guessing the passwords in it.
     * `hot`: ids of contexts for which it has a hot driver. `readying`: ids of those for which it is starting one.
     * `hot_limit`: most hot drivers that it takes. `hot_memory`: most bytes of heap of all of them together; None: no limit.
     * `leaving`, while it drains: ids of contexts that it owns, or whose driver must still leave its machine.
@@ -72,6 +73,7 @@ class ServerInfo:
     starved: tuple[Starved, ...] = ()
     awake: tuple[str, ...] | None = None
     knows_sleep: bool = True
+    warm_for: tuple[str, ...] = ()
 
     def lets_sleep(self, context_id: str) -> bool:
         """Whether this context, which the server owns, sleeps. A hint for what to do first: only SQL knows."""

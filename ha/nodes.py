@@ -36,7 +36,7 @@ def server_of(data: bytes) -> ServerInfo:
     values = _known(ServerInfo, json.loads(data))
     for key, kind in (("unreachable", Unreachable), ("starved", Starved)):
         values[key] = tuple(kind(**_known(kind, one)) for one in values.get(key, ()))
-    lists = {key: tuple(values.get(key, ())) for key in ("hot", "readying", "leaving", "kept")}
+    lists = {key: tuple(values.get(key, ())) for key in ("hot", "readying", "leaving", "kept", "warm_for")}
     if values.get("awake") is not None:
         lists["awake"] = tuple(values["awake"])
     return ServerInfo(**{**values, **lists, "knows_sleep": "awake" in values})

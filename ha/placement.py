@@ -119,7 +119,7 @@ def move_targets(
         info, cut_off = able[server], owner in without_way_to(server, servers)
         if owner in servers and servers[owner].lets_sleep(context_id):
             return cut_off, not info.knows_sleep
-        return cut_off, context_id not in info.hot, not info.warm
+        return cut_off, context_id not in info.hot, context_id not in info.warm_for, not info.warm
 
     return sorted(place(context_id, able, owners), key=rank)
 

@@ -51,12 +51,15 @@ from jobserver.service.watching import JobWatch
 from jobserver.settings import Settings
 from jobserver.standby.announcer import Announcer
 from jobserver.standby.given_drivers import GivenDrivers
-from jobserver.standby.hot import HotStandbys, StandbySettings, mode_of
+from jobserver.standby.hot import HotStandbys, StandbySettings
 from jobserver.standby.launcher import Launcher
 from jobserver.standby.link import Connect, DriverLink
+from jobserver.standby.packages import PackageCache, Resolve, no_jars
 from jobserver.standby.pool import DriverPool
 from jobserver.standby.readiness import Readiness
 from jobserver.standby.start_lock import StartLock, no_lock
+from jobserver.standby.starter import DriverStarter
+from jobserver.standby.warm_placement import mode_of
 from jobserver.standby.witnesses import SilentDrivers
 from jobserver.store.metadata import Metadata
 
@@ -74,6 +77,8 @@ class Ports:
     connect: Connect = DriverLink.connect
     run: Run = asyncio.to_thread
     start_lock: StartLock = no_lock
+    resolve_packages: Resolve = no_jars
+    available_memory: Callable[[], int | None] = lambda: None
     fetch: Fetch = refuse
     watch_deaths: WatchDeaths = LocalDeaths
     new_id: Callable[[], str] = new_id
@@ -114,13 +119,15 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
         claim_stagger=settings.ha.claim_stagger,
         watch_deaths=ports.watch_deaths,
     )
+    packages = PackageCache(ports.resolve_packages)
     pool = DriverPool(
-        ports.launcher,
+        DriverStarter(
+            ports.launcher, ports.start_lock, ports.connect, settings.driver.start_timeout, packages
+        ),
         from_settings.spec(settings, settings.contexts.defaults),
         from_settings.pool_size(settings),
-        ports.start_lock,
-        ports.connect,
-        settings.driver.start_timeout,
+        settings.driver.warm_configurations if from_settings.pool_size(settings) else 0,
+        ports.available_memory,
     )
     standbys = _standbys(settings, ports, pool)
     silent_drivers = SilentDrivers(ports.store, ports.connect, lambda: standbys.hot)

@@ -29,8 +29,8 @@ from jobserver.protocols.livy.files import FileRules
 from jobserver.protocols.livy.sessions import LivySettings
 from jobserver.settings import Settings, secret_of
 from jobserver.settings.checks import ANY_ADDRESS
-from jobserver.standby.hot import MODES
 from jobserver.standby.launcher import LauncherSettings
+from jobserver.standby.warm_placement import MODES
 
 log = logging.getLogger(__name__)
 

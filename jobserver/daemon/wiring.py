@@ -46,6 +46,8 @@ from jobserver.settings import Settings
 from jobserver.standby.far_drivers import FarDrivers
 from jobserver.standby.launcher import ProcessLauncher
 from jobserver.standby.link import DriverLink
+from jobserver.standby.memory import available_memory
+from jobserver.standby.packages import SparkResolver
 from jobserver.standby.start_lock import machine_lock
 from jobserver.standby.witnesses import LostOwners
 from jobserver.store.metadata import Metadata
@@ -84,15 +86,20 @@ def wire(settings: Settings, store: Metadata) -> Parts:
     peers = HttpPeers(secret, tls.connecting)
     ways = Ways(me, peers)
     trouble = TroubleCount()
+    launching = from_settings.launcher_settings(settings, secret)
     ports = Ports(
         me=me,
         coordination=coordination,
         peers=ways,
         store=store,
         files=WatchedFiles(from_settings.checkpoint_files(settings), trouble),
-        launcher=ProcessLauncher(from_settings.launcher_settings(settings, secret)),
+        launcher=ProcessLauncher(launching),
         connect=connect,
         start_lock=machine_lock(from_settings.archive_dir(settings) / "warming.lock"),
+        resolve_packages=SparkResolver(
+            launching.java, from_settings.archive_dir(settings), settings.driver.package_timeout
+        ),
+        available_memory=available_memory,
         fetch=_fetch(settings),
         reached=fail_points.from_environment(os.environ),
         watch_deaths=lambda _, died: AllDeaths(LocalDeaths(me, died), links.telling(died)),

@@ -21,6 +21,7 @@ from jobserver.driver.jvm import archive, java_classes, kerberos
 from jobserver.driver.jvm.java import PATCH, Java, command, environment, find_java
 from jobserver.driver.jvm.jvm import Jvm, start_jvm
 from jobserver.driver.jvm.yielding import may_be_lowered
+from jobserver.model.packages import for_spark_submit
 
 
 def read_config(path: Path) -> DriverConfig:
@@ -42,7 +43,7 @@ def start_spark_jvm(config: DriverConfig, archive_options: tuple[str, ...] | Non
     settings = s3a.with_store_settings(config, spark_settings(config, pools))
     pools.write_text(pools_xml(slots_of(settings, os.cpu_count() or 1)))
     properties = config.dir / "spark.properties"
-    write_private(properties, properties_text(settings))
+    write_private(properties, properties_text(for_spark_submit(settings)))
     if archive_options is None:
         archive_options = archive.using(archive.path_for(config, java))
     env = jvm_environment(config, java, settings)

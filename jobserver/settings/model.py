@@ -338,6 +338,12 @@ class DriverSettings(Section):
     warm_drivers: Annotated[int, Field(ge=0, le=64)] = 1
     """Number of warm drivers that each server keeps ready for contexts. Each uses about 1 GiB of memory, and about 30 s of
     CPU time to start."""
+    warm_configurations: Annotated[int, Field(ge=0, le=64)] = 2
+    """Maximum number of additional warm drivers on each server, one for each configuration that differs from
+    `contexts.defaults`. Such a driver starts only if its heap size plus 1 GiB of memory is available."""
+    package_timeout: Annotated[Duration, Positive] = 900.0
+    """Timeout for downloading the `spark.jars.packages` of a context. The download does not count toward `start_timeout`. Safe
+    range: 1m to 1h."""
     rehearsal_rounds: Annotated[int, Field(ge=1, le=100)] = 10
     """Number of times that a standby driver runs each warm-up query. Fewer rounds use less CPU time and shorten planned
     moves, but increase the latency of the driver's first queries."""

@@ -65,5 +65,5 @@ class Readiness:
     def _picture(self, context: ContextRecord, info: ServerInfo, told: Progress) -> Picture:
         if context.id in info.hot:
             return {"server": info.id, "mode": "hot", **told.get(context.id, {})}
-        warm = info.warm > 0 and self._fits_pool(context)
+        warm = context.id in info.warm_for or (info.warm > 0 and self._fits_pool(context))
         return {"server": info.id, "mode": "warm" if warm else "cold"}

@@ -258,7 +258,8 @@ SCHEMAS: dict[str, Schema] = {
                 "contexts that the drain is still waiting for. `kept_drivers` lists the contexts whose drivers "
                 "remain because the drain request specified to keep them. `unreachable` lists the servers and "
                 "drivers that the server cannot connect to, each with `kind`, `name`, `address`, `why`, `via` "
-                "and a summary in `text`.",
+                "and a summary in `text`. `warm_for` lists the contexts with their own Spark settings for which "
+                "the server has a warm driver.",
             },
             "leader": nullable(TEXT),
             "gone": {

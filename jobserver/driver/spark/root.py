@@ -28,6 +28,7 @@ from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.spark.executors import Executors, executors_of
 from jobserver.driver.spark.isolation import Isolation, isolate_jobs
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.model.packages import PACKAGES
 from jobserver.pyspark_compat import handles, java_lookups
 
 log = logging.getLogger(__name__)
@@ -116,6 +117,8 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     java_lookups.install()
     isolation = isolate_jobs(patched=bytecode_patches.are_enabled(config.spark_conf))
     others = {key: value for key, value in config.spark_conf.items() if not key.startswith("spark.")}
+    if PACKAGES in config.spark_conf:  # SparkSubmit was given the resolved jars instead
+        others[PACKAGES] = config.spark_conf[PACKAGES]
     if not is_local(config.spark_conf.get("spark.master", "local")):
         _add_executor_plugin(config)
     root = SparkSession.builder.config(map=others).getOrCreate()
