@@ -240,6 +240,12 @@ driver:
   # Number of warm drivers that each server keeps ready for contexts. Each uses about 1 GiB of memory, and
   # about 30 s of CPU time to start.
   warm_drivers: 1
+  # Maximum number of additional warm drivers on each server, one for each configuration that differs from
+  # `contexts.defaults`. Such a driver starts only if its heap size plus 1 GiB of memory is available.
+  warm_configurations: 2
+  # Timeout for downloading the `spark.jars.packages` of a context. The download does not count toward
+  # `start_timeout`. Safe range: 1m to 1h.
+  package_timeout: 15m
   # Number of times that a standby driver runs each warm-up query. Fewer rounds use less CPU time and shorten
   # planned moves, but increase the latency of the driver's first queries.
   rehearsal_rounds: 10
