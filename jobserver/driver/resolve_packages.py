@@ -7,7 +7,6 @@ It reads a JSON object from stdin, because repository URLs may contain passwords
 from __future__ import annotations
 
 import fcntl
-import hashlib
 import json
 import re
 import shlex
@@ -21,7 +20,7 @@ from pathlib import Path
 from jobserver.driver.config import properties_text
 from jobserver.jars.locations import spark_jars
 from jobserver.model.errors import LocalPartFailed
-from jobserver.model.packages import JAVA_OPTIONS, PACKAGES
+from jobserver.model.packages import JAVA_OPTIONS
 
 _APPLICATION = """
 public class ListJars {
@@ -43,10 +42,10 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # a normal exit removes the temporary files
     request = json.load(sys.stdin)
     settings = request["settings"]
-    name = hashlib.sha256(settings[PACKAGES].encode()).hexdigest()[:16]
     try:
-        # The servers of a machine share Ivy's cache, in which two downloads of the same file would collide.
-        with (Path(request["folder"]) / f"packages-{name}.lock").open("ab") as lock:
+        # The servers of a machine share Ivy's cache, in which two downloads of the same file would collide. Different
+        # packages share dependencies, so there is one lock. It also limits the machine to one resolver JVM.
+        with (Path(request["folder"]) / "packages.lock").open("ab") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             json.dump({"jars": resolve(request["java"], settings, request["timeout"])}, sys.stdout)
     except (LocalPartFailed, OSError, ValueError) as error:

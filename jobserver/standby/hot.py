@@ -7,6 +7,7 @@ that sleeps has none.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
@@ -16,7 +17,7 @@ from ha.clock import now
 from ha.coordination import Coordination
 from ha.placement import HotWish, hot_standbys
 from jobserver.model import ContextRecord, ContextState, DriverRecord
-from jobserver.model.errors import JobServerError, MoveRefused
+from jobserver.model.errors import ContextInitFailed, JobServerError, MoveRefused
 from jobserver.model.launch_spec import LaunchSpec, heap_bytes
 from jobserver.model.protocol import Message, Request
 from jobserver.standby.pool import HAND_OVER, DriverPool
@@ -148,6 +149,10 @@ class HotStandbys:
             raise MoveRefused(f"could not prepare a driver on server {self._me}{when}")
 
     async def _ready(self, context: ContextRecord, seconds: float) -> None:
+        if not self._pool.packages.prefetch(self._spec_of(context)):
+            # A download must not hold the lock. If it fails, the driver's start reports the error.
+            with contextlib.suppress(ContextInitFailed):
+                await self._pool.packages.resolved(self._spec_of(context))
         async with self._tending:
             if context.id not in self._bound:
                 await self._bind(context, self._pool.take(self._spec_of(context), warm_up=True))

@@ -200,13 +200,18 @@ public final class PlanReader {
             return table;
         }
 
-        /** A saved plan is not analyzed again, so it would misread a column whose type has changed. */
+        /** A saved plan is not analyzed again, so it would misread a column whose type has changed or that now allows nulls. */
         private static void checkColumns(String table, StructType saved, StructType now) throws IOException {
             StructField[] columns = saved.fields();
             for (int i = 0; i < columns.length; i++) {
                 String name = columns[i].name();
                 if (!Arrays.asList(now.fieldNames()).contains(name) || !now.apply(name).dataType().sameType(columns[i].dataType())) {
                     throw new IOException("column " + name + " of " + table + " has been removed or has changed its type");
+                }
+                if (now.apply(name).nullable() && !columns[i].nullable()
+                        || !org.apache.spark.sql.types.DataType$.MODULE$.equalsIgnoreCompatibleNullability(
+                                now.apply(name).dataType(), columns[i].dataType())) {
+                    throw new IOException("column " + name + " of " + table + " has become nullable");
                 }
             }
         }
