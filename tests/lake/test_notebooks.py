@@ -44,6 +44,9 @@ changed = spark.table("ice.shop.changed")
 spark.sql("insert into ice.shop.orders values (10)")
 spark.sql("insert into ice.shop.orders.branch_audit values (100)")
 spark.sql("select 'a' as id").writeTo("ice.shop.changed").replace()
+spark.sql("create table ice.shop.strict (id bigint not null) using iceberg")
+strict = spark.table("ice.shop.strict")
+spark.sql("alter table ice.shop.strict alter column id drop not null")
 """
 
 
@@ -56,6 +59,8 @@ def check_failover(lake, code, path, insert, sample):
     lake.fail_over("tables")
     assert (notebook.text(TOTALS), notebook.text(VIEW)) == before
     assert "column id of" in notebook.output("changed.count()")["evalue"]
+    if "strict" in code:
+        assert "has become nullable" in notebook.output("strict.count()")["evalue"]
     notebook.text(insert)
     assert notebook.text(VIEW) == "1015", "a restored DataFrame reads new rows"
     read = f"spark_values.java_object({frozen_plan(sample, path)!r}, []).count()"
