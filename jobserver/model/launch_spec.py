@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import astuple, dataclass
 from typing import Any
 
@@ -20,6 +20,9 @@ PROXY_USER = "spark.proxy.user"
 _USER_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,31}")
 MOST_CORES = 1_000_000
 """Largest `num-cpu-cores`."""
+TAGS = "spark.yarn.tags"
+CLUSTER_TAG, SERVER_TAG, DRIVER_TAG = "jobserver-cluster-", "jobserver-server-", "jobserver-driver-"
+"""Prefixes of the YARN tags by which servers recognize the applications of their drivers."""
 _MEMORY = re.compile(r"^[0-9]+[kmgt]?$")
 _UNITS = {"": 2**20, "k": 2**10, "m": 2**20, "g": 2**30, "t": 2**40}
 _LAUNCHER = "launcher."
@@ -57,7 +60,7 @@ def launch_spec(
 
     Raises BadRequest for a wrong number or size, ContextInitFailed for a driver memory that Spark does not accept.
     """
-    spark = {**conf, **_spark_settings(settings)}
+    spark = _overridden(conf, _spark_settings(settings))
     flat = dict(flatten(settings))
     if "num-cpu-cores" in flat:
         cores = whole_number(settings, "num-cpu-cores", 1, least=1, most=MOST_CORES)
@@ -67,6 +70,8 @@ def launch_spec(
     if has_hive(flat):
         spark.setdefault("spark.sql.catalogImplementation", "hive")
     spark["spark.master"] = flat.get("launcher.spark.master", spark.get("spark.master", master))
+    if is_yarn(spark):
+        spark = {**_yarn_executors(spark), **spark}
     memory = flat.get("launcher.spark.driver.memory", driver_memory)
     if not _MEMORY.match(memory):
         raise ContextInitFailed(
@@ -74,6 +79,49 @@ def launch_spec(
         )
     executable = flat.get("python.executable", python)
     return LaunchSpec(tuple(sorted(spark.items())), memory, executable, proxy_user_in(flat))
+
+
+def is_yarn(spark: Mapping[str, str]) -> bool:
+    """Whether these Spark settings name YARN as the master."""
+    return spark.get("spark.master") == "yarn"
+
+
+def with_tags(spark: Mapping[str, str], tags: Iterable[str]) -> dict[str, str]:
+    """The Spark settings with these YARN tags added to their own."""
+    joined = ",".join(dict.fromkeys([*tags_in(spark), *tags]))
+    return {**spark, TAGS: joined} if joined else dict(spark)
+
+
+def tags_in(spark: Mapping[str, str]) -> list[str]:
+    """The YARN tags in these Spark settings."""
+    return [tag.strip() for tag in spark.get(TAGS, "").split(",") if tag.strip()]
+
+
+def _is_reserved(tag: str) -> bool:
+    return tag.lower().startswith((CLUSTER_TAG, SERVER_TAG, DRIVER_TAG))
+
+
+def _overridden(conf: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
+    """`conf` overridden by `own`, but an application that a driver starts keeps the driver's tags. Raises BadRequest."""
+    if reserved := [tag for tag in tags_in(own) if _is_reserved(tag)]:
+        raise BadRequest(f"{TAGS} contains {reserved[0]!r}, but the server sets such tags itself; remove it")
+    return with_tags({**conf, **own}, filter(_is_reserved, tags_in(conf)))
+
+
+def _yarn_executors(spark: Mapping[str, str]) -> dict[str, str]:
+    """YARN ignores `spark.cores.max`, so it becomes a number of executors. Raises BadRequest."""
+    if "spark.cores.max" not in spark:
+        return {}
+
+    def number(key: str, least: int) -> int:
+        return whole_number(spark, f"spark.{key}", least, least=least, most=2**31 - 1)
+
+    executors = max(number("cores.max", 1) // number("executor.cores", 1), 1)
+    if spark.get("spark.dynamicAllocation.enabled", "").lower() != "true":
+        return {"spark.executor.instances": str(executors)}
+    # Spark rejects a maximum that is lower than one of these
+    floors = ("dynamicAllocation.minExecutors", "dynamicAllocation.initialExecutors", "executor.instances")
+    return {"spark.dynamicAllocation.maxExecutors": str(max(executors, *(number(key, 0) for key in floors)))}
 
 
 def proxy_user_in(flat: Mapping[str, str]) -> str | None:

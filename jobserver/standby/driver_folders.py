@@ -10,6 +10,7 @@ import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
+from ha.processes import stopped
 from jobserver.model.launch_spec import LOCAL
 
 log = logging.getLogger(__name__)
@@ -18,8 +19,8 @@ STARTING = 600.0
 """Seconds after its last change in which no folder is removed: its driver may just be starting."""
 
 
-def names_in_use(root: Path) -> set[str]:
-    """Names of the folders below `root` that a living process names. Linux (/proc).
+def names_in_use(root: Path, *, frozen: bool = True) -> set[str]:
+    """Names of the folders below `root` that a living process names. `frozen`: whether stopped processes count. Linux (/proc).
 
     Compares only the last part of `root`: after a restart a server may know the folder of a running driver by another path.
     """
@@ -29,7 +30,7 @@ def names_in_use(root: Path) -> set[str]:
         if entry.name.isdecimal():
             for word in _arguments(entry):
                 _, here, below = word.rpartition(wanted)
-                if here:
+                if here and (frozen or not stopped(int(entry.name))):
                     found.add(below.split(b"/", 1)[0].decode("utf-8", "surrogateescape"))
     return found
 

@@ -27,7 +27,7 @@ from checkpoint.stores.access import HdfsAccess
 from ha.processes import start_ticks
 from jobserver.model import DriverRecord
 from jobserver.model.errors import ContextInitFailed
-from jobserver.model.launch_spec import LOCAL, LaunchSpec
+from jobserver.model.launch_spec import LOCAL, LaunchSpec, with_tags
 from jobserver.model.protocol import HURRY
 from jobserver.standby.driver_folders import remove_local_files
 
@@ -91,6 +91,19 @@ class Launcher(Protocol):
         """Tells the drivers that are being started that a context waits: they yield no processor to others any more."""
 
 
+class ClusterManager(Protocol):
+    """A cluster manager whose applications can outlive their drivers, and must therefore be tracked."""
+
+    def tags(self, driver_id: str) -> tuple[str, ...]:
+        """The tags for all applications of a driver."""
+
+    def starting(self, driver_id: str, spec: LaunchSpec) -> contextlib.AbstractContextManager[None]:
+        """Tracks a start until the block ends."""
+
+    def diagnostics(self, driver_id: str) -> str | None:
+        """Why the start waits for the cluster manager; None if it does not."""
+
+
 class _EndedSilently(ContextInitFailed):
     """A driver has ended before it was ready, and told no error."""
 
@@ -98,22 +111,24 @@ class _EndedSilently(ContextInitFailed):
 class ProcessLauncher:
     """Drivers as processes of this machine."""
 
-    def __init__(self, settings: LauncherSettings) -> None:
+    def __init__(self, settings: LauncherSettings, yarn: ClusterManager | None = None) -> None:
         self._settings = settings
+        self._yarn = yarn
         self._starting: set[subprocess.Popen[bytes]] = set()
 
     async def start(self, spec: LaunchSpec, *, warm_up: bool) -> DriverRecord:
         """A driver with wrong settings tells its error. One that ends silently may have been killed, so another is tried."""
         for number in range(1, STARTS + 1):
+            driver_id = secrets.token_hex(8)
             try:
-                return await self._start(spec, warm_up)
+                with self._yarn.starting(driver_id, spec) if self._yarn else contextlib.nullcontext():
+                    return await self._start(driver_id, spec, warm_up)
             except _EndedSilently as error:
                 why = error.message
                 log.warning("driver start attempt %d of %d failed: %s", number, STARTS, why)
         raise ContextInitFailed(why)
 
-    async def _start(self, spec: LaunchSpec, warm_up: bool) -> DriverRecord:
-        driver_id = secrets.token_hex(8)
+    async def _start(self, driver_id: str, spec: LaunchSpec, warm_up: bool) -> DriverRecord:
         secret = secrets.token_hex(32)
         folder = self._settings.folder / driver_id
         config = folder / "config.json"
@@ -182,7 +197,8 @@ class ProcessLauncher:
             "bind_host": settings.listen_host,
             "host": settings.host,
             **({"ports": settings.ports} if settings.ports else {}),
-            "spark_conf": dict(spec.spark_conf),
+            # with any master, because a jar that the driver runs may start its own application on YARN
+            "spark_conf": with_tags(dict(spec.spark_conf), self._yarn.tags(driver_id) if self._yarn else ()),
             "java": {"executable": settings.java},
             "driver_memory": spec.driver_memory,
             "proxy_user": spec.proxy_user,
@@ -228,11 +244,7 @@ class ProcessLauncher:
         try:
             line = await asyncio.wait_for(reader.readline(), self._settings.start_timeout)
         except TimeoutError as error:
-            said = await asyncio.to_thread(_last_line, folder / "jvm.log")
-            raise ContextInitFailed(
-                f"the driver was not ready within {self._settings.start_timeout:g} s; its "
-                f"logs are in {folder}, and jvm.log ends with: {said}"
-            ) from error
+            raise ContextInitFailed(await self._why_late(folder)) from error
         finally:
             transport.close()
         if not line:
@@ -245,6 +257,13 @@ class ProcessLauncher:
             ]  # the driver's own log has all of it
             raise ContextInitFailed(f"the driver could not start: {why}")
         return ready
+
+    async def _why_late(self, folder: Path) -> str:
+        late = f"the driver was not ready within {self._settings.start_timeout:g} s"
+        if self._yarn and (diagnostics := self._yarn.diagnostics(folder.name)):
+            return f"{late}; its logs are in {folder}, and {diagnostics}"
+        said = await asyncio.to_thread(_last_line, folder / "jvm.log")
+        return f"{late}; its logs are in {folder}, and jvm.log ends with: {said}"
 
 
 def _lives(driver: DriverRecord) -> bool:

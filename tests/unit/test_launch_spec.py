@@ -107,3 +107,43 @@ def test_a_context_with_hive_gets_a_driver_with_hive():
     assert spec({**factory, "spark.session.hive.enabled": False}) == spec({})
     everywhere = {"spark.sql.catalogImplementation": "hive"}
     assert spec({"spark.session.hive.enabled": True}, **everywhere) == spec({}, **everywhere)
+
+
+def on_yarn(settings):
+    return dict(spec({"launcher.spark.master": "yarn", "num-cpu-cores": 6, **settings}).spark_conf)
+
+
+DYNAMIC = {"spark.dynamicAllocation.enabled": True}
+
+
+@pytest.mark.parametrize(
+    ("settings", "instances", "most"),
+    [
+        ({}, "6", None),
+        ({"spark.executor.cores": 4}, "1", None),
+        ({"spark.executor.cores": 8}, "1", None),
+        ({"spark.executor.instances": 9}, "9", None),
+        ({**DYNAMIC, "spark.executor.cores": 2}, None, "3"),
+        ({**DYNAMIC, "spark.dynamicAllocation.minExecutors": 7}, None, "7"),
+        ({**DYNAMIC, "spark.dynamicAllocation.maxExecutors": 50}, None, "50"),
+    ],
+)
+def test_on_yarn_the_cores_become_executors_unless_their_number_is_set(settings, instances, most):
+    made = on_yarn(settings)
+    assert made.get("spark.executor.instances") == instances
+    assert made.get("spark.dynamicAllocation.maxExecutors") == most
+
+
+def test_on_yarn_an_invalid_number_of_executor_cores_is_rejected():
+    with pytest.raises(BadRequest, match=r"spark\.executor\.cores is '0'"):
+        on_yarn({"spark.executor.cores": 0})
+
+
+def test_an_application_that_a_driver_starts_keeps_the_drivers_tags_beside_its_own():
+    made = spec({"spark.yarn.tags": "nightly"}, **{"spark.yarn.tags": "team, jobserver-driver-1"})
+    assert dict(made.spark_conf)["spark.yarn.tags"] == "nightly,jobserver-driver-1"
+
+
+def test_a_context_cannot_set_the_servers_tags():
+    with pytest.raises(BadRequest, match="the server sets such tags itself"):
+        spec({"spark.yarn.tags": "nightly,JobServer-Driver-1"})

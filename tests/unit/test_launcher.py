@@ -1,6 +1,7 @@
 """What a starting driver is told, tested with a script in its place; and which drivers run on this machine."""
 
 import asyncio
+import json
 import os
 import sys
 from dataclasses import replace
@@ -12,6 +13,7 @@ from jobserver.model import DriverRecord
 from jobserver.model.errors import ContextInitFailed
 from jobserver.model.launch_spec import LaunchSpec
 from jobserver.standby.launcher import LauncherSettings, ProcessLauncher
+from jobserver.yarn.starts import Starts
 from tests.fakes.cluster import until
 
 DRIVER = f"""#!{sys.executable}
@@ -112,3 +114,20 @@ async def test_a_driver_that_is_not_ready_in_time_is_told_with_the_last_words_of
         pytest.raises(ContextInitFailed, match=r"ends with: Caused by: Connection refused$"),
     ):
         await hasty._ready(ready_in, tmp_path)
+
+
+async def test_a_driver_is_tagged_and_its_timeout_names_what_it_waited_for(launcher, tmp_path):
+    (script := tmp_path / "driver.sh").write_text("#!/bin/sh\nexec sleep 60\n")
+    script.chmod(0o700)
+    starts = Starts("cluster-tag", "server-tag")
+    on_yarn = ProcessLauncher(replace(launcher._settings, start_timeout=0.01), starts)
+    spec = LaunchSpec((("spark.master", "yarn"), ("spark.yarn.tags", "team")), "1g", str(script))
+    starting = asyncio.create_task(on_yarn.start(spec, warm_up=False))
+    await starts.changed.wait()
+    starts.not_listed("the queue is full")
+    with pytest.raises(ContextInitFailed, match=r"not ready within 0\.01 s; .*, and the queue is full$"):
+        await starting
+    assert not starts.pending
+    (folder,) = (tmp_path / "drivers").iterdir()
+    tags = json.loads((folder / "config.json").read_text())["spark_conf"]["spark.yarn.tags"]
+    assert tags == f"team,cluster-tag,server-tag,jobserver-driver-{folder.name}"

@@ -1,14 +1,20 @@
-"""The masters of a standalone Spark cluster: their addresses, and whether one listens. Does not import Spark."""
+"""Waiting for a Spark master: whether a standalone master listens, and when to stop waiting for YARN. Does not import Spark."""
 
 from __future__ import annotations
 
+import contextlib
 import re
+import select
 import socket
+import threading
 import time
+from collections.abc import Callable, Iterator
 
 CONNECT_TIMEOUT = 2.0
 PATIENCE = 20.0
 """Seconds that a master has to come up."""
+PIPE_INTERVAL = 0.2
+"""Seconds between two checks whether the server still waits for this driver."""
 
 
 def standalone_masters(url: str) -> list[tuple[str, int]]:
@@ -35,3 +41,30 @@ def wait_for_master(url: str, patience: float = PATIENCE) -> None:
                 "the context's launcher.spark.master"
             )
         time.sleep(1.0)
+
+
+@contextlib.contextmanager
+def while_awaited(url: str, ready_fd: int, abandoned: Callable[[], None]) -> Iterator[None]:
+    """Calls `abandoned` if the server closes its end of the ready pipe while the block waits for YARN.
+
+    Spark waits for YARN's resources without a timeout. If the server has died meanwhile, nobody will ever use this driver, and
+    its application can be cleaned up only after it has exited.
+    """
+    done, pipe = threading.Event(), select.poll()
+    pipe.register(ready_fd, select.POLLERR)
+
+    def watch() -> None:
+        while not done.wait(PIPE_INTERVAL):
+            if pipe.poll(0):
+                abandoned()
+                return
+
+    watcher = threading.Thread(target=watch, name="ready-pipe", daemon=True)
+    if url == "yarn":
+        watcher.start()
+    try:
+        yield
+    finally:
+        done.set()
+        if watcher.is_alive():
+            watcher.join()  # the server also closes the pipe after a successful start

@@ -1,0 +1,55 @@
+"""Builds a server's YARN components from its settings and Hadoop's configuration."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import ssl
+from functools import cache, partial
+
+from jobserver.daemon import from_settings
+from jobserver.daemon.assembly import Core
+from jobserver.model import ContextRecord
+from jobserver.model.errors import JobServerError
+from jobserver.model.launch_spec import LaunchSpec
+from jobserver.settings import Settings
+from jobserver.yarn import hadoop_conf
+from jobserver.yarn.applications import cluster_tag, server_tag
+from jobserver.yarn.monitor import Monitor, Surroundings
+from jobserver.yarn.resource_manager import ResourceManager
+from jobserver.yarn.starts import Starts
+
+
+def yarn_starts(settings: Settings, secret: str) -> Starts | None:
+    """None without a Hadoop configuration, because Spark then refuses to run on YARN."""
+    if not hadoop_conf.folders(os.environ):
+        return None
+    zookeeper = settings.zookeeper
+    places = [from_settings.checkpoint_root(settings), zookeeper.root, *zookeeper.hosts.split(",")]
+    return Starts(cluster_tag(settings.cluster.name, secret, places), server_tag(settings.server.id))
+
+
+def yarn_monitor(settings: Settings, starts: Starts, core: Core) -> Monitor:
+    """The monitor of a server whose launcher reports to `starts`."""
+    user = settings.webhdfs.user or os.environ.get("HADOOP_USER_NAME") or getpass.getuser()
+    yarn = ResourceManager(
+        partial(hadoop_conf.resource_managers, os.environ, settings.driver.spark_conf),
+        user,
+        cache(lambda: ssl.create_default_context(cafile=os.environ.get("REQUESTS_CA_BUNDLE"))),
+    )
+    # A driver that has lost its server exits unless it is adopted in time, and the takeover that adopts it records it.
+    lost_after = settings.driver.orphan_timeout + settings.ha.takeover_timeout
+    ports, folder = core.ports, from_settings.drivers_folder(settings)
+    needs = partial(_needed_spec, settings, core)
+    return Monitor(
+        yarn, starts, Surroundings(ports.coordination, ports.store, ports.peers, folder, needs, lost_after)
+    )
+
+
+def _needed_spec(settings: Settings, core: Core, context: ContextRecord) -> LaunchSpec | None:
+    try:
+        return (
+            from_settings.spec(settings, context.settings) if core.registry.takes_over(context.id) else None
+        )
+    except JobServerError:  # an older release accepted settings that no driver starts with
+        return None

@@ -1,0 +1,149 @@
+"""The tags of a driver's YARN applications, and the decision which applications to kill. Pure.
+
+An application is killed only if it has this cluster's tag, no context uses its driver, and one of two things is true:
+
+* This server started the driver, and none of the driver's processes is left.
+* No server can tell whether the driver runs, because the server that started it is gone, and that has been so for long enough
+  that a surviving driver would have been recorded for a context or would have exited.
+
+Drivers that are starting or waiting as standbys are recorded nowhere. They are safe because only the server that started them
+judges them for as long as it is alive.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from jobserver.model.launch_spec import CLUSTER_TAG, DRIVER_TAG, SERVER_TAG
+
+UNFINISHED = ("NEW", "NEW_SAVING", "SUBMITTED", "ACCEPTED", "RUNNING")
+"""The states in which an application holds resources or waits for them."""
+EXIT_GRACE = 10.0
+"""Seconds that a running application has to finish by itself after its driver has exited. Its application master notices the
+closed connection and also removes the staging directory, which it cannot do when it is killed."""
+
+
+def cluster_tag(name: str, secret: str, places: Iterable[str]) -> str:
+    """The tag of a cluster. `places`: where it keeps its state, in any order.
+
+    Clusters that share a YARN often have the same name, so the tag ends with a fingerprint. Every user of YARN can read it,
+    so it is a slow hash of the secret.
+    """
+    salt = "\0".join([name, *sorted(places)])
+    fingerprint = hashlib.pbkdf2_hmac("sha256", secret.encode(), salt.encode(), 100_000)
+    return f"{CLUSTER_TAG}{_readable(name)}-{fingerprint.hex()[:16]}"
+
+
+def server_tag(server_id: str) -> str:
+    """The tag of the server that starts a driver."""
+    return f"{SERVER_TAG}{_readable(server_id)}-{hashlib.sha256(server_id.encode()).hexdigest()[:8]}"
+
+
+def driver_tag(driver_id: str) -> str:
+    """The tag of a driver."""
+    return f"{DRIVER_TAG}{driver_id}"
+
+
+def _readable(name: str) -> str:
+    """YARN converts tags to lower case, and rejects those that are not ASCII or have more than 100 characters."""
+    return re.sub(r"[^a-z0-9_.]", "-", name.lower())[:60]
+
+
+@dataclass(frozen=True, slots=True)
+class Application:
+    """An application as the ResourceManager reports it."""
+
+    id: str
+    state: str
+    user: str
+    queue: str
+    tags: frozenset[str]
+    diagnostics: str = ""
+
+    @property
+    def driver_id(self) -> str | None:
+        """The ID in its driver tag; None unless it has exactly one."""
+        tag = self._only(DRIVER_TAG)
+        return tag and tag.removeprefix(DRIVER_TAG)
+
+    @property
+    def server(self) -> str | None:
+        """Its server tag; None unless it has exactly one."""
+        return self._only(SERVER_TAG)
+
+    @property
+    def status(self) -> str:
+        """Its state and YARN's diagnostics, as one line for operators."""
+        diagnostics = " ".join(self.diagnostics.split())[:1000] or "YARN reports no diagnostics"
+        return f"YARN application {self.id} is {self.state} in queue {self.queue}: {diagnostics}"
+
+    def _only(self, prefix: str) -> str | None:
+        found = [tag for tag in self.tags if tag.startswith(prefix)]
+        return found[0] if len(found) == 1 else None
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    """What one server knows about drivers. It must be gathered after the applications were listed.
+
+    * `cluster`, `me`: the tags of the cluster and of this server.
+    * `in_use`: IDs of the drivers that the database records for contexts, except for contexts that are replacing theirs.
+    * `running_here`: IDs of the drivers that have a process on this machine. `started_here`: those that have a directory here.
+    * `other_servers`: tags of the other servers that are alive. None if this server is disconnected from ZooKeeper.
+    """
+
+    cluster: str
+    me: str
+    in_use: Collection[str]
+    running_here: Collection[str]
+    started_here: Collection[str]
+    other_servers: Collection[str] | None
+
+
+@dataclass(frozen=True, slots=True)
+class Orphan:
+    """An application without a driver. It is killed once every check has found it orphaned for `grace` seconds."""
+
+    application: Application
+    reason: str
+    grace: float
+    since: float
+
+    def is_due(self, now: float) -> bool:
+        """Whether to kill it now."""
+        return now - self.since >= self.grace
+
+
+def orphans(
+    applications: Iterable[Application],
+    evidence: Evidence,
+    before: Mapping[str, Orphan],
+    now: float,
+    lost_after: float,
+) -> dict[str, Orphan]:
+    """The orphaned applications by ID. `before`: the result of the previous check. `lost_after`: the grace period in seconds
+    for drivers whose server is gone.
+    """
+    found = {}
+    for application in applications:
+        if verdict := _verdict(application, evidence, lost_after):
+            earlier = before.get(application.id)
+            found[application.id] = Orphan(application, *verdict, since=earlier.since if earlier else now)
+    return found
+
+
+def _verdict(application: Application, evidence: Evidence, lost_after: float) -> tuple[str, float] | None:
+    """Why the application is an orphan, and its grace period; None if it may have a driver."""
+    driver, server = application.driver_id, application.server
+    if evidence.cluster not in application.tags or driver is None or server is None:
+        return None
+    if driver in evidence.in_use or driver in evidence.running_here:
+        return None
+    if server == evidence.me and driver in evidence.started_here:
+        return f"its driver {driver} has exited", EXIT_GRACE if application.state == "RUNNING" else 0.0
+    if evidence.other_servers is None or server in evidence.other_servers:
+        return None
+    return f"its driver {driver} serves no context, and the server that started it is gone", lost_after

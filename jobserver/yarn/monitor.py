@@ -1,0 +1,204 @@
+"""Polls the ResourceManager for this cluster's applications, kills the orphaned ones, and reports contexts that wait for YARN.
+
+Every server runs one. `applications.py` decides what to kill; this module gathers the evidence and executes the decision.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from ha.clock import now
+from ha.coordination import Coordination, Link, Starved
+from jobserver.model import ContextRecord, ContextState
+from jobserver.model.errors import JobServerError
+from jobserver.model.launch_spec import LaunchSpec
+from jobserver.peers.questions import Incarnation, Peers
+from jobserver.standby.driver_folders import names_in_use
+from jobserver.store.metadata import Metadata
+from jobserver.yarn.applications import Application, Evidence, Orphan, orphans, server_tag
+from jobserver.yarn.resource_manager import ResourceManager, YarnError
+from jobserver.yarn.starts import Starts
+
+log = logging.getLogger(__name__)
+
+IDLE_INTERVAL, BUSY_INTERVAL = 30.0, 3.0
+"""Seconds between two checks: normally, and while an application is waiting or orphaned."""
+LONGEST_GAP = 60.0
+"""After so many seconds without a complete check, grace periods start again: this server may have been frozen or cut off."""
+PEER_TIMEOUT = 3.0
+"""Seconds in which a server that is missing from ZooKeeper must respond to count as alive."""
+CLOSE_TIMEOUT = 5.0
+"""Seconds that a server spends on its last checks when it shuts down."""
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """The parts of the server that the monitor consults.
+
+    `folder` holds this server's driver directories. `needs`: the spec of the driver that a takeover on this server is waiting
+    for, or None. `lost_after`: see `orphans`.
+    """
+
+    coordination: Coordination
+    store: Metadata
+    peers: Peers
+    folder: Path
+    needs: Callable[[ContextRecord], LaunchSpec | None]
+    lost_after: float
+
+
+class Monitor:
+    """`starved`: the contexts whose driver is waiting for YARN. Belongs to the event loop."""
+
+    def __init__(
+        self, yarn: ResourceManager, starts: Starts, around: Surroundings, clock: Callable[[], float] = now
+    ) -> None:
+        self._yarn = yarn
+        self._starts = starts
+        self._around = around
+        self._clock = clock
+        self._orphans: dict[str, Orphan] = {}
+        self._checked_at = -math.inf
+        self._waiting = False
+        self._urls: dict[str, str] = {}
+        self._list_failure: str | None = None
+        self._kill_failures: dict[str, str] = {}
+        self._used = False
+        self.starved: tuple[Starved, ...] = ()
+
+    def warnings(self) -> list[str]:
+        """What prevents the cleanup, for the health check. A server that has nothing to do with YARN reports nothing."""
+        failures = [self._list_failure] if self._list_failure else list(self._kill_failures.values())[:1]
+        return failures if self._used or self._starts.used else []
+
+    async def run(self) -> None:
+        """Checks until it is cancelled."""
+        while True:
+            self._starts.changed.clear()
+            before = self.warnings()
+            try:
+                await self.check()
+            except JobServerError as error:
+                log.debug(
+                    "skipped the cleanup of YARN applications: %s", error.message
+                )  # the sweep reports it
+            except Exception:
+                # nothing else kills orphaned applications, so the loop must go on
+                log.exception("unexpected error while checking YARN applications")
+            if not before and (warnings := self.warnings()):
+                log.warning("%s", warnings[0])
+            busy = self._starts.pending or self._waiting or self._orphans
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._starts.changed.wait(), BUSY_INTERVAL if busy else IDLE_INTERVAL)
+
+    async def close(self) -> None:
+        """Kills the applications of the starts that the shutdown has abandoned, because no server may be left to do it."""
+        with contextlib.suppress(TimeoutError, JobServerError):
+            async with asyncio.timeout(CLOSE_TIMEOUT):
+                while self._starts.used:
+                    await self.check()
+                    if not self._waiting:
+                        return
+                    await asyncio.sleep(0.2)  # the killed processes have yet to exit
+
+    async def check(self) -> None:
+        """One round. Raises StoreUnavailable."""
+        self._urls |= {server_tag(one.id): one.url for one in self._around.coordination.servers.values()}
+        applications = await self._list()
+        contexts = await self._around.store.active_contexts() if applications or self._starts.pending else []
+        self.starved = self._starved(contexts)
+        evidence = await self._evidence(applications, contexts)
+        at = self._clock()
+        before = self._orphans if at - self._checked_at <= LONGEST_GAP else {}
+        self._orphans = orphans(applications, evidence, before, at, self._around.lost_after)
+        self._checked_at = at
+        failures = {key: await self._kill(one) for key, one in self._orphans.items() if one.is_due(at)}
+        self._kill_failures = {key: failure for key, failure in failures.items() if failure}
+
+    async def _list(self) -> list[Application]:
+        try:
+            applications = await self._yarn.unfinished(self._starts.cluster)
+        except YarnError as error:
+            why = f"the YARN ResourceManager is unavailable ({error})"
+            self._list_failure, applications = (
+                f"orphaned applications cannot be cleaned up, because {why}",
+                [],
+            )
+            self._starts.not_listed(why)
+        else:
+            self._list_failure = None
+            self._starts.listed(applications)
+        self._used |= bool(applications)
+        self._waiting = any(
+            one.server == self._starts.server and one.state != "RUNNING" for one in applications
+        )
+        return applications
+
+    def _starved(self, contexts: Sequence[ContextRecord]) -> tuple[Starved, ...]:
+        slow = self._starts.slow()
+        return tuple(
+            Starved(context.id, f"context {context.name} is waiting for its driver: {slow[spec]}")
+            for context in (contexts if slow else ())
+            if (spec := self._around.needs(context)) and spec in slow
+        )
+
+    async def _evidence(
+        self, applications: Sequence[Application], contexts: Sequence[ContextRecord]
+    ) -> Evidence:
+        in_use = {
+            one.driver.driver_id
+            for one in contexts
+            if one.driver and one.state is not ContextState.RESTARTING
+        }
+        running, started = (
+            await asyncio.to_thread(_drivers_in, self._around.folder) if applications else ((), ())
+        )
+        others = await self._other_servers(
+            {one.server for one in applications if one.driver_id not in in_use}
+        )
+        return Evidence(self._starts.cluster, self._starts.server, in_use, running, started, others)
+
+    async def _other_servers(self, wanted: set[str | None]) -> set[str] | None:
+        """Those in ZooKeeper, and those among `wanted` that have lost their ZooKeeper session but still respond."""
+        coordination, me = self._around.coordination, self._starts.server
+        registered = {server_tag(server_id) for server_id in coordination.servers}
+        if coordination.link is not Link.CONNECTED or me not in registered:
+            return None
+        missing = [tag for tag in self._urls if tag in wanted and tag not in registered]
+        addresses = {
+            one.url for one in coordination.servers.values()
+        }  # a successor may have taken the address
+        missing = [tag for tag in missing if self._urls[tag] not in addresses]
+        responses = await asyncio.gather(*(self._responds(self._urls[tag]) for tag in missing))
+        return (registered - {me}) | {tag for tag, alive in zip(missing, responses, strict=True) if alive}
+
+    async def _responds(self, url: str) -> bool:
+        try:
+            await self._around.peers.ask(url, Incarnation(PEER_TIMEOUT))
+        except JobServerError:
+            return False
+        return True
+
+    async def _kill(self, orphan: Orphan) -> str | None:
+        """Returns why it failed, if it did."""
+        try:
+            await self._yarn.kill(orphan.application)
+        except YarnError as error:
+            return f"the orphaned YARN application {orphan.application.id} cannot be killed ({error})"
+        log.info("killing YARN application %s, because %s", orphan.application.id, orphan.reason)
+        return None
+
+
+def _drivers_in(folder: Path) -> tuple[set[str], set[str]]:
+    """IDs of the drivers that run on this machine, and of those that have a directory in `folder`.
+
+    A frozen driver of another server does not count as running: if that server is gone too, nothing else would remove it.
+    """
+    started = {one.name for one in folder.iterdir()}
+    return (names_in_use(folder) & started) | names_in_use(folder, frozen=False), started

@@ -1,0 +1,102 @@
+"""Tracks the drivers that this server is starting on YARN, and what YARN reports about them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+
+from ha.clock import now
+from jobserver.model.launch_spec import LaunchSpec, is_yarn
+from jobserver.yarn.applications import Application, driver_tag
+
+log = logging.getLogger(__name__)
+
+SLOW = 15.0
+"""Seconds after which a start that waits for YARN is reported as a problem."""
+
+
+@dataclass(slots=True)
+class _Start:
+    spec: LaunchSpec
+    status: str | None = None
+    waiting_since: float | None = None
+    logged: bool = False
+
+
+class Starts:
+    """Implements the launcher's `ClusterManager`. `cluster`, `server`: this server's tags. Belongs to the event loop."""
+
+    def __init__(self, cluster: str, server: str, clock: Callable[[], float] = now) -> None:
+        self.cluster = cluster
+        self.server = server
+        self.changed = asyncio.Event()
+        """Set when a start on YARN begins or ends."""
+        self.used = False
+        """Whether this server has started a driver on YARN."""
+        self._clock = clock
+        self._starts: dict[str, _Start] = {}
+
+    @property
+    def pending(self) -> bool:
+        """Whether a driver is starting on YARN."""
+        return bool(self._starts)
+
+    def tags(self, driver_id: str) -> tuple[str, ...]:
+        """The tags for all applications of a driver."""
+        return self.cluster, self.server, driver_tag(driver_id)
+
+    @contextlib.contextmanager
+    def starting(self, driver_id: str, spec: LaunchSpec) -> Iterator[None]:
+        """Tracks a start until the block ends."""
+        if not is_yarn(dict(spec.spark_conf)):
+            yield
+            return
+        self.used = True
+        self._starts[driver_id] = _Start(spec)
+        self.changed.set()
+        try:
+            yield
+        finally:
+            del self._starts[driver_id]
+            self.changed.set()
+
+    def diagnostics(self, driver_id: str) -> str | None:
+        """Why the start waits for YARN; None if it does not."""
+        start = self._starts.get(driver_id)
+        return start.status if start else None
+
+    def slow(self) -> dict[LaunchSpec, str]:
+        """The diagnostics of the starts that have waited for `SLOW` seconds."""
+        return {
+            start.spec: start.status
+            for start in self._starts.values()
+            if start.status and self._is_slow(start)
+        }
+
+    def listed(self, applications: Iterable[Application]) -> None:
+        """Records what the ResourceManager has reported."""
+        waiting = {one.driver_id: one.status for one in applications if one.state != "RUNNING"}
+        for driver_id in self._starts:
+            self._update(driver_id, waiting.get(driver_id))
+
+    def not_listed(self, why: str) -> None:
+        """Records that the ResourceManager could not be asked."""
+        for driver_id in self._starts:
+            self._update(driver_id, why)
+
+    def _update(self, driver_id: str, status: str | None) -> None:
+        start = self._starts[driver_id]
+        start.status = status
+        if status is None:
+            start.waiting_since = None
+        elif start.waiting_since is None:
+            start.waiting_since = self._clock()
+        if self._is_slow(start) and not start.logged:
+            start.logged = True
+            log.warning("driver %s is still starting: %s", driver_id, status)
+
+    def _is_slow(self, start: _Start) -> bool:
+        return start.waiting_since is not None and self._clock() - start.waiting_since >= SLOW
