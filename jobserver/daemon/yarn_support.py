@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import getpass
 import os
 import ssl
 from functools import cache, partial
 
+from checkpoint.stores.kerberos import Login
+from ha.events import WorkFailed
+from ha.phases import Phase
 from jobserver.daemon import from_settings
 from jobserver.daemon.assembly import Core
+from jobserver.daemon.kerberos import keytab_of
 from jobserver.model import ContextRecord
-from jobserver.model.errors import JobServerError
+from jobserver.model.errors import JobServerError, OwnerUnavailable
 from jobserver.model.launch_spec import LaunchSpec
 from jobserver.settings import Settings
 from jobserver.yarn import hadoop_conf
@@ -31,18 +36,27 @@ def yarn_starts(settings: Settings, secret: str) -> Starts | None:
 
 def yarn_monitor(settings: Settings, starts: Starts, core: Core) -> Monitor:
     """The monitor of a server whose launcher reports to `starts`."""
-    user = settings.webhdfs.user or os.environ.get("HADOOP_USER_NAME") or getpass.getuser()
-    yarn = ResourceManager(
-        partial(hadoop_conf.resource_managers, os.environ, settings.driver.spark_conf),
-        user,
-        cache(lambda: ssl.create_default_context(cafile=os.environ.get("REQUESTS_CA_BUNDLE"))),
-    )
     # A driver that has lost its server exits unless it is adopted in time, and the takeover that adopts it records it.
     lost_after = settings.driver.orphan_timeout + settings.ha.takeover_timeout
     ports, folder = core.ports, from_settings.drivers_folder(settings)
-    needs = partial(_needed_spec, settings, core)
-    return Monitor(
-        yarn, starts, Surroundings(ports.coordination, ports.store, ports.peers, folder, needs, lost_after)
+    needs, abandon = partial(_needed_spec, settings, core), partial(_abandon_start, core)
+    around = Surroundings(ports.coordination, ports.store, ports.peers, folder, needs, abandon, lost_after)
+    return Monitor(_resource_manager(settings), starts, around)
+
+
+def _resource_manager(settings: Settings) -> ResourceManager:
+    """It uses the same identity and certificate authority as WebHDFS."""
+
+    @cache
+    def login() -> Login:
+        return Login(keytab_of(settings.kerberos))
+
+    authority = settings.webhdfs.tls_ca or os.environ.get("REQUESTS_CA_BUNDLE")
+    return ResourceManager(
+        partial(hadoop_conf.resource_managers, os.environ, settings.driver.spark_conf),
+        settings.webhdfs.user or os.environ.get("HADOOP_USER_NAME") or getpass.getuser(),
+        lambda host: login().begin(host).token,
+        cache(lambda: ssl.create_default_context(cafile=authority)),
     )
 
 
@@ -53,3 +67,11 @@ def _needed_spec(settings: Settings, core: Core, context: ContextRecord) -> Laun
         )
     except JobServerError:  # an older release accepted settings that no driver starts with
         return None
+
+
+def _abandon_start(core: Core, context_id: str) -> None:
+    """Fails the takeover as its timeout would. The next one finds that the context was deleted, and ends it."""
+    with contextlib.suppress(OwnerUnavailable):
+        keeper = core.registry.owned_keeper(context_id)
+        if keeper.phase is Phase.STARTING:
+            keeper.post(WorkFailed("the context was deleted while its driver was starting on YARN"))

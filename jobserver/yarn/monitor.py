@@ -17,7 +17,7 @@ from ha.clock import now
 from ha.coordination import Coordination, Link, Starved
 from jobserver.model import ContextRecord, ContextState
 from jobserver.model.errors import JobServerError
-from jobserver.model.launch_spec import LaunchSpec
+from jobserver.model.launch_spec import LaunchSpec, is_yarn
 from jobserver.peers.questions import Incarnation, Peers
 from jobserver.standby.driver_folders import names_in_use
 from jobserver.store.metadata import Metadata
@@ -42,7 +42,7 @@ class Surroundings:
     """The parts of the server that the monitor consults.
 
     `folder` holds this server's driver directories. `needs`: the spec of the driver that a takeover on this server is waiting
-    for, or None. `lost_after`: see `orphans`.
+    for, or None. `abandon`: makes the takeover of a context stop waiting for its driver. `lost_after`: see `orphans`.
     """
 
     coordination: Coordination
@@ -50,6 +50,7 @@ class Surroundings:
     peers: Peers
     folder: Path
     needs: Callable[[ContextRecord], LaunchSpec | None]
+    abandon: Callable[[str], None]
     lost_after: float
 
 
@@ -93,7 +94,7 @@ class Monitor:
                 log.exception("unexpected error while checking YARN applications")
             if not before and (warnings := self.warnings()):
                 log.warning("%s", warnings[0])
-            busy = self._starts.pending or self._waiting or self._orphans
+            busy = self._starts.pending or self._waiting or self._orphans or self.starved
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._starts.changed.wait(), BUSY_INTERVAL if busy else IDLE_INTERVAL)
 
@@ -111,8 +112,10 @@ class Monitor:
         """One round. Raises StoreUnavailable."""
         self._urls |= {server_tag(one.id): one.url for one in self._around.coordination.servers.values()}
         applications = await self._list()
-        contexts = await self._around.store.active_contexts() if applications or self._starts.pending else []
+        needed = applications or self._starts.pending or self.starved
+        contexts = await self._around.store.active_contexts() if needed else []
         self.starved = self._starved(contexts)
+        self._abandon_deleted(contexts)
         evidence = await self._evidence(applications, contexts)
         at = self._clock()
         before = self._orphans if at - self._checked_at <= LONGEST_GAP else {}
@@ -141,12 +144,25 @@ class Monitor:
         return applications
 
     def _starved(self, contexts: Sequence[ContextRecord]) -> tuple[Starved, ...]:
-        slow = self._starts.slow()
-        return tuple(
-            Starved(context.id, f"context {context.name} is waiting for its driver: {slow[spec]}")
-            for context in (contexts if slow else ())
-            if (spec := self._around.needs(context)) and spec in slow
-        )
+        """A context stays reported between the attempts to start it, until it runs or another server takes it."""
+        slow, before = self._starts.slow(), {one.context_id: one for one in self.starved}
+        found = []
+        for context in contexts if slow or before else ():
+            spec = self._around.needs(context)
+            if spec is not None and spec in slow:
+                found.append(
+                    Starved(context.id, f"context {context.name} is waiting for its driver: {slow[spec]}")
+                )
+            elif context.id in before and (spec or context.id not in self._around.coordination.owners):
+                found.append(before[context.id])
+        return tuple(found)
+
+    def _abandon_deleted(self, contexts: Sequence[ContextRecord]) -> None:
+        """A deletion normally waits until the driver has started, but YARN may never provide the resources."""
+        for context in contexts:
+            spec = self._around.needs(context) if context.state is ContextState.STOPPING else None
+            if spec is not None and is_yarn(dict(spec.spark_conf)):
+                self._around.abandon(context.id)
 
     async def _evidence(
         self, applications: Sequence[Application], contexts: Sequence[ContextRecord]

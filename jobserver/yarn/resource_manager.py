@@ -11,6 +11,7 @@ from urllib.parse import quote, urlsplit
 
 import aiohttp
 
+from checkpoint.errors import LoginFailed
 from jobserver.yarn.applications import UNFINISHED, Application
 
 TIMEOUT = 10.0
@@ -25,31 +26,19 @@ class _Forbidden(YarnError):
     """The ResourceManager has authenticated the user and denied the request."""
 
 
-def kerberos_token(host: str) -> bytes:
-    """A SPNEGO token for the web server on that host, from the process's ticket cache. Blocks. Raises YarnError."""
-    try:
-        import spnego
-    except ImportError as error:
-        raise YarnError("Kerberos authentication is required; run: pip install 'hdfs[kerberos]'") from error
-    try:
-        return spnego.client(hostname=host, service="HTTP", protocol="kerberos").step() or b""
-    except (spnego.exceptions.SpnegoError, ImportError, ValueError) as error:
-        raise YarnError(f"Kerberos authentication failed: {error}") from error
-
-
 class ResourceManager:
     """`locate`: returns the URLs of all ResourceManagers, including standbys, or raises ValueError.
 
-    `user`: the name for Hadoop's simple authentication. `tls`: makes the context for HTTPS. `token`: makes the token when a
-    ResourceManager asks for Kerberos.
+    `user`: the name for Hadoop's simple authentication. `token`: makes a SPNEGO token for a host that asks for Kerberos, or
+    raises LoginFailed. `tls`: makes the context for HTTPS. All three functions may block.
     """
 
     def __init__(
         self,
         locate: Callable[[], Sequence[str]],
         user: str,
+        token: Callable[[str], bytes],
         tls: Callable[[], ssl.SSLContext] = ssl.create_default_context,
-        token: Callable[[str], bytes] = kerberos_token,
     ) -> None:
         self._locate = locate
         self._active: str | None = None
@@ -89,7 +78,7 @@ class ResourceManager:
                 result = await self._send(method, f"{url}/ws/v1/cluster/{path}", query, body)
             except _Forbidden as error:
                 raise _Forbidden(f"{url}: {error}") from error
-            except (YarnError, aiohttp.ClientError, OSError, ValueError) as error:
+            except (YarnError, LoginFailed, aiohttp.ClientError, OSError, ValueError) as error:
                 failures.append(f"{url}: {str(error) or f'no response within {TIMEOUT:g} s'}")
             else:
                 self._active = url

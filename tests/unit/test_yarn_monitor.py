@@ -29,12 +29,21 @@ class Server:
     def __init__(self, yarn, folder):
         self.yarn, self.folder, self.now = yarn, folder, 0.0
         self.contexts, self.responding, self.database_error = [], set(), None
+        self.abandoned = []
         servers = {name: SimpleNamespace(id=name, url=f"url of {name}") for name in ("s1", "s2")}
-        self.zookeeper = SimpleNamespace(link=Link.CONNECTED, servers=servers)
+        self.zookeeper = SimpleNamespace(link=Link.CONNECTED, servers=servers, owners={})
         self.starts = Starts("cluster", server_tag("s1"), lambda: self.now)
-        around = Surroundings(self.zookeeper, self, self, folder, lambda context: context.needs, LOST_AFTER)
+        around = Surroundings(
+            self.zookeeper,
+            self,
+            self,
+            folder,
+            lambda context: context.needs,
+            self.abandoned.append,
+            LOST_AFTER,
+        )
         self.monitor = Monitor(
-            ResourceManager(lambda: [yarn.url], "jobs"), self.starts, around, lambda: self.now
+            ResourceManager(lambda: [yarn.url], "jobs", str.encode), self.starts, around, lambda: self.now
         )
 
     async def active_contexts(self):
@@ -147,7 +156,29 @@ async def test_a_context_whose_start_waits_is_reported_with_yarns_diagnostics(se
         assert caplog.text.count(status) == 1
         server.yarn.apps[name]["state"] = "RUNNING"
         await server.monitor.check()
-        assert (server.starts.diagnostics("new"), server.monitor.starved) == (None, ())
+        assert server.starts.diagnostics("new") is None
+
+
+async def test_a_waiting_context_stays_reported_between_attempts_until_it_runs(server):
+    server.submit("s1", "new")
+    server.add_context("shop", ContextState.STARTED, needs=ON_YARN)
+    with driver_process(server.folder / "new"), server.starts.starting("new", ON_YARN):
+        await server.check_twice(SLOW)
+    server.contexts[0].needs = None  # the takeover has timed out
+    await server.check_twice(1)
+    assert [one.context_id for one in server.monitor.starved] == ["shop"]
+    server.zookeeper.owners["shop"] = "an owner that needs no driver"
+    await server.monitor.check()
+    assert server.monitor.starved == ()
+
+
+async def test_the_start_of_a_deleted_context_is_abandoned_if_it_is_on_yarn(server):
+    server.add_context("deleted", ContextState.STOPPING, needs=ON_YARN)
+    server.add_context("wanted", ContextState.STARTED, needs=ON_YARN)
+    server.add_context("local", ContextState.STOPPING, needs=LaunchSpec((), "1g", ""))
+    with server.starts.starting("new", ON_YARN):
+        await server.monitor.check()
+    assert server.abandoned == ["deleted"]
 
 
 async def test_an_unavailable_resource_manager_is_reported_only_by_servers_that_use_yarn(server):
