@@ -1,6 +1,7 @@
 """Contexts on a Kerberized YARN: applications end with their purpose, and never before."""
 
 import contextlib
+import json
 import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
@@ -9,11 +10,13 @@ from pathlib import Path
 import pytest
 
 from jobserver.jars.locations import spark_jars
+from jobserver.local.java import find_java
 from jobserver.local.processes import end_all, end_children, naming, session_of, wait_until
 from jobserver.yarn.applications import UNFINISHED, cluster_tag, driver_tag, server_tag
 from tests.hadoop.cluster import PROXY_USER, USER
 from tests.hadoop.endurance import outlive_credentials
 from tests.hadoop.servers import job_servers
+from tests.integration.jars_by_hand import jar
 
 TIMEOUT = 200
 """Seconds for a start. With `ORPHAN_TIMEOUT` it is less than two token lifetimes, so adopted drivers outlast the grace period."""
@@ -33,6 +36,15 @@ def heaps(spark, env, config):
         words = open(f"/proc/{os.getsid(0)}/cmdline").read().replace(chr(0), " ").split()
         return [word for word in words if word.startswith("-Xmx")]
     return [len(tracker.getExecutorInfos()) - 1, spark.sparkContext.parallelize([0], 1).flatMap(heap).collect()]
+"""
+PROGRAM = """package demo;
+public class Program {
+    public static void main(String[] arguments) {
+        org.apache.spark.SparkContext context = new org.apache.spark.SparkContext();
+        System.out.println("started " + context.applicationId() + " with " + context.getConf().get("spark.yarn.archive"));
+        context.stop();
+    }
+}
 """
 
 
@@ -212,3 +224,20 @@ def test_contexts_survive_their_server_and_driver_kills_for_three_token_lifetime
         for context in contexts:
             delete(live, context)
         yarn.until(lambda: not yarn.unfinished(), CLEANUP)
+
+
+def test_the_application_of_a_livy_batch_is_tagged_and_uses_the_uploaded_jars(hadoop, yarn, tmp_path):
+    (file := tmp_path / "program.jar").write_bytes(jar(find_java().command, PROGRAM))
+    batch = {"file": f"local:{file}", "className": "demo.Program", "conf": {"spark.yarn.tags": "nightly"}}
+    with on_yarn(hadoop, tmp_path, 1) as live:
+        reply = live.ask("POST", "/batches", json.dumps(batch))
+        assert reply.status == 201, str(reply)
+        path = f"/batches/{reply.json['id']}"
+        name = yarn.next_application(set())
+        assert name in yarn.unfinished("nightly").keys() & yarn.unfinished(server_tag("s1")).keys()
+        state = live.eventually(
+            lambda: live.get(f"{path}/state")["state"], lambda now: now in ("success", "dead"), TIMEOUT
+        )
+        log = "\n".join(live.get(f"{path}/log?from=0&size=5000")["log"])
+        assert state == "success", log
+        assert f"started {name} with {hadoop.url}/user/{USER}/.jobserver/spark-" in log
