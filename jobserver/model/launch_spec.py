@@ -109,19 +109,18 @@ def _overridden(conf: Mapping[str, str], own: Mapping[str, str]) -> dict[str, st
 
 
 def _yarn_executors(spark: Mapping[str, str]) -> dict[str, str]:
-    """YARN ignores `spark.cores.max`, so it becomes a number of executors. Raises BadRequest."""
-    if "spark.cores.max" not in spark:
+    """YARN ignores `spark.cores.max`, so it becomes a number of executors. Raises BadRequest.
+
+    It never limits dynamic allocation: stored settings do not show whether `num-cpu-cores` was chosen or is the default.
+    """
+    dynamic = spark.get("spark.dynamicAllocation.enabled", "").strip().lower() == "true"
+    if dynamic or "spark.executor.instances" in spark or "spark.cores.max" not in spark:
         return {}
-
-    def number(key: str, least: int) -> int:
-        return whole_number(spark, f"spark.{key}", least, least=least, most=2**31 - 1)
-
-    executors = max(number("cores.max", 1) // number("executor.cores", 1), 1)
-    if spark.get("spark.dynamicAllocation.enabled", "").lower() != "true":
-        return {"spark.executor.instances": str(executors)}
-    # Spark rejects a maximum that is lower than one of these
-    floors = ("dynamicAllocation.minExecutors", "dynamicAllocation.initialExecutors", "executor.instances")
-    return {"spark.dynamicAllocation.maxExecutors": str(max(executors, *(number(key, 0) for key in floors)))}
+    total, each = (
+        whole_number(spark, key, 1, least=1, most=2**31 - 1)
+        for key in ("spark.cores.max", "spark.executor.cores")
+    )
+    return {"spark.executor.instances": str(max(total // each, 1))}
 
 
 def proxy_user_in(flat: Mapping[str, str]) -> str | None:

@@ -123,8 +123,8 @@ DYNAMIC = {"spark.dynamicAllocation.enabled": True}
         ({"spark.executor.cores": 4}, "1", None),
         ({"spark.executor.cores": 8}, "1", None),
         ({"spark.executor.instances": 9}, "9", None),
-        ({**DYNAMIC, "spark.executor.cores": 2}, None, "3"),
-        ({**DYNAMIC, "spark.dynamicAllocation.minExecutors": 7}, None, "7"),
+        ({**DYNAMIC, "spark.executor.cores": 2}, None, None),
+        ({**DYNAMIC, "spark.dynamicAllocation.minExecutors": 7}, None, None),
         ({**DYNAMIC, "spark.dynamicAllocation.maxExecutors": 50}, None, "50"),
     ],
 )
