@@ -6,6 +6,7 @@ import contextlib
 import getpass
 import os
 import ssl
+from collections.abc import Callable
 from functools import cache, partial
 
 from checkpoint.stores.kerberos import Login
@@ -18,6 +19,7 @@ from jobserver.model import ContextRecord
 from jobserver.model.errors import JobServerError, OwnerUnavailable
 from jobserver.model.launch_spec import LaunchSpec
 from jobserver.settings import Settings
+from jobserver.standby.link import OpenLinks
 from jobserver.yarn import hadoop_conf
 from jobserver.yarn.applications import cluster_tag, server_tag
 from jobserver.yarn.monitor import Monitor, Surroundings
@@ -25,22 +27,30 @@ from jobserver.yarn.resource_manager import ResourceManager
 from jobserver.yarn.starts import Starts
 
 
-def yarn_starts(settings: Settings, secret: str) -> Starts | None:
-    """None without a Hadoop configuration, because Spark then refuses to run on YARN."""
-    if not hadoop_conf.folders(os.environ):
-        return None
-    zookeeper = settings.zookeeper
-    places = [from_settings.checkpoint_root(settings), zookeeper.root, *zookeeper.hosts.split(",")]
-    return Starts(cluster_tag(settings.cluster.name, secret, places), server_tag(settings.server.id))
+def may_use_yarn() -> bool:
+    """False without a Hadoop configuration, because Spark then refuses to run on YARN."""
+    return bool(hadoop_conf.folders(os.environ))
 
 
-def yarn_monitor(settings: Settings, starts: Starts, core: Core) -> Monitor:
+def yarn_starts(settings: Settings, cluster_id: Callable[[], str | None]) -> Starts | None:
+    """None if the server cannot use YARN. `cluster_id` returns None until the server has registered in ZooKeeper."""
+
+    def tag() -> str | None:
+        known = cluster_id()
+        return None if known is None else cluster_tag(settings.cluster.name, known)
+
+    return Starts(tag, server_tag(settings.server.id)) if may_use_yarn() else None
+
+
+def yarn_monitor(settings: Settings, starts: Starts, core: Core, links: OpenLinks) -> Monitor:
     """The monitor of a server whose launcher reports to `starts`."""
     # A driver that has lost its server exits unless it is adopted in time, and the takeover that adopts it records it.
     lost_after = settings.driver.orphan_timeout + settings.ha.takeover_timeout
     ports, folder = core.ports, from_settings.drivers_folder(settings)
     needs, abandon = partial(_needed_spec, settings, core), partial(_abandon_start, core)
-    around = Surroundings(ports.coordination, ports.store, ports.peers, folder, needs, abandon, lost_after)
+    around = Surroundings(
+        ports.coordination, ports.store, ports.peers, folder, needs, abandon, links.driver_ids, lost_after
+    )
     return Monitor(_resource_manager(settings), starts, around)
 
 

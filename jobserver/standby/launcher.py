@@ -95,7 +95,7 @@ class ClusterManager(Protocol):
     """A cluster manager whose applications can outlive their drivers, and must therefore be tracked."""
 
     def tags(self, driver_id: str) -> tuple[str, ...]:
-        """The tags for all applications of a driver."""
+        """The tags for all applications of a driver. Raises ContextInitFailed if they are unknown."""
 
     def starting(self, driver_id: str, spec: LaunchSpec) -> contextlib.AbstractContextManager[None]:
         """Tracks a start until the block ends."""

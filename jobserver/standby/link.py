@@ -13,6 +13,7 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol, Self
+from weakref import WeakKeyDictionary
 
 from ha.clock import now, within
 from jobserver.model import DriverRecord
@@ -289,3 +290,20 @@ class Connect(Protocol):
 
     async def __call__(self, driver: DriverRecord, *, timeout: float) -> DriverLink:
         """Connects and proves the secret. Raises LinkBroken."""
+
+
+class OpenLinks:
+    """A `Connect` that knows to which drivers this server is connected. Belongs to the event loop."""
+
+    def __init__(self, connect: Connect) -> None:
+        self._connect = connect
+        self._drivers: WeakKeyDictionary[DriverLink, str] = WeakKeyDictionary()
+
+    async def __call__(self, driver: DriverRecord, *, timeout: float) -> DriverLink:
+        link = await self._connect(driver, timeout=timeout)
+        self._drivers[link] = driver.driver_id
+        return link
+
+    def driver_ids(self) -> set[str]:
+        """These include warm and hot standbys, drivers that a takeover is activating, and those of owned contexts."""
+        return {driver_id for link, driver_id in self._drivers.items() if not link.closed}

@@ -1,13 +1,14 @@
 """The tags of a driver's YARN applications, and the decision which applications to kill. Pure.
 
-An application is killed only if it has this cluster's tag, no context uses its driver, and one of two things is true:
+An application is killed only if it has this cluster's tag, no context uses its driver, and one of three things is true:
 
 * This server started the driver, and none of the driver's processes is left.
+* This server started the driver, which is frozen or hung: it has been unused for so long that it should have exited.
 * No server can tell whether the driver runs, because the server that started it is gone, and that has been so for long enough
   that a surviving driver would have been recorded for a context or would have exited.
 
 Drivers that are starting or waiting as standbys are recorded nowhere. They are safe because only the server that started them
-judges them for as long as it is alive.
+judges them for as long as it is alive, and that server is starting them or is connected to them.
 """
 
 from __future__ import annotations
@@ -26,15 +27,9 @@ EXIT_GRACE = 10.0
 closed connection and also removes the staging directory, which it cannot do when it is killed."""
 
 
-def cluster_tag(name: str, secret: str, places: Iterable[str]) -> str:
-    """The tag of a cluster. `places`: where it keeps its state, in any order.
-
-    Clusters that share a YARN often have the same name, so the tag ends with a fingerprint. Every user of YARN can read it,
-    so it is a slow hash of the secret.
-    """
-    salt = "\0".join([name, *sorted(places)])
-    fingerprint = hashlib.pbkdf2_hmac("sha256", secret.encode(), salt.encode(), 100_000)
-    return f"{CLUSTER_TAG}{_readable(name)}-{fingerprint.hex()[:16]}"
+def cluster_tag(name: str, cluster_id: str) -> str:
+    """The tag of a cluster. Clusters that share a YARN may have identical settings, so only the random ID distinguishes them."""
+    return f"{CLUSTER_TAG}{_readable(name)}-{_readable(cluster_id)[:16]}"
 
 
 def server_tag(server_id: str) -> str:
@@ -91,6 +86,7 @@ class Evidence:
 
     * `cluster`, `me`: the tags of the cluster and of this server.
     * `in_use`: IDs of the drivers that the database records for contexts, except for contexts that are replacing theirs.
+    * `held`: IDs of the drivers that need no record, such as those that this server is starting or is connected to.
     * `running_here`: IDs of the drivers that have a process on this machine. `started_here`: those that have a directory here.
     * `other_servers`: tags of the other servers that are alive. None if this server is disconnected from ZooKeeper.
     """
@@ -98,6 +94,7 @@ class Evidence:
     cluster: str
     me: str
     in_use: Collection[str]
+    held: Collection[str]
     running_here: Collection[str]
     started_here: Collection[str]
     other_servers: Collection[str] | None
@@ -125,13 +122,14 @@ def orphans(
     lost_after: float,
 ) -> dict[str, Orphan]:
     """The orphaned applications by ID. `before`: the result of the previous check. `lost_after`: the grace period in seconds
-    for drivers whose server is gone.
+    for drivers that may still be alive.
     """
     found = {}
     for application in applications:
         if verdict := _verdict(application, evidence, lost_after):
             earlier = before.get(application.id)
-            found[application.id] = Orphan(application, *verdict, since=earlier.since if earlier else now)
+            since = earlier.since if earlier and earlier.reason == verdict[0] else now
+            found[application.id] = Orphan(application, *verdict, since=since)
     return found
 
 
@@ -140,10 +138,13 @@ def _verdict(application: Application, evidence: Evidence, lost_after: float) ->
     driver, server = application.driver_id, application.server
     if evidence.cluster not in application.tags or driver is None or server is None:
         return None
-    if driver in evidence.in_use or driver in evidence.running_here:
+    if driver in evidence.in_use or driver in evidence.held:
         return None
-    if server == evidence.me and driver in evidence.started_here:
+    local = server == evidence.me and driver in evidence.started_here
+    if local and driver not in evidence.running_here:
         return f"its driver {driver} has exited", EXIT_GRACE if application.state == "RUNNING" else 0.0
     if evidence.other_servers is None or server in evidence.other_servers:
         return None
+    if local:
+        return f"its driver {driver} serves no context and has not exited", lost_after
     return f"its driver {driver} serves no context, and the server that started it is gone", lost_after

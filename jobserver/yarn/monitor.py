@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import logging
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -42,7 +42,8 @@ class Surroundings:
     """The parts of the server that the monitor consults.
 
     `folder` holds this server's driver directories. `needs`: the spec of the driver that a takeover on this server is waiting
-    for, or None. `abandon`: makes the takeover of a context stop waiting for its driver. `lost_after`: see `orphans`.
+    for, or None. `abandon`: makes the takeover of a context stop waiting for its driver. `connected`: the IDs of the drivers to
+    which this server has a connection. `lost_after`: see `orphans`.
     """
 
     coordination: Coordination
@@ -51,6 +52,7 @@ class Surroundings:
     folder: Path
     needs: Callable[[ContextRecord], LaunchSpec | None]
     abandon: Callable[[str], None]
+    connected: Callable[[], Collection[str]]
     lost_after: float
 
 
@@ -109,24 +111,27 @@ class Monitor:
                     await asyncio.sleep(0.2)  # the killed processes have yet to exit
 
     async def check(self) -> None:
-        """One round. Raises StoreUnavailable."""
+        """One round. Grace periods restart after a failure, because drivers cannot be recorded then. Raises StoreUnavailable."""
+        before, self._orphans = self._orphans, {}
+        if (cluster := self._starts.cluster()) is None:
+            return
         self._urls |= {server_tag(one.id): one.url for one in self._around.coordination.servers.values()}
-        applications = await self._list()
+        applications = await self._list(cluster)
         needed = applications or self._starts.pending or self.starved
         contexts = await self._around.store.active_contexts() if needed else []
         self.starved = self._starved(contexts)
         self._abandon_deleted(contexts)
-        evidence = await self._evidence(applications, contexts)
+        evidence = await self._evidence(cluster, applications, contexts)
         at = self._clock()
-        before = self._orphans if at - self._checked_at <= LONGEST_GAP else {}
+        before = before if at - self._checked_at <= LONGEST_GAP else {}
         self._orphans = orphans(applications, evidence, before, at, self._around.lost_after)
         self._checked_at = at
         failures = {key: await self._kill(one) for key, one in self._orphans.items() if one.is_due(at)}
         self._kill_failures = {key: failure for key, failure in failures.items() if failure}
 
-    async def _list(self) -> list[Application]:
+    async def _list(self, cluster: str) -> list[Application]:
         try:
-            applications = await self._yarn.unfinished(self._starts.cluster)
+            applications = await self._yarn.unfinished(cluster)
         except YarnError as error:
             why = f"the YARN ResourceManager is unavailable ({error})"
             self._list_failure, applications = (
@@ -165,20 +170,25 @@ class Monitor:
                 self._around.abandon(context.id)
 
     async def _evidence(
-        self, applications: Sequence[Application], contexts: Sequence[ContextRecord]
+        self, cluster: str, applications: Sequence[Application], contexts: Sequence[ContextRecord]
     ) -> Evidence:
         in_use = {
             one.driver.driver_id
             for one in contexts
             if one.driver and one.state is not ContextState.RESTARTING
         }
-        running, started = (
-            await asyncio.to_thread(_drivers_in, self._around.folder) if applications else ((), ())
+        started, running, unfrozen = (
+            await asyncio.to_thread(_drivers_in, self._around.folder)
+            if applications
+            else (set(), set(), set())
         )
         others = await self._other_servers(
             {one.server for one in applications if one.driver_id not in in_use}
         )
-        return Evidence(self._starts.cluster, self._starts.server, in_use, running, started, others)
+        # Another server may be adopting a recorded driver, or may keep its own standbys on this machine.
+        recorded = {one.driver.driver_id for one in contexts if one.driver}
+        held = {*self._starts.pending, *self._around.connected(), *(unfrozen - (started - recorded))}
+        return Evidence(cluster, self._starts.server, in_use, held, running, started, others)
 
     async def _other_servers(self, wanted: set[str | None]) -> set[str] | None:
         """Those in ZooKeeper, and those among `wanted` that have lost their ZooKeeper session but still respond."""
@@ -211,10 +221,6 @@ class Monitor:
         return None
 
 
-def _drivers_in(folder: Path) -> tuple[set[str], set[str]]:
-    """IDs of the drivers that run on this machine, and of those that have a directory in `folder`.
-
-    A frozen driver of another server does not count as running: if that server is gone too, nothing else would remove it.
-    """
-    started = {one.name for one in folder.iterdir()}
-    return (names_in_use(folder) & started) | names_in_use(folder, frozen=False), started
+def _drivers_in(folder: Path) -> tuple[set[str], set[str], set[str]]:
+    """IDs of the drivers that have a directory in `folder`, a process on this machine, and a process that is not frozen."""
+    return {one.name for one in folder.iterdir()}, names_in_use(folder), names_in_use(folder, frozen=False)

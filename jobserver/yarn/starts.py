@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
 from ha.clock import now
+from jobserver.model.errors import ContextInitFailed
 from jobserver.model.launch_spec import LaunchSpec, is_yarn
 from jobserver.yarn.applications import Application, driver_tag
 
@@ -27,9 +28,14 @@ class _Start:
 
 
 class Starts:
-    """Implements the launcher's `ClusterManager`. `cluster`, `server`: this server's tags. Belongs to the event loop."""
+    """Implements the launcher's `ClusterManager`. Belongs to the event loop.
 
-    def __init__(self, cluster: str, server: str, clock: Callable[[], float] = now) -> None:
+    `cluster` returns the cluster's tag, or None while its ID is unknown. `server`: this server's tag.
+    """
+
+    def __init__(
+        self, cluster: Callable[[], str | None], server: str, clock: Callable[[], float] = now
+    ) -> None:
         self.cluster = cluster
         self.server = server
         self.changed = asyncio.Event()
@@ -40,13 +46,18 @@ class Starts:
         self._starts: dict[str, _Start] = {}
 
     @property
-    def pending(self) -> bool:
-        """Whether a driver is starting on YARN."""
-        return bool(self._starts)
+    def pending(self) -> frozenset[str]:
+        """The IDs of the drivers that are starting on YARN."""
+        return frozenset(self._starts)
 
     def tags(self, driver_id: str) -> tuple[str, ...]:
-        """The tags for all applications of a driver."""
-        return self.cluster, self.server, driver_tag(driver_id)
+        """The tags for all applications of a driver. Raises ContextInitFailed while the cluster's ID is unknown."""
+        if (cluster := self.cluster()) is None:
+            raise ContextInitFailed(
+                "no driver can start, because this server has not read the cluster's ID from ZooKeeper; "
+                "if the cluster's znode `id` is empty, delete it and restart the server"
+            )
+        return cluster, self.server, driver_tag(driver_id)
 
     @contextlib.contextmanager
     def starting(self, driver_id: str, spec: LaunchSpec) -> Iterator[None]:

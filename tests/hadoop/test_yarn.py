@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from kazoo.client import KazooClient
 
 from jobserver.jars.locations import spark_jars
 from jobserver.local.java import find_java
@@ -134,8 +135,18 @@ def delete(live, context):
     live.eventually(lambda: live.seen(context), lambda found: not found, 30)
 
 
+def stored_cluster_id(live):
+    client = KazooClient(live.cluster.zookeeper.address)
+    client.start(timeout=30)
+    try:
+        return client.get("/jobserver/default/id")[0].decode()
+    finally:
+        client.stop()
+        client.close()
+
+
 def test_starts_that_wait_report_why_and_leave_no_application(hadoop, yarn, tmp_path):
-    namesake = [cluster_tag("default", "another secret", []), server_tag("s1"), driver_tag("unknown")]
+    namesake = [cluster_tag("default", "0123456789abcdef"), server_tag("s1"), driver_tag("unknown")]
     with (
         yarn.filled(namesake) as foreign,
         on_yarn(hadoop, tmp_path, 1, timeout=90, spark_conf=INSTALLED_JARS) as live,
@@ -144,6 +155,7 @@ def test_starts_that_wait_report_why_and_leave_no_application(hadoop, yarn, tmp_
         known, server = {foreign}, live.cluster.servers
         creation = background.submit(live.ask, "POST", "/contexts/shop", timeout=TIMEOUT)
         timed_out = yarn.next_application(known)
+        assert list(yarn.unfinished(cluster_tag("default", stored_cluster_id(live)))) == [timed_out]
         waiting = f"{timed_out} is ACCEPTED in queue root.default: "
         trouble = live.eventually(lambda: live.get("/contexts/shop").get("trouble"), bool, CLEANUP)
         assert waiting in trouble

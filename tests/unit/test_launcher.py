@@ -119,7 +119,7 @@ async def test_a_driver_that_is_not_ready_in_time_is_told_with_the_last_words_of
 async def test_a_driver_is_tagged_and_its_timeout_names_what_it_waited_for(launcher, tmp_path):
     (script := tmp_path / "driver.sh").write_text("#!/bin/sh\nexec sleep 60\n")
     script.chmod(0o700)
-    starts = Starts("cluster-tag", "server-tag")
+    starts = Starts(lambda: "cluster-tag", "server-tag")
     on_yarn = ProcessLauncher(replace(launcher._settings, start_timeout=0.01), starts)
     spec = LaunchSpec((("spark.master", "yarn"), ("spark.yarn.tags", "team")), "1g", str(script))
     starting = asyncio.create_task(on_yarn.start(spec, warm_up=False))
@@ -131,3 +131,13 @@ async def test_a_driver_is_tagged_and_its_timeout_names_what_it_waited_for(launc
     (folder,) = (tmp_path / "drivers").iterdir()
     tags = json.loads((folder / "config.json").read_text())["spark_conf"]["spark.yarn.tags"]
     assert tags == f"team,cluster-tag,server-tag,jobserver-driver-{folder.name}"
+
+
+@pytest.mark.parametrize("master", ["yarn", "local"])
+async def test_no_driver_starts_without_the_cluster_tag(launcher, tmp_path, master):
+    starts = Starts(lambda: None, "server-tag")
+    spec = LaunchSpec((("spark.master", master),), "1g", "/bin/false")
+    with pytest.raises(ContextInitFailed, match="has not read the cluster's ID"):
+        await ProcessLauncher(launcher._settings, starts).start(spec, warm_up=False)
+    assert not list(tmp_path.glob("drivers/*"))
+    assert not starts.pending

@@ -18,7 +18,7 @@ from jobserver.yarn.applications import (
 
 CLUSTER, ME, OTHER = "jobserver-cluster-a-1", server_tag("s1"), server_tag("s2")
 LOST_AFTER = 120.0
-NOTHING = Evidence(CLUSTER, ME, in_use=(), running_here=(), started_here=(), other_servers=())
+NOTHING = Evidence(CLUSTER, ME, in_use=(), held=(), running_here=(), started_here=(), other_servers=())
 
 
 def application(server=ME, state="ACCEPTED", cluster=CLUSTER, more=()):
@@ -50,12 +50,13 @@ def test_no_application_of_a_live_or_starting_driver_or_of_another_cluster_is_ev
         either,
         either,
         either,
+        either,
         (None, (), (OTHER,)),
     )
-    for state, cluster, server, in_use, running, started, others in cases:
-        evidence = Evidence(CLUSTER, ME, in_use, running, started, others)
+    for state, cluster, server, in_use, held, running, started, others in cases:
+        evidence = Evidence(CLUSTER, ME, in_use, held, running, started, others)
         only_its_server_knows = server == OTHER and others != ()
-        if cluster != CLUSTER or in_use or running or only_its_server_knows:
+        if cluster != CLUSTER or in_use or held or only_its_server_knows:
             assert killed_at(application(server, state, cluster), always(evidence)) is None, evidence
 
 
@@ -92,17 +93,16 @@ def test_an_application_with_ambiguous_tags_is_left_alone(app):
     assert killed_at(app, always(replace(NOTHING, started_here=("d", "e")))) is None
 
 
-def test_clusters_with_the_same_name_have_different_tags():
-    tag = cluster_tag("default", "secret", ["/data", "zk1:2181"])
-    assert tag.startswith("jobserver-cluster-default-")
-    assert tag == cluster_tag("default", "secret", ["zk1:2181", "/data"])
-    assert tag != cluster_tag("default", "other", ["/data", "zk1:2181"])
-    assert tag != cluster_tag("default", "secret", ["/data", "zk2:2181"])
+def test_a_driver_that_exits_while_it_is_unused_gets_the_whole_exit_grace():
+    hung = replace(NOTHING, started_here=("d",), running_here=("d",))
+    exited = replace(hung, running_here=())
+    checks = {0: hung, 50: exited, 50 + EXIT_GRACE: exited}
+    assert killed_at(application(state="RUNNING"), checks) == 50 + EXIT_GRACE
 
 
 def test_tags_are_what_yarn_accepts_unchanged():
     """ClientRMService allows 100 ASCII characters, the submission context lowers them, and commas separate tags."""
-    for tag in (cluster_tag("A" * 64, "", []), server_tag("Höst, 1:8090" * 20)):
+    for tag in (cluster_tag("A" * 64, "0123456789abcdef"), server_tag("Höst, 1:8090" * 20)):
         assert tag.isascii()
         assert tag == tag.lower()
         assert len(tag) <= 100

@@ -13,6 +13,7 @@ from ha.coordination import Link
 from jobserver.model import ContextState
 from jobserver.model.errors import OwnerUnavailable, StoreUnavailable
 from jobserver.model.launch_spec import LaunchSpec
+from jobserver.standby.link import OpenLinks
 from jobserver.yarn.applications import driver_tag, server_tag
 from jobserver.yarn.monitor import LONGEST_GAP, Monitor, Surroundings
 from jobserver.yarn.resource_manager import ResourceManager
@@ -23,16 +24,24 @@ ON_YARN = LaunchSpec((("spark.master", "yarn"),), "1g", "")
 LOST_AFTER = 20.0
 
 
+class FakeLink:
+    closed = False
+
+
+async def connect(driver, *, timeout):
+    return FakeLink()
+
+
 class Server:
     """Server s1 of a cluster that also has s2. It plays the database and the peers, too."""
 
     def __init__(self, yarn, folder):
         self.yarn, self.folder, self.now = yarn, folder, 0.0
         self.contexts, self.responding, self.database_error = [], set(), None
-        self.abandoned = []
+        self.abandoned, self.tag, self.links = [], "cluster", OpenLinks(connect)
         servers = {name: SimpleNamespace(id=name, url=f"url of {name}") for name in ("s1", "s2")}
         self.zookeeper = SimpleNamespace(link=Link.CONNECTED, servers=servers, owners={})
-        self.starts = Starts("cluster", server_tag("s1"), lambda: self.now)
+        self.starts = Starts(lambda: self.tag, server_tag("s1"), lambda: self.now)
         around = Surroundings(
             self.zookeeper,
             self,
@@ -40,6 +49,7 @@ class Server:
             folder,
             lambda context: context.needs,
             self.abandoned.append,
+            self.links.driver_ids,
             LOST_AFTER,
         )
         self.monitor = Monitor(
@@ -95,8 +105,51 @@ def driver_process(folder, frozen=False):
 async def test_an_application_is_killed_when_its_driver_has_exited_and_not_before(server, frozen):
     name = server.submit("s1", "own")
     with driver_process(server.folder / "own", frozen):
-        await server.check_twice(LOST_AFTER)
+        await server.check_twice(LOST_AFTER - 1)
         assert not server.yarn.killed
+    await server.monitor.check()
+    assert server.yarn.killed == {name}
+
+
+@pytest.mark.parametrize("frozen", [False, True])
+async def test_of_the_local_drivers_only_unused_ones_lose_their_applications(server, frozen):
+    drivers = ("replaced", "given away", "being replaced", "recorded", "starting", "standby")
+    names = {one: server.submit("s1", one, state="RUNNING") for one in drivers}
+    server.add_context("a", ContextState.RUNNING, "recorded")
+    server.add_context("b", ContextState.RESTARTING, "being replaced")
+    links = [
+        await server.links(SimpleNamespace(driver_id=one), timeout=1) for one in ("given away", "standby")
+    ]
+    links[0].closed = True
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(server.starts.starting("starting", ON_YARN))
+        for one in drivers:
+            stack.enter_context(driver_process(server.folder / one, frozen))
+        await server.check_twice(LOST_AFTER - 1)
+        assert not server.yarn.killed
+        await server.check_twice(1)
+    assert server.yarn.killed == {names[one] for one in drivers[: 3 if frozen else 2]}
+
+
+async def test_a_database_outage_restarts_the_grace_period_of_a_running_driver(server):
+    name = server.submit("s1", "unrecorded", state="RUNNING")
+    with driver_process(server.folder / "unrecorded"):
+        await server.monitor.check()
+        server.database_error, server.now = StoreUnavailable("no response"), LOST_AFTER
+        with pytest.raises(StoreUnavailable):
+            await server.monitor.check()
+        server.database_error = None
+        await server.check_twice(LOST_AFTER - 1)
+        assert not server.yarn.killed
+        await server.check_twice(1)
+    assert server.yarn.killed == {name}
+
+
+async def test_yarn_is_not_contacted_until_the_cluster_id_is_known(server):
+    name, server.tag = server.submit("s1", "exited"), None
+    await server.check_twice(LOST_AFTER)
+    assert not server.yarn.requests
+    server.tag = "cluster"
     await server.monitor.check()
     assert server.yarn.killed == {name}
 
