@@ -1,0 +1,87 @@
+"""Builds a server's YARN components from its settings and Hadoop's configuration."""
+
+from __future__ import annotations
+
+import contextlib
+import getpass
+import os
+import ssl
+from collections.abc import Callable
+from functools import cache, partial
+
+from checkpoint.stores.kerberos import Login
+from ha.events import WorkFailed
+from ha.phases import Phase
+from jobserver.daemon import from_settings
+from jobserver.daemon.assembly import Core
+from jobserver.daemon.kerberos import keytab_of
+from jobserver.model import ContextRecord
+from jobserver.model.errors import JobServerError, OwnerUnavailable
+from jobserver.model.launch_spec import LaunchSpec
+from jobserver.settings import Settings
+from jobserver.standby.link import OpenLinks
+from jobserver.yarn import hadoop_conf
+from jobserver.yarn.applications import cluster_tag, server_tag
+from jobserver.yarn.monitor import Monitor, Surroundings
+from jobserver.yarn.resource_manager import ResourceManager
+from jobserver.yarn.starts import Starts
+
+
+def may_use_yarn() -> bool:
+    """False without a Hadoop configuration, because Spark then refuses to run on YARN."""
+    return bool(hadoop_conf.folders(os.environ))
+
+
+def yarn_starts(settings: Settings, cluster_id: Callable[[], str | None]) -> Starts | None:
+    """None if the server cannot use YARN. `cluster_id` returns None until the server has registered in ZooKeeper."""
+
+    def tag() -> str | None:
+        known = cluster_id()
+        return None if known is None else cluster_tag(settings.cluster.name, known)
+
+    return Starts(tag, server_tag(settings.server.id)) if may_use_yarn() else None
+
+
+def yarn_monitor(settings: Settings, starts: Starts, core: Core, links: OpenLinks) -> Monitor:
+    """The monitor of a server whose launcher reports to `starts`."""
+    # A driver that has lost its server exits unless it is adopted in time, and the takeover that adopts it records it.
+    lost_after = settings.driver.orphan_timeout + settings.ha.takeover_timeout
+    ports, folder = core.ports, from_settings.drivers_folder(settings)
+    needs, abandon = partial(_needed_spec, settings, core), partial(_abandon_start, core)
+    around = Surroundings(
+        ports.coordination, ports.store, ports.peers, folder, needs, abandon, links.driver_ids, lost_after
+    )
+    return Monitor(_resource_manager(settings), starts, around)
+
+
+def _resource_manager(settings: Settings) -> ResourceManager:
+    """It uses the same identity and certificate authority as WebHDFS."""
+
+    @cache
+    def login() -> Login:
+        return Login(keytab_of(settings.kerberos))
+
+    authority = settings.webhdfs.tls_ca or os.environ.get("REQUESTS_CA_BUNDLE")
+    return ResourceManager(
+        partial(hadoop_conf.resource_managers, os.environ, settings.driver.spark_conf),
+        settings.webhdfs.user or os.environ.get("HADOOP_USER_NAME") or getpass.getuser(),
+        lambda host: login().begin(host).token,
+        cache(lambda: ssl.create_default_context(cafile=authority)),
+    )
+
+
+def _needed_spec(settings: Settings, core: Core, context: ContextRecord) -> LaunchSpec | None:
+    try:
+        return (
+            from_settings.spec(settings, context.settings) if core.registry.takes_over(context.id) else None
+        )
+    except JobServerError:  # an older release accepted settings that no driver starts with
+        return None
+
+
+def _abandon_start(core: Core, context_id: str) -> None:
+    """Fails the takeover as its timeout would. The next one finds that the context was deleted, and ends it."""
+    with contextlib.suppress(OwnerUnavailable):
+        keeper = core.registry.owned_keeper(context_id)
+        if keeper.phase is Phase.STARTING:
+            keeper.post(WorkFailed("the context was deleted while its driver was starting on YARN"))
