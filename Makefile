@@ -7,7 +7,7 @@ PYTEST := $(BIN)/python -m pytest -rs
 # For suites in which a single test takes many minutes.
 LONG_PYTEST := $(PYTEST) --timeout=3600
 
-.PHONY: setup demo drill fences quick test release-check scala parity differential spark35 lake bench-lake sim reuse deployment hosts hadoop clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences quick test release-check scala parity differential spark35 lake bench-lake sim reuse deployment hosts hadoop s3 clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -108,7 +108,6 @@ deployment: setup $(if $(FROM),build/$(FROM)/dist)
 	FROM=$(FROM) $(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/deployment $(PART)
 
 # A cluster with its checkpoints on MinIO: driver kills, outages and all drills. The first run downloads 700 MB of jars.
-.PHONY: s3
 s3: setup
 	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/s3 $(PART)
 

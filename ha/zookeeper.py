@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import secrets
 import threading
 from collections.abc import Mapping
 from typing import Any
@@ -64,6 +65,8 @@ class ZooKeeperCoordination:
 
     All nodes are below `root`, so that clusters can share an ensemble. Missing parents of `root` are made. All paths are
     complete: kazoo's `chroot` is not used, because kazoo adds it to most paths, but removes it from few.
+
+    `needs_cluster_id`: registering also reads the cluster's random ID into `cluster_id`, before any owner is reported.
     """
 
     def __init__(
@@ -74,7 +77,10 @@ class ZooKeeperCoordination:
         call_timeout: float = 3.0,
         root: str = "/jobserver/default",
         access: Access | None = None,
+        needs_cluster_id: bool = False,
     ) -> None:
+        self.cluster_id: str | None = None
+        self._needs_cluster_id = needs_cluster_id
         self._access = access or Access()
         self._retry = KazooRetry(max_tries=-1, delay=0.05, backoff=2, max_delay=RECONNECT_DELAY)
         self._sockets = Sockets(session_timeout * HANDSHAKE, self._access.tls)
@@ -368,6 +374,8 @@ class ZooKeeperCoordination:
             await self._make_folder(shared, OPEN_ACL_UNSAFE)
         for folder in (self._root, *folders):
             await self._make_folder(folder, self._access.acl)
+        if self._needs_cluster_id:
+            await self._read_cluster_id()
         await self._ignoring(NoNodeError, self._client.delete_async(path))
         await self._call(self._client.create_async(path, server_data(me), ephemeral=True))
         if self._candidate:
@@ -377,6 +385,16 @@ class ZooKeeperCoordination:
                 f"{self._root}/leader/n-", me.id.encode(), ephemeral=True, sequence=True
             )
         )
+
+    async def _read_cluster_id(self) -> None:
+        """The first server creates the ID. If ZooKeeper has lost its data, a running server restores the ID that it knows."""
+        path, proposed = f"{self._root}/id", self.cluster_id or secrets.token_hex(8)
+        await self._ignoring(NodeExistsError, self._client.create_async(path, proposed.encode()))
+        data, _ = await self._call(self._client.get_async(path))
+        found = (data or b"").decode(errors="replace")
+        if self.cluster_id and found != self.cluster_id:
+            log.warning("the cluster ID in ZooKeeper has changed from %s to %s", self.cluster_id, found)
+        self.cluster_id = found or None
 
     async def _make_folder(self, path: str, acl: Any) -> None:
         """Makes it unless it is there. Below a node that only others may change, ZooKeeper refuses even one that exists."""

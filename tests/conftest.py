@@ -50,6 +50,13 @@ COMPUTING = (
 _used: list[str] = []
 
 
+def pytest_configure() -> None:
+    """Tests and their servers must not reach the developer's own Hadoop cluster or Kerberos realm."""
+    for name in list(os.environ):
+        if name in ("HADOOP_CONF_DIR", "YARN_CONF_DIR") or name.startswith("KRB5"):
+            del os.environ[name]
+
+
 def share_of(nodeid: str) -> str:
     """The name of the tests that go to one process with this one: its file, as a rule.
 

@@ -101,6 +101,8 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         core = parts.core
         stack.push_async_callback(parts.peers.close)
         stack.push_async_callback(parts.links.stop)
+        if parts.yarn is not None:
+            stack.push_async_callback(parts.yarn.close)
         stack.push_async_callback(core.pool.close)
         stack.callback(core.standbys.close)
         stack.push_async_callback(core.service.endpoints.close)
@@ -140,6 +142,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
             "sessions": core.session_rounds.run(),
             "removal": remove_ended_checkpoints(core),
             "disk": clear_disk(from_settings.drivers_folder(settings), interval),
+            **({"yarn": parts.yarn.run()} if parts.yarn else {}),
         }
         for name, chore in unasked.items():
             stack.push_async_callback(_cancelled, _task(chore, name))

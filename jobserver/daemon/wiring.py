@@ -30,6 +30,7 @@ from jobserver.daemon.assembly import Core, Ports, assemble
 from jobserver.daemon.callbacks import CallbackDelivery, CallbackSettings
 from jobserver.daemon.encryption import Encryption, encryption_of, zookeeper_access
 from jobserver.daemon.http_api import http_app
+from jobserver.daemon.yarn_support import may_use_yarn, yarn_monitor, yarn_starts
 from jobserver.faults.breaker import Breaker
 from jobserver.faults.cut import Cut
 from jobserver.faults.traces import Traces
@@ -45,12 +46,13 @@ from jobserver.service.troubles import Troubles
 from jobserver.settings import Settings
 from jobserver.standby.far_drivers import FarDrivers
 from jobserver.standby.launcher import ProcessLauncher
-from jobserver.standby.link import DriverLink
+from jobserver.standby.link import DriverLink, OpenLinks
 from jobserver.standby.memory import available_memory
 from jobserver.standby.packages import SparkResolver
 from jobserver.standby.start_lock import machine_lock
 from jobserver.standby.witnesses import LostOwners
 from jobserver.store.metadata import Metadata
+from jobserver.yarn.monitor import Monitor
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,19 +67,21 @@ class Parts:
     callbacks: CallbackDelivery
     app: web.Application
     tls: Encryption
+    yarn: Monitor | None = None
 
 
 def wire(settings: Settings, store: Metadata) -> Parts:
     """Builds the parts of a server. Call it in the event loop."""
     secret = from_settings.cluster_secret(settings)
     tls = encryption_of(settings)
-    connect = partial(DriverLink.connect, tls=tls.connecting, tls_required=tls.required)
+    connect = OpenLinks(partial(DriverLink.connect, tls=tls.connecting, tls_required=tls.required))
     coordination = ZooKeeperCoordination(
         settings.zookeeper.hosts,
         session_timeout=settings.zookeeper.session_timeout,
         call_timeout=settings.zookeeper.call_timeout,
         root=f"{settings.zookeeper.root}/{settings.cluster.name}",
         access=zookeeper_access(settings.zookeeper),
+        needs_cluster_id=may_use_yarn(),
     )
     me = _identity(settings)
     links = PeerLinks(
@@ -87,13 +91,14 @@ def wire(settings: Settings, store: Metadata) -> Parts:
     ways = Ways(me, peers)
     trouble = TroubleCount()
     launching = from_settings.launcher_settings(settings, secret)
+    starts = yarn_starts(settings, lambda: coordination.cluster_id)
     ports = Ports(
         me=me,
         coordination=coordination,
         peers=ways,
         store=store,
         files=WatchedFiles(from_settings.checkpoint_files(settings), trouble),
-        launcher=ProcessLauncher(launching),
+        launcher=ProcessLauncher(launching, starts),
         connect=connect,
         start_lock=machine_lock(from_settings.archive_dir(settings) / "warming.lock"),
         resolve_packages=SparkResolver(
@@ -111,6 +116,10 @@ def wire(settings: Settings, store: Metadata) -> Parts:
     add_detours(internal, ways.pass_on)
     far_drivers = FarDrivers(coordination, store, ports.connect, ports.launcher.runs_here)
     troubles = Troubles(me, coordination, core.registry, ways, far_drivers, core.announcer.troubles)
+    yarn = None if starts is None else yarn_monitor(settings, starts, core, connect)
+    if yarn is not None:
+        troubles.waiting_for_yarn = lambda: yarn.starved
+        core.service.vitals.yarn_warnings = yarn.warnings
     if settings.drills.enabled:
         core = _with_faults(settings, core, coordination, internal)
     callbacks = CallbackDelivery(
@@ -122,7 +131,8 @@ def wire(settings: Settings, store: Metadata) -> Parts:
         leads=lambda: coordination.leader == me.id,
         now=store.now,
     )
-    return Parts(core, coordination, peers, links, troubles, callbacks, _app(settings, core, internal), tls)
+    app = _app(settings, core, internal)
+    return Parts(core, coordination, peers, links, troubles, callbacks, app, tls, yarn)
 
 
 def _with_faults(

@@ -25,7 +25,7 @@ from jobserver.driver.jvm.jvm import HEAP_FULL, Jvm, JvmFailed, cause_of
 from jobserver.driver.jvm.yielding import Courtesy
 from jobserver.driver.lifetime import Lifetime
 from jobserver.driver.listener import Listener
-from jobserver.driver.spark.masters import wait_for_master
+from jobserver.driver.spark.masters import wait_for_master, while_awaited
 from jobserver.driver.startup import read_config, start_spark_jvm, write_private
 from jobserver.job_process.output import worth_telling
 from jobserver.model.protocol import HURRY, MOVED
@@ -125,7 +125,8 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
         signal.signal(HURRY, lambda *_: hurry().start())
         courtesy.begin()
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {HURRY})  # the server starts drivers with this signal blocked
-    wait_for_master(config.spark_conf.get("spark.master", ""))
+    master = config.spark_conf.get("spark.master", "")
+    wait_for_master(master)
     jvm = start_spark_jvm(config)
     last_step = jvm.watch(partial(jvm_exited, jvm, config, options.ready_fd, ending))
     # import everything, Spark above all, while the JVM starts
@@ -137,7 +138,8 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
     # else the first job would wait for its imports. A driver that warms up has time for that afterwards
     template = None if config.warm_up else start_template()
     java_classes.keep_in(config.archive_dir)
-    spark = connect(jvm, config)
+    with while_awaited(master, options.ready_fd, lambda: leave(1, "the server exited during the start")):
+        spark = connect(jvm, config)
     check_user(spark, config.proxy_user)
     credentials.keep_logged_in(spark.context, config)
     if reason := bytecode_patches.reason_to_skip(config.spark_conf, versions.installed()):

@@ -132,7 +132,12 @@ class Contexts:
         await self._check_code({**self._defaults, **settings})
         await self._kept.check_source(settings)
         context = await self.insert(name, settings, adhoc=False)
-        await self._start(context, now() + self._creation_timeout)
+        try:
+            await self._start(context, now() + self._creation_timeout)
+        except TimedOut as error:
+            starved = [one for info in self._coordination.servers.values() for one in info.starved]
+            causes = [one.sentence for one in starved if one.context_id == context.id]
+            raise TimedOut("; ".join([error.message, *causes[:1]])) from error
         return await self._store.context(context.id) or context
 
     async def insert(self, name: str, settings: Mapping[str, Any], *, adhoc: bool) -> ContextRecord:

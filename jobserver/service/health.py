@@ -88,9 +88,10 @@ class Vitals:
         self._pool = pool
         self._writes = writes
         self._trouble = trouble
-        self._warnings = warnings
+        self._warnings: Callable[[], list[str]] = lambda: warnings() + self.yarn_warnings()
         self._asking: asyncio.Task[str | None] | None = None
         self._asked_at = 0.0
+        self.yarn_warnings: Callable[[], list[str]] = list
 
     async def health(self) -> Health:
         """Down without SQL. Degraded without ZooKeeper or the checkpoint store, or when SQL or that store can only be read.

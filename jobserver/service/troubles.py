@@ -46,6 +46,7 @@ class Troubles:
         self._drivers = drivers
         self._announce = announce
         self._logged: set[str] = set()
+        self.waiting_for_yarn: Callable[[], tuple[Starved, ...]] = tuple
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -63,6 +64,7 @@ class Troubles:
     def _tell(self) -> None:
         unreachable = (*self._ways.unreachable, *self._drivers.unreachable)
         starved = tuple(one for keeper in self._registry.owned() if (one := keeper.watch.starved))
+        starved += self.waiting_for_yarn()
         self._announce(unreachable, starved)
         found = {f"{one.address} cannot be reached": sentence(self._me.id, one) for one in unreachable}
         found |= {f"context {one.context_id} has no executors": one.sentence for one in starved}

@@ -17,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from py4j.protocol import Py4JJavaError
+from pyspark import SparkContext
 from pyspark.errors import PySparkException
 
 from jobserver.driver import s3a
@@ -25,6 +26,7 @@ from jobserver.driver.config import DriverConfig, properties_text, spark_setting
 from jobserver.driver.jobs.orders import RunOrder
 from jobserver.driver.jvm import archive
 from jobserver.driver.jvm.java import command, find_java
+from jobserver.driver.spark import yarn_files
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.startup import jvm_environment, write_private
 from jobserver.job_process import spark_submit
@@ -112,6 +114,10 @@ def _launch_file(application: Application, config: DriverConfig, folder: Path) -
         if key in own.spark_conf or key.startswith(_OF_THE_MACHINE)
     }
     settings = s3a.with_store_settings(own, settings)
+    try:
+        settings |= yarn_files.prepare(handles.jvm(SparkContext), config, settings)
+    except OSError as error:
+        raise LoadRefused(OutcomeKind.LOADING_FAILED, str(error)) from error
     properties, launch = folder / "spark.properties", folder / "launch.json"
     write_private(properties, properties_text(settings))
     java = find_java(own)

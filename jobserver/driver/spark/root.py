@@ -23,7 +23,7 @@ from pyspark.sql import SparkSession
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.jvm import bytecode_patches, java_classes
 from jobserver.driver.jvm.jvm import Jvm, JvmFailed
-from jobserver.driver.spark import stored_rows
+from jobserver.driver.spark import stored_rows, yarn_files
 from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.spark.executors import Executors, executors_of
 from jobserver.driver.spark.isolation import Isolation, isolate_jobs
@@ -121,6 +121,7 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
         others[PACKAGES] = config.spark_conf[PACKAGES]
     if not is_local(config.spark_conf.get("spark.master", "local")):
         _add_executor_plugin(config)
+        others |= yarn_files.prepare(handles.jvm(SparkContext), config, config.spark_conf)
     root = SparkSession.builder.config(map=others).getOrCreate()
     handles.java_session(
         root
