@@ -15,6 +15,7 @@ from jobserver.client.core import (
     Conversation,
     Conversations,
     EndedJob,
+    FileBody,
     Pause,
     Refused,
     Response,
@@ -167,9 +168,10 @@ def test_every_server_is_asked_once_although_the_first_took_all_the_time() -> No
     assert [step.url for step in world.sent] == [A, B]
 
 
-def test_the_retry_timeout_starts_at_the_first_failure_of_a_long_upload() -> None:
+def test_the_retry_timeout_starts_at_the_first_failure_of_a_long_upload(tmp_path: Path) -> None:
+    (file := tmp_path / "a.csv").write_text("a")
     world = World(None, reply({"status": "SUCCESS"}, 201), seconds=61.0)
-    world.hear(world.talk((A,), patience=60.0).upload("large", b"x", ".jar"))
+    world.hear(world.talk((A,), patience=60.0).request("POST", "/contexts/shop/objects", FileBody(file, 1)))
     assert [step.url for step in world.sent] == [A, A]
 
 
