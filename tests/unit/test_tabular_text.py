@@ -184,7 +184,7 @@ def test_options_override_the_detection() -> None:
         ('a,b\n1,2\n"x,3\n4,5\n', {}, "starts on line 3 has an unbalanced quote"),
         ("a\nKöln\n".encode() + "Köln\n".encode("cp1252"), {}, "partly UTF-8, but line 3 is not"),
         ("a\nKöln\n".encode("cp1252"), {"encoding": "utf-8"}, "Line 2 is not valid utf-8"),
-        (gzip.compress(CLEAN.encode())[:-12], {}, "The compressed file is damaged"),
+        (gzip.compress(CLEAN.encode(), mtime=0)[:-12], {}, "The compressed file is damaged"),
         (b"\xd0\xcf\x11\xe0" + bytes(100), {}, "Save it as xlsx"),
         (b"\x89PNG" + bytes(100), {}, "The file is not text"),
         ("<!DOCTYPE html><p>Log in", {}, "HTML or XML"),
