@@ -221,8 +221,9 @@ def end_waiting(
     """Ends a job of which no attempt runs. Raises IllegalMove."""
     statement = end_waiting_statement(state)
     values = {"job": job_id, **fence_values(fence), "at": micros(at), "new_error": error_text(error)}
+    ending = Step(statement, {**values, "this_context": fence.context_id}, turn=(TURN,))
     past = {"job": job_id, **_past(at, server, fence.epoch, error)}
-    return Change((Step(statement, values), Step(history.RECORD_END, past)), changed_one)
+    return Change((ending, Step(history.RECORD_END, past)), changed_one)
 
 
 def end_with_context(context_id: str, error: ErrorInfo, at: datetime, server: str) -> tuple[Step, ...]:
