@@ -1,12 +1,15 @@
 """``python -m jobserver.driver.resolve_packages``: downloads Maven packages with SparkSubmit, without starting Spark.
 
 It reads a JSON object from stdin, because repository URLs may contain passwords: `settings` of Spark, the `java` command, a
-`folder` for lock files, and a `timeout` in seconds. It prints a JSON object with the URLs of the `jars`, or with an `error`.
+`folder` for the lock and for lists of resolved jars, a `timeout` in seconds, and whether the versions are `changing`.
+It prints a JSON object with the URLs of the `jars`, or with an `error`.
 """
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
+import hashlib
 import json
 import re
 import shlex
@@ -16,6 +19,8 @@ import sys
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlsplit
 
 from jobserver.driver.config import properties_text
 from jobserver.jars.locations import spark_jars
@@ -41,15 +46,30 @@ def main() -> None:
     """Resolves the packages of one request."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # a normal exit removes the temporary files
     request = json.load(sys.stdin)
-    settings = request["settings"]
     try:
-        # The servers of a machine share Ivy's cache, in which two downloads of the same file would collide. Different
-        # packages share dependencies, so there is one lock. It also limits the machine to one resolver JVM.
-        with (Path(request["folder"]) / "packages.lock").open("ab") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            json.dump({"jars": resolve(request["java"], settings, request["timeout"])}, sys.stdout)
+        json.dump({"jars": jars_of(request)}, sys.stdout)
     except (LocalPartFailed, OSError, ValueError) as error:
         json.dump({"error": str(error)}, sys.stdout)
+
+
+def jars_of(request: Mapping[str, Any]) -> list[str]:
+    """Returns the URLs of the jars. Fixed versions that are on disk do not wait for another download. Raises LocalPartFailed."""
+    folder, settings = Path(request["folder"]), request["settings"]
+    key = hashlib.sha256(json.dumps([settings, str(spark_jars())], sort_keys=True).encode()).hexdigest()
+    listed = folder / f"packages-{key[:32]}.json"
+    with contextlib.suppress(
+        OSError, ValueError
+    ):  # no list, or a damaged one: the packages are resolved again
+        known: list[str] = json.loads(listed.read_text())
+        if not request.get("changing") and all(Path(unquote(urlsplit(jar).path)).exists() for jar in known):
+            return known
+    # The servers of a machine share Ivy's cache, in which two downloads of the same file would collide. Different packages
+    # share dependencies, so there is one lock. It also limits the machine to one resolver JVM.
+    with (folder / "packages.lock").open("ab") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        jars = resolve(request["java"], settings, request["timeout"])
+        listed.write_text(json.dumps(jars))
+    return jars
 
 
 def resolve(java: str, settings: Mapping[str, str], timeout: float) -> list[str]:

@@ -60,6 +60,11 @@ def with_jars(spec: LaunchSpec, jars: Sequence[str]) -> LaunchSpec:
     )
 
 
+def without_jars(spec: LaunchSpec) -> LaunchSpec:
+    """The spec as it was before `with_jars`."""
+    return replace(spec, spark_conf=tuple(pair for pair in spec.spark_conf if pair[0] != RESOLVED))
+
+
 def for_spark_submit(settings: Mapping[str, str]) -> dict[str, str]:
     """Replaces the packages by their resolved jars, if there are any.
 

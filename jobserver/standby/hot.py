@@ -7,7 +7,6 @@ that sleeps has none.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
@@ -150,9 +149,10 @@ class HotStandbys:
 
     async def _ready(self, context: ContextRecord, seconds: float) -> None:
         if not self._pool.packages.prefetch(self._spec_of(context)):
-            # A download must not hold the lock. If it fails, the driver's start reports the error.
-            with contextlib.suppress(ContextInitFailed):
+            try:  # a download must not hold the lock
                 await self._pool.packages.resolved(self._spec_of(context))
+            except ContextInitFailed:
+                return  # the cache has logged the error, and the move is refused
         async with self._tending:
             if context.id not in self._bound:
                 await self._bind(context, self._pool.take(self._spec_of(context), warm_up=True))

@@ -126,7 +126,9 @@ class SparkResolver:
         )
         try:
             out, err = await process.communicate(
-                json.dumps(order | {"settings": dict(request.settings)}).encode()
+                json.dumps(
+                    order | {"settings": dict(request.settings), "changing": request.changing}
+                ).encode()
             )
         except asyncio.CancelledError:
             with contextlib.suppress(ProcessLookupError):

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from ha.clock import now
 from jobserver.model.errors import ContextInitFailed
 from jobserver.model.launch_spec import LaunchSpec, is_yarn
+from jobserver.model.packages import without_jars
 from jobserver.yarn.applications import Application, driver_tag
 
 log = logging.getLogger(__name__)
@@ -66,7 +67,7 @@ class Starts:
             yield
             return
         self.used = True
-        self._starts[driver_id] = _Start(spec)
+        self._starts[driver_id] = _Start(without_jars(spec))  # the spec by which its contexts are found
         self.changed.set()
         try:
             yield

@@ -1,9 +1,11 @@
 """`spark.jars.packages` is resolved once per server. The tests with SparkSubmit itself are in tests/lake."""
 
 import asyncio
+import fcntl
 
 import pytest
 
+from jobserver.driver import resolve_packages
 from jobserver.driver.resolve_packages import cause_in
 from jobserver.model.errors import ContextInitFailed
 from jobserver.model.launch_spec import LaunchSpec
@@ -101,3 +103,24 @@ async def test_a_python_that_does_not_exist_is_reported(tmp_path):
         ContextInitFailed, match=r"could not resolve spark\.jars\.packages a:b:1\.0: .*no-python"
     ):
         await SparkResolver("java", tmp_path, 1.0)(request_of(spec(python=str(tmp_path / "no-python"))))
+
+
+def test_fixed_versions_on_disk_are_found_without_the_lock_of_other_downloads(tmp_path, monkeypatch):
+    jar, calls = tmp_path / "a b.jar", []
+    jar.touch()
+    monkeypatch.setattr(resolve_packages, "resolve", lambda *_: calls.append(1) or [jar.as_uri()])
+    request = {
+        "folder": str(tmp_path),
+        "java": "java",
+        "timeout": 1,
+        "settings": {"spark.jars.packages": "a:b:1"},
+    }
+    assert resolve_packages.jars_of(request) == [jar.as_uri()]
+    with (tmp_path / "packages.lock").open("ab") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        assert resolve_packages.jars_of(request) == [jar.as_uri()]
+    assert len(calls) == 1
+    resolve_packages.jars_of(request | {"changing": True})
+    jar.unlink()
+    resolve_packages.jars_of(request)
+    assert len(calls) == 3

@@ -20,6 +20,7 @@ from py4j.protocol import Py4JError
 from pyspark import SparkContext, SparkFiles
 from pyspark.sql import SparkSession
 
+from jobserver.driver import s3a
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.jvm import bytecode_patches, java_classes
 from jobserver.driver.jvm.jvm import Jvm, JvmFailed
@@ -121,7 +122,9 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
         others[PACKAGES] = config.spark_conf[PACKAGES]
     if not is_local(config.spark_conf.get("spark.master", "local")):
         _add_executor_plugin(config)
-        others |= yarn_files.prepare(handles.jvm(SparkContext), config, config.spark_conf)
+        others |= yarn_files.prepare(
+            handles.jvm(SparkContext), config, s3a.with_store_settings(config, config.spark_conf)
+        )
     root = SparkSession.builder.config(map=others).getOrCreate()
     handles.java_session(
         root
