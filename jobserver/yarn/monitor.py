@@ -92,7 +92,7 @@ class Monitor:
                     "skipped the cleanup of YARN applications: %s", error.message
                 )  # the sweep reports it
             except Exception:
-                # nothing else kills orphaned applications, so the loop must go on
+                # nothing else kills orphaned applications, so the loop must continue
                 log.exception("unexpected error while checking YARN applications")
             if not before and (warnings := self.warnings()):
                 log.warning("%s", warnings[0])

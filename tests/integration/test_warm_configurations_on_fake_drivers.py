@@ -35,7 +35,10 @@ async def tend(servers):
     await until(
         lambda: all(len(one.ready) == one.size or one.failures for one in pools), "the pools are full"
     )
-    announced = lambda server: server.coordination.servers[server.me.id].warm_for  # noqa: E731
+
+    def announced(server):
+        return server.coordination.servers[server.me.id].warm_for
+
     await until(lambda: all(announced(one) == one.pool.warm_for for one in servers), "they are announced")
 
 

@@ -29,7 +29,7 @@ _NO_SEPARATOR = "\uffff"
 """A code point that Unicode guarantees not to be a character."""
 _ESCAPE = re.compile(r"\\.?")
 _HINT = re.compile(r'"?sep=(.)"?[,;\t]*\s*')
-"""The first line with which Excel is told the separator."""
+"""An optional first line that specifies the separator for Excel."""
 
 
 @dataclass(frozen=True, slots=True)
