@@ -20,7 +20,7 @@ from typing import Any
 
 from jobserver.job_process.partitions import all_rows
 from jobserver.job_process.results import UnusableResult, rows_to_json, to_json
-from jobserver.job_process.text_conversion import Limit, fetchable, first_rows, limited
+from jobserver.job_process.text_conversion import Take, fetchable, first_rows, spark_take
 from jobserver.model import ResultFormat
 from jobserver.pyspark_compat import handles
 
@@ -52,14 +52,14 @@ def is_pandas(value: Any) -> bool:
 
 
 def rows_of(
-    frame: Any, form: ResultFormat, result_limit: int, most: int | None = None, limit: Limit = limited
+    frame: Any, form: ResultFormat, result_limit: int, most: int | None = None, take: Take = spark_take
 ) -> Produced:
     """The first `most` rows (None: all) as a result. Raises UnusableResult, or what Spark raises."""
     if form is not ResultFormat.JSON:
         return _columns(frame, form, most)
     head = f'{{"schema":{to_json(_schema(frame))},"rows":['
     if most is not None and most <= CHUNK:
-        rows = first_rows(frame, most + 1, limit)
+        rows = first_rows(frame, most + 1, take)
         texts = rows_to_json(rows[:most], result_limit)[1:-1]
         return f"{head}{texts}{_tail(len(rows) > most)}"
     return _texts(fetchable(frame), head, result_limit, most)

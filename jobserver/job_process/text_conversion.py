@@ -28,22 +28,22 @@ _KEY_AS_JSON = f"to_json(k, map('timestampFormat', '{_ISO}XXX', 'timestampNTZFor
 _SAME_KEYS = "raise_error('two keys of a map have the same text in JSON: select map_entries() of the map')"
 
 
-Limit = Callable[[Any, int], Any]
-"""Returns a frame with so many first rows of a frame."""
+Take = Callable[[Any, int], list[Any]]
+"""Returns so many first rows of a frame."""
 
 
-def limited(frame: Any, count: int) -> Any:
-    """Spark's own `Limit`."""
-    return frame.limit(count)
+def spark_take(frame: Any, count: int) -> list[Any]:
+    """Spark's own `Take`."""
+    return list(frame.limit(count).collect())
 
 
-def first_rows(frame: Any, count: int, limit: Limit = limited) -> list[Any]:
+def first_rows(frame: Any, count: int, take: Take = spark_take) -> list[Any]:
     """The first rows of `fetchable(frame)`. Saves the time to plan that frame if only timestamps in UTC would need it."""
     special = [one for one in _types_in(frame.schema) if _is_special(one)]
     if special and all(isinstance(one, TimestampType) for one in special) and _is_all_utc(frame):
         with suppress(ValueError, OverflowError):  # a year that Python does not have
-            return list(limit(frame, count).collect())
-    return list(limit(fetchable(frame), count).collect())
+            return take(frame, count)
+    return take(fetchable(frame), count)
 
 
 def _is_all_utc(frame: Any) -> bool:

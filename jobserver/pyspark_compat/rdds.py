@@ -8,14 +8,24 @@ from typing import Any
 
 from pyspark import RDD
 from pyspark.rdd import _load_from_socket
-from pyspark.serializers import UTF8Deserializer
+from pyspark.serializers import BatchedSerializer, CPickleSerializer, UTF8Deserializer
 
 
 def fetch_partitions(rdd: Any, partitions: list[int]) -> Iterator[Any]:
     """Compute the partitions in one Spark job and yield their elements. `SparkContext.runJob` would use Python workers."""
     context = rdd.context
     served = context._jvm.PythonRDD.runJob(context._jsc.sc(), rdd._jrdd, partitions)
-    opened = _load_from_socket(served, rdd._jrdd_deserializer)
+    yield from _read(served, rdd._jrdd_deserializer)
+
+
+def served_rows(address: str, secret: str) -> list[Any]:
+    """The rows that the JVM serves after `collectToPython`. `address` is a port, or the path of a Unix socket."""
+    socket = (int(address) if address.isdigit() else address, secret)
+    return list(_read(socket, BatchedSerializer(CPickleSerializer())))
+
+
+def _read(socket: Any, serializer: Any) -> Iterator[Any]:
+    opened = _load_from_socket(socket, serializer)
     with nullcontext(opened) if isinstance(opened, Iterator) else opened as rows:  # Spark 3.5, Spark 4
         yield from rows
 

@@ -5,6 +5,7 @@
 package jobserver;
 
 import java.lang.reflect.Field;
+import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -58,8 +59,30 @@ public final class PooledSession {
         SessionRelease.noteOwners(this.session.sharedState());
     }
 
+    /** The same as PySpark's `sql` without arguments, which needs three calls of Py4J. */
+    public Object sql(String text) {
+        return this.session.sql(text, (Object) new Object[0]);
+    }
+
+    /**
+     * The JVM's part of PySpark's `frame.limit(count).collect()`, in one call of Py4J instead of six. Returns the address and
+     * the secret of the socket that serves the rows, on two lines.
+     */
+    public String serveFirstRows(Dataset frame, int count) throws Throwable {
+        this.context.setCallSite("collect");
+        try {
+            Object limited = this.limit(frame, count);
+            Object[] socket = (Object[]) limited.getClass().getMethod("collectToPython").invoke(limited);
+            return socket[0] + "\n" + socket[1];
+        } catch (InvocationTargetException error) {
+            throw error.getCause();
+        } finally {
+            this.context.clearCallSite();
+        }
+    }
+
     /** The same as `frame.limit(count)`, but without running the analyzer again, which is a tenth of a short query's time. */
-    public Object limit(Dataset frame, int count) throws Exception {
+    private Object limit(Dataset frame, int count) throws Exception {
         LogicalPlan rows = (LogicalPlan) frame.getClass().getMethod("logicalPlan").invoke(frame);
         Object limit = Limit.apply(new Literal(Integer.valueOf(count), DataTypes.IntegerType), rows);
         LogicalPlan limited = (LogicalPlan) limit;

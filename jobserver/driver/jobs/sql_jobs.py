@@ -53,7 +53,7 @@ class SqlJob:
         """See `orders.RunnableJob`. Returns the rows in the format that the client asked for."""
         most = None if self._query.limit == ALL_ROWS else self._query.limit
         frame = self._analyzed()
-        return rows_of(frame, self._form, self._result_limit, most, frame.sparkSession.limit)
+        return rows_of(frame, self._form, self._result_limit, most, frame.sparkSession.take)
 
     def plans(self) -> Any:
         """Spark's QueryExecution of the query."""

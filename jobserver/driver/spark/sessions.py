@@ -20,6 +20,7 @@ from jobserver.model.context_factories import factory_of
 from jobserver.model.launch_spec import flatten
 from jobserver.pyspark_compat import handles
 from jobserver.pyspark_compat.lazy_session import LazySession
+from jobserver.pyspark_compat.rdds import served_rows
 
 _PLAN = "_jobserver_plan"
 """The attribute in which a shared DataFrame keeps its plan."""
@@ -59,21 +60,29 @@ class JobSession(LazySession):
             set_entered(self._attempt)
         return self._java_session
 
-    def sql(self, sqlQuery: str, *args: Any, **kwargs: Any) -> DataFrame:
+    def sql(self, sqlQuery: str, args: Any = None, **kwargs: Any) -> DataFrame:
         """As SparkSession.sql. Raises ValueError for a file that may not be added."""
         self._traced = self._traced or may_add_files(sqlQuery)
         added = paths_in(sqlQuery)
         self._spark.added.check(added)
-        answer = super().sql(sqlQuery, *args, **kwargs)
+        reusable = self._reusable() if args is None and not kwargs else None
+        if reusable is None:
+            answer = super().sql(sqlQuery, args, **kwargs)
+        else:
+            answer = DataFrame(reusable.sql(sqlQuery), self)
         self._spark.added.note(added)
         return answer
 
-    def limit(self, frame: DataFrame, count: int) -> DataFrame:
-        """The same as `frame.limit(count)` for a frame of this session, but quicker."""
-        reusable = None if self._pooled is None else self._pooled.reusable
-        if reusable is None:
-            return frame.limit(count)
-        return DataFrame(reusable.limit(handles.java_frame(frame), count), self)
+    def take(self, frame: DataFrame, count: int) -> list[Any]:
+        """The same as `frame.take(count)` for a frame of this session, but quicker."""
+        if (reusable := self._reusable()) is None:
+            return list(frame.take(count))
+        return served_rows(*reusable.serveFirstRows(handles.java_frame(frame), count).split("\n"))
+
+    def _reusable(self) -> Any:
+        """Prepare the calling thread, and return the JVM's PooledSession object if there is one."""
+        self._enter()
+        return None if self._pooled is None else self._pooled.reusable
 
     def leave(self, *, again: bool) -> Callable[[], None]:
         """Detach the Java session, because the job has ended. `again`: nothing of the job can still use it.
