@@ -98,6 +98,7 @@ class JobSeen:
     status: str
     result: Any = None
     moves: Sequence[tuple[str, int]] = ()
+    accelerated: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +161,9 @@ def jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen], excused: str
     """Each acknowledged job is final and right, and there once. `seen`: all jobs of the workload on record, by id."""
     failed = [*_wrong_jobs(history, seen, excused), *_doubled_jobs(history, seen)]
     unknown = [f"job {job.id} is still {job.status}" for job in seen.values() if job.status not in FINAL]
-    return judged("jobs", f"{len(seen)} jobs ended, one per idempotency key", failed, unknown)
+    accelerated = sum(job.accelerated for job in seen.values())
+    good = f"{len(seen)} jobs ended, one per idempotency key; {accelerated} ran on the accelerator"
+    return judged("jobs", good, failed, unknown)
 
 
 def _wrong_jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen], excused: str) -> Iterator[str]:

@@ -30,7 +30,8 @@ def of_jobs(context: Context, history: Sequence[Operation], excused: str) -> lis
                 moves = [
                     (m["state"], m["epoch"]) for m in cluster.read(f"/jobs/{job_id}/history") if m["epoch"]
                 ]
-                seen[job_id] = JobSeen(job_id, job["status"], job.get("result"), moves)
+                accelerated = bool(job.get("engine", {}).get("accelerated"))
+                seen[job_id] = JobSeen(job_id, job["status"], job.get("result"), moves, accelerated)
         return all(job.status in FINAL for job in seen.values())
 
     # The first reading must be whole: a job that could not be read would count as lost.
