@@ -103,7 +103,10 @@ def _requests(server: _Server) -> dict[str, bytes]:
     code = Path(__file__).with_name("jobs.py").read_bytes()
     server.ask("POST", f"/binaries/{BINARY}", code, Content_Type="text/x-python")
     server.ask("POST", f"/contexts/{CONTEXT}")
-    server.ask("PUT", "/queries/one", json.dumps({"sql": "select 1", "context": CONTEXT}).encode())
+    table = {"name": "one", "text": "select 1 as n"}
+    server.send(job_request(CONTEXT, "build_table", table, Authorization=server.login))
+    # a result cache hit, because Spark's time varies by far more than the goal
+    server.ask("PUT", "/queries/one", json.dumps({"sql": "select n from one", "context": CONTEXT}).encode())
     job = job_request(CONTEXT, "answer", {}, Authorization=server.login)
     return {
         "trivial Python job": job,
