@@ -19,6 +19,7 @@ from sqlalchemy import (
     func,
     or_,
     select,
+    text,
     union_all,
 )
 
@@ -77,7 +78,7 @@ def listing(query: JobQuery) -> Select[Any]:
 def _possible(query: JobQuery) -> bool:
     """Whether any row can be found: none holds a text that cannot be stored."""
     texts = (query.context, query.main_class, query.user, query.after and query.after.job_id)
-    return query.limit > 0 and query.states != frozenset() and all(storable(text or "") for text in texts)
+    return query.limit > 0 and query.states != frozenset() and all(storable(each or "") for each in texts)
 
 
 def _values(query: JobQuery) -> dict[str, Any]:
@@ -117,11 +118,13 @@ def _selection(states: frozenset[JobState] | None, given: frozenset[str]) -> Sel
 
 
 def _of_teams(statement: Select[Any], teams: list[str]) -> Select[Any]:
-    """Merges one page for each team, so that a team with few jobs does not read through the jobs of all others."""
+    """Merges one page for each team, so that a team with few jobs does not read through the jobs of all others.
+
+    MySQL needs a limit for each page. Without one, SQLite merges the indexes as it reads them, and sorts nothing.
+    """
     owners = [jobs.c.team.is_(None), *(jobs.c.team == bindparam(name) for name in teams)]
-    pages = (
-        statement.where(owner).limit(bindparam("per_team", type_=Integer)).subquery() for owner in owners
-    )
+    limit = text("LIMIT :per_team").bindparams(bindparam("per_team", type_=Integer))
+    pages = (statement.where(owner).suffix_with(limit, dialect="mysql").subquery() for owner in owners)
     merged = union_all(*map(select, pages)).subquery()
     return select(merged).order_by(merged.c.submitted_at.desc(), merged.c.id.desc())
 
