@@ -65,11 +65,10 @@ class JobSession(LazySession):
         self._traced = self._traced or may_add_files(sqlQuery)
         added = paths_in(sqlQuery)
         self._spark.added.check(added)
-        reusable = self._reusable() if args is None and not kwargs else None
-        if reusable is None:
-            answer = super().sql(sqlQuery, args, **kwargs)
+        if args is None and not kwargs and (reusable := self._reusable()) is not None:
+            answer = DataFrame(reusable.sql(sqlQuery), self)  # saves two calls of Py4J
         else:
-            answer = DataFrame(reusable.sql(sqlQuery), self)
+            answer = super().sql(sqlQuery, args, **kwargs)
         self._spark.added.note(added)
         return answer
 
