@@ -68,6 +68,9 @@ _WHOLE = """select id, u from a; select id from a where i > 0 limit 5; select id
     select distinct s from a order by s; select id, s from a union all select id, u from b
     select k, o, count(*) from a group by rollup(k, o) order by 1, 2, 3
     select k, o, sum(m) from a group by cube(k, o) order by 1, 2, 3
+    select * from (select id, i, k from a) unpivot (v for name in (i, k))
+    select * from (select id, s, u from a) unpivot include nulls (v for name in (s, u)) limit 5
+    select * from (select id, i, k from a order by u desc, id limit 9) unpivot (v for name in (i, k))
     select id from a where i > (select avg(i) from b) order by id
     select (select sum(m) from a), (select count(*) from b where o)
     select * from (select k, count(*) n from a group by k) join values (1, 'x'), (2, 'y') v(k, name) using (k) order by k

@@ -222,13 +222,15 @@ class Running:
         main: str = "job:run",
         job: str = "",
         attempt: int = 1,
+        *,
+        in_pool: str = "interactive",
         **config: Any,
     ) -> str:
         job = job or f"job-{next(numbers)}"
         binary = self.uploads.python(source) if isinstance(source, str) else source
         answer = self.client.ask(
             "run", job_id=job, attempt=attempt, main_class=main, binaries=[binary], config=json.dumps(config),
-            interactive=True,
+            interactive=True, pool=in_pool,
         )  # fmt: skip
         assert answer["ok"], answer
         return job

@@ -192,3 +192,8 @@ def test_a_planned_move_may_be_slow_and_may_fail_no_request():
 
 def test_evidence_says_how_much_of_it_is_left_out():
     holds(checker.judged("x", "", ["y" * 1000] * 5), "failed", "y…; and 2 more")
+
+
+def test_the_evidence_counts_accelerated_jobs():
+    seen = {A.id: replace(A, accelerated=True), B.id: B}
+    holds(checker.jobs([SYNC, ASYNC], seen), "ok", "1 ran on the accelerator")

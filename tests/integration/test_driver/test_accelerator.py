@@ -19,6 +19,7 @@ def run(spark, env, config):
     return [list(row) for row in spark.sql(config["sql"]).collect()]
 """
 TOTAL = "select count(*), sum(id) from numbers"
+ENDLESS = "select max(a.id * b.id % 1000) from numbers a join numbers b using (part)"
 EXPECTED = [[ROWS, ROWS * (ROWS - 1) // 2]]
 
 
@@ -131,12 +132,38 @@ def test_a_dataframe_that_is_not_checkpointed_is_accelerated_only_from_its_cache
 
 def test_a_kill_stops_the_query_in_the_engine(running):
     engine, before = engine_of(running), queries_on_spark(running)
-    job = running.start(JOB, sql="select max(a.id * b.id % 1000) from numbers a join numbers b using (part)")
+    job = running.start(JOB, sql=ENDLESS)
     assert eventually(lambda: engine.cpu_percent(0.2) > 10)
     assert running.client.ask("kill", job_id=job, attempt=1)["ok"]
     assert running.outcome(job)["kind"] == "killed"
     assert eventually(lambda: engine.cpu_percent(0.5) == 0)
     assert queries_on_spark(running) == before, "the killed query did not run again on Spark"
+
+
+def test_batch_queries_take_turns_and_an_interactive_query_passes_them(running):
+    engine = engine_of(running)
+    first = running.start(JOB, in_pool="batch", sql=ENDLESS)
+    assert eventually(lambda: engine.cpu_percent(0.2) > 10)
+    second = running.start(JOB, in_pool="batch", sql=TOTAL)
+    for _ in range(3):
+        assert query(running, TOTAL) == (EXPECTED, [])
+    running.adopt()  # lists the jobs
+    unfinished = {job["job_id"] for job in running.client.adopted if job["outcome"] is None}
+    assert running.client.ask("kill", job_id=first, attempt=1)["ok"]
+    assert running.outcome(first)["kind"] == "killed"
+    outcome = running.outcome(second)
+    assert unfinished == {first, second}
+    assert (json.loads(outcome["result"]), outcome["engine"]["reasons"]) == (EXPECTED, [])
+
+
+def test_a_query_that_the_engine_does_not_finish_in_time_runs_on_spark(running):
+    engine = engine_of(running)
+    engine.suspend()
+    try:
+        assert query(running, TOTAL) == (EXPECTED, ["it took the accelerator more than 10 s"])
+    finally:
+        engine.resume()
+    assert query(running, TOTAL) == (EXPECTED, [])
 
 
 def test_after_a_crash_of_the_engine_queries_run_on_spark_and_say_why(running):

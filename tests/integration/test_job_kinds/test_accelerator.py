@@ -3,6 +3,7 @@
 import json
 from importlib.metadata import version
 
+import psutil
 import pyarrow as pa
 import pytest
 from driver_client import eventually
@@ -43,6 +44,9 @@ public class Total {
 }
 """
 TOTAL = "select sum(price) as total from orders where id < 10"
+ENDLESS = "select max(a.id + b.id + c.id + d.id + e.id + f.id) from orders a " + " ".join(
+    f"join orders {name} on {name}.price = a.price" for name in "bcdef"
+)
 AFRESH = {"jobserver": {"reuse": False}}
 ACCELERATED = {"name": "duckdb", "accelerated": 1, "spark": 0, "reasons": []}
 
@@ -57,6 +61,11 @@ def last_engine(live, context):
     return next(
         job["engine"]["name"] for job in live.get(f"/jobs?context={context}&limit=5") if "engine" in job
     )
+
+
+def engine_process(live, context):
+    children = psutil.Process(live.driver(context).pid).children(recursive=True)
+    return next(child for child in children if "jobserver.driver.accelerator.engine" in child.cmdline())
 
 
 @pytest.fixture(scope="module")
@@ -107,6 +116,28 @@ def test_livy_statements_are_accelerated(live, context):
     assert live.get(statement)["output"]["data"]["application/json"]["data"] == [[20]]
     live.ask("DELETE", session)
     assert last_engine(live, context) == "duckdb"
+
+
+def test_a_time_limit_stops_the_query_in_the_engine(live, context):
+    engine = engine_process(live, context)
+    job = live.ask("POST", f"/jobs?context={context}&timeoutRun=3", json.dumps({"sql": ENDLESS})).json
+    assert eventually(lambda: engine.cpu_percent(0.2) > 10)
+    assert eventually(lambda: live.get(f"/jobs/{job['jobId']}")["status"] == "KILLED")
+    assert eventually(lambda: engine.cpu_percent(0.5) == 0, 4), "before the engine's own timeout"
+
+
+def test_canceling_a_livy_statement_stops_its_query_in_the_engine(live, context):
+    engine, wanted = (
+        engine_process(live, context),
+        {"kind": "sql", "conf": {"spark.jobserver.context": context}},
+    )
+    session = live.ask("POST", "/sessions", json.dumps(wanted)).headers["Location"]
+    statement = live.ask("POST", f"{session}/statements", json.dumps({"code": ENDLESS})).headers["Location"]
+    assert eventually(lambda: engine.cpu_percent(0.2) > 10, 60)
+    live.ask("POST", f"{statement}/cancel")
+    assert eventually(lambda: engine.cpu_percent(0.5) == 0, 5), "before the engine's own timeout"
+    assert eventually(lambda: live.get(statement)["state"] == "cancelled")
+    live.ask("DELETE", session)
 
 
 async def test_jdbc_statements_are_accelerated_unless_their_session_says_no(live, context):

@@ -60,14 +60,11 @@ final class Translator(tableOf: LogicalPlan => (Table, Seq[Int])) extends Predic
     case LocalLimit(_, child)                      => query(child) // only an optimization of a global limit above it
     case node: Aggregate                           => aggregate(node)
     case node: Join                                => start(join(node), node.output)
-    case node: Union =>
-      start(union(node.output, node.children.map(child => (relation(child), child.output))), node.output)
-    case node: Expand =>
-      val input = relation(node.child)
-      start(union(node.output, node.projections.map(input -> _)), node.output)
-    case _: OneRowRelation => start(Relation("(SELECT 1)", Map.empty, Nil, 1), Nil)
-    case leaf: LeafNode    => start(scan(leaf), leaf.output)
-    case other             => throw Unsupported(s"it uses the operator ${other.nodeName}")
+    case node: Union                               => start(union(node), node.output)
+    case node: Expand                              => start(expand(node), node.output)
+    case _: OneRowRelation                         => start(Relation("(SELECT 1)", Map.empty, Nil, 1), Nil)
+    case leaf: LeafNode                            => start(scan(leaf), leaf.output)
+    case other                                     => throw Unsupported(s"it uses the operator ${other.nodeName}")
   }
 
   /** The projection of `show`, which cannot fail. */
@@ -188,20 +185,36 @@ final class Translator(tableOf: LogicalPlan => (Table, Seq[Int])) extends Predic
 
   private def isOf(key: Expression, side: LogicalPlan) = key.references.nonEmpty && canEvaluate(key, side)
 
-  /** Each branch has its number and sort keys of its own, which are null in the other branches. */
-  private def union(output: Seq[Attribute], branches: Seq[(Relation, Seq[Expression])]): Relation = {
-    val keys = branches.zipWithIndex.flatMap { case ((input, _), at) => input.order.map(_ -> at) }
+  /** One branch follows the other. Each has sort keys of its own, which are null in the other branches. */
+  private def union(node: Union): Relation = {
+    val inputs = node.children.map(relation)
+    val keys = inputs.zipWithIndex.flatMap { case (input, at) => input.order.map(_ -> at) }
+    combined(node.output, inputs.zip(node.children.map(_.output))) { at =>
+      SortKey(Numbers.constant(at)) +: keys.map { case (key, branch) =>
+        if (branch == at) key else key.copy(value = Value.nullOf(key.value.dataType))
+      }
+    }
+  }
+
+  /** All projections of a row come before those of the next row, which UNPIVOT shows. */
+  private def expand(node: Expand): Relation = {
+    val input = relation(node.child)
+    combined(node.output, node.projections.map(input -> _))(at => input.order :+ SortKey(Numbers.constant(at)))
+  }
+
+  /** The rows of all branches. `keysOf` returns the sort keys for the number of a branch. */
+  private def combined(output: Seq[Attribute], branches: Seq[(Relation, Seq[Expression])])(
+      keysOf: Int => Seq[SortKey]
+  ): Relation = {
     val rows = branches.zipWithIndex.map { case ((input, list), at) =>
-      val own = keys.map { case (key, branch) => if (branch == at) key.value else Value.nullOf(key.value.dataType) }
       if (list.map(_.dataType) != output.map(_.dataType)) throw Unsupported("it combines values of different types")
-      list.map(expressions(input).apply) ++ (Numbers.constant(at) +: own)
+      list.map(expressions(input).apply) ++ keysOf(at).map(_.value)
     }
     val columns = rows.transpose.map(Value.oneOf(name(), _))
     val selects = branches.zip(rows).map { case ((input, _), values) =>
       input.select(values.zip(columns).map { case (inner, outer) => s"${inner.sql} AS ${outer.sql}" })
     }
-    val directions = "ASC" +: keys.map(_._1.direction)
-    val order = columns.drop(output.length).zip(directions).map { case (value, direction) => SortKey(value, direction) }
+    val order = columns.drop(output.length).zip(keysOf(0)).map { case (value, key) => key.copy(value = value) }
     val sql = selects.mkString("(", " UNION ALL ", ")")
     if (sql.length > MaxLength) throw Unsupported("the query is too large")
     Relation(sql, output.map(_.exprId).zip(columns).toMap, order, capped(branches.map(_._1.rows).sum))
