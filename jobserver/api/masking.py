@@ -1,11 +1,12 @@
 """Masks configurations and statements for everybody except the user who submitted or saved them.
 
+The submitter of a job does not see the secrets that the job inherited from other users or from the server's settings.
 Errors and job output need no masking here, because drivers mask them before they are stored.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from jobserver.api.requests.calls import Call
@@ -40,9 +41,49 @@ def text_for(call: Call, author: str, text: str) -> str:
     return text if call.principal == author else call.limits.redaction.text(text)
 
 
+def statement_for(call: Call, job: JobRecord, text: str) -> str:
+    """Returns a job's SQL or code as the caller may see it. It may come from a query that another user saved."""
+    return _job_text_for(call, job, text, _STATEMENT_KEYS.get(kind_of(job), ""))
+
+
+def binary_for(call: Call, job: JobRecord, name: str) -> str:
+    """Returns the name or URL of a job's binary as the caller may see it."""
+    return _job_text_for(call, job, name, "cp", "dependent-jar-uris")
+
+
+def _job_text_for(call: Call, job: JobRecord, text: str, *keys: str) -> str:
+    inherited = any((key,) in job.spec.inherited for key in keys)
+    return call.limits.redaction.text(text) if inherited else text_for(call, job.principal, text)
+
+
+def arguments_for(call: Call, job: JobRecord, arguments: Any) -> Any:
+    """Returns the arguments of a job's query as the caller may see them."""
+    paths = [path[1:] for path in job.spec.inherited if path[0] == "args"]
+    return _job_value_for(call, job, arguments, paths)
+
+
 def job_config_for(call: Call, job: JobRecord, config: Mapping[str, Any]) -> Any:
     """Returns a job's configuration as the caller may see it. The job's statement stays readable around its secrets."""
-    shown, key = config_for(call, job.principal, config), _STATEMENT_KEYS.get(kind_of(job), "")
+    shown, key = _job_value_for(call, job, config, job.spec.inherited), _STATEMENT_KEYS.get(kind_of(job), "")
     if key and isinstance(statement := config.get(key), str):
-        return {**shown, key: text_for(call, job.principal, statement)}
+        return {**shown, key: statement_for(call, job, statement)}
     return shown
+
+
+def _job_value_for(call: Call, job: JobRecord, value: Any, inherited: Sequence[Sequence[str]]) -> Any:
+    if call.principal != job.principal or not inherited:
+        return config_for(call, job.principal, value)
+    return _combined(value, call.limits.redaction.config(value), inherited)
+
+
+def _combined(whole: Any, masked: Any, paths: Sequence[Sequence[str]]) -> Any:
+    """Takes the values at these paths from `masked`, and all others from `whole`."""
+    if not all(paths) or not isinstance(whole, Mapping):
+        return masked
+    below: dict[str, list[Sequence[str]]] = {}
+    for path in paths:
+        below.setdefault(path[0], []).append(path[1:])
+    return {
+        key: _combined(value, masked[key], below[key]) if key in below else value
+        for key, value in whole.items()
+    }
