@@ -43,12 +43,11 @@ class JobSecrets:
     @cached_property
     def masker(self) -> Masker:
         """Masks texts that the job has produced."""
-        rule = self._context.rule
-        own = rule.secrets_in(self._sql)
+        configs: list[Any] = [self._sql]
         for document in self._documents:
             with contextlib.suppress(ValueError):  # the job fails with that error when it is loaded
-                own |= rule.secrets_in(json.loads(document, parse_int=str, parse_float=str))
-        return Masker(rule, own | self._context.secrets) if own else self._context
+                configs.append(json.loads(document, parse_int=str, parse_float=str))
+        return self._context.including(*configs)
 
     def outcome(self, outcome: AttemptOutcome) -> AttemptOutcome:
         """Masks the error and the warnings. The result is the user's data and is never changed."""
@@ -76,7 +75,7 @@ class DriverSecrets:
         except re.error as error:
             log.warning("masking secrets by the default rule, because Python rejects %s: %s", SETTING, error)
             rule = Redaction()
-        self._context = self._latest = Masker(rule, rule.secrets_in(spark_conf))
+        self._context = self._latest = Masker(rule).including(spark_conf)
 
     @property
     def rule(self) -> Redaction:
@@ -85,7 +84,7 @@ class DriverSecrets:
 
     def add(self, settings: Mapping[str, Any]) -> None:
         """Adds the secrets in the settings of the driver's context."""
-        self._context = Masker(self.rule, self._context.secrets | self.rule.secrets_in(settings))
+        self._context = self._context.including(settings)
 
     def begin(self, config: str, sql: SqlQuery | None) -> JobSecrets:
         """Registers a job that starts."""
@@ -106,8 +105,9 @@ class DriverSecrets:
         jobs = (*self._running.copy(), *self._ended.copy())
         secrets = self._context.secrets.union(*(job.masker.secrets for job in jobs))
         masker = self._latest
-        if masker.secrets != secrets:
-            masker = self._latest = Masker(self.rule, secrets)
+        names = self._context.names.union(*(job.masker.names for job in jobs))
+        if (masker.secrets, masker.names) != (secrets, names):
+            masker = self._latest = Masker(self.rule, secrets, names)
         return masker.text(text)
 
 

@@ -3,6 +3,9 @@
 As in Spark, the value of a setting is masked if `spark.redaction.regex` matches its key or the value itself. Spark has no
 such rule for free text. There, only the secret is masked: a value that is assigned to a matching key, the password in a
 URL, or a value that is known from a configuration.
+
+A known value is also masked inside a longer word, because programs print secrets without delimiters, as in `-psecret`. The only
+exception is a name that the same configuration contains unmasked, such as `postgresql` if the password is `postgres`.
 """
 
 from __future__ import annotations
@@ -28,6 +31,9 @@ SHORTEST = 6
 """Shorter values are not searched for in texts, because they also occur by chance."""
 MOST_VALUES = 2000
 """Only this many values, the longest ones, are searched for in a text."""
+MOST_NAMES = 100
+"""Only this many names that contain a secret stay readable."""
+_NAME = re.compile(r"\w+")
 _DESCRIPTIVE = re.compile(
     r"(?:provider|impl|class|type|file|path|dir|name|enabled|interval|endpoint|tokenizer|renewal\.credentials"
     r"|column|[._-]col|scope|user|region|model|tokens|size|length|count|url)$",
@@ -78,6 +84,17 @@ class Redaction:
                 found.update(value[span.start : span.end] for span in spans)
         return found
 
+    def names_in(self, config: Any, secrets: Iterable[str]) -> set[str]:
+        """Returns the words outside the secrets of a JSON value that contain one of these secrets by coincidence."""
+        words = [secret for secret in secrets if secret.isalpha() and len(secret) >= SHORTEST]
+        if not words:
+            return set()
+        names: set[str] = set()
+        for key, value in _leaves(config, ""):
+            if not self.regex.search(key):
+                names.update(_NAME.findall(f"{key} {self.text(str(value))}"))
+        return {name for name in names if any(_splits(name, word) for word in words)}
+
     def masked_key(self, config: Any) -> str | None:
         """Returns the key of a value in which the mask has replaced a secret, or None if there is no such value."""
         for key, value in _leaves(config, ""):
@@ -89,6 +106,14 @@ class Redaction:
 
     def _spans(self, text: str) -> list[Span]:
         return secret_spans(text, self.regex.search)
+
+
+def _splits(name: str, secret: str) -> list[tuple[str, str]]:
+    """Returns the text before and after each occurrence of an alphabetic secret that begins a part of a longer name."""
+    if secret not in name or secret == name or not secret.isalpha():
+        return []
+    starts = [0, *(index + 1 for index, letter in enumerate(name) if letter == "_")]
+    return [(name[:at], name[at + len(secret) :]) for at in starts if name.startswith(secret, at)]
 
 
 def _members(config: Mapping[Any, Any], key: str) -> Iterator[tuple[Any, str, Any]]:
@@ -117,11 +142,18 @@ def _leaves(value: Any, key: str) -> Iterator[tuple[str, Any]]:
 
 
 class Masker:
-    """Applies the rule to texts, and also masks the given secrets wherever they occur."""
+    """Applies the rule to texts, and also masks the given secrets wherever they occur, except within `names`."""
 
-    def __init__(self, rule: Redaction, secrets: Iterable[str] = ()) -> None:
+    def __init__(self, rule: Redaction, secrets: Iterable[str] = (), names: Iterable[str] = ()) -> None:
         self.rule = rule
         self.secrets = frozenset(secrets)
+        self.names = frozenset(names)
+
+    def including(self, *configs: Any) -> Masker:
+        """Returns a masker that also knows the secrets and names in these JSON values."""
+        secrets = self.secrets.union(*map(self.rule.secrets_in, configs))
+        names = self.names.union(*(self.rule.names_in(config, secrets) for config in configs))
+        return self if (secrets, names) == (self.secrets, self.names) else Masker(self.rule, secrets, names)
 
     def text(self, text: str) -> str:
         """Returns the text without secrets."""
@@ -136,10 +168,14 @@ class Masker:
         """
         if not self._spellings:
             return data, b""
-        cut = len(data) if last else min(_prefix_at_end(data, secret) for secret in self._spellings)
-        for found in self._pattern.finditer(data):
-            if found.start() < cut < found.end():
-                cut = found.start()
+        names = list(map(_bytes, self._readable))
+        cut = len(data) if last else min(_prefix_at_end(data, word) for word in (*self._spellings, *names))
+        spans = [found.span() for found in self._pattern.finditer(data)]
+        for name in names:  # its occurrences may overlap
+            spans += [found.span(1) for found in re.finditer(b"(?=(%s))" % re.escape(name), data)]
+        for start, end in sorted(spans, reverse=True):
+            if start < cut < end:
+                cut = start
         return self._pattern.sub(MASK.encode(), data[:cut]), data[cut:]
 
     @cached_property
@@ -158,8 +194,20 @@ class Masker:
         return sorted(spellings, key=len, reverse=True)[:MOST_VALUES]
 
     @cached_property
+    def _readable(self) -> list[str]:
+        return sorted(self.names)[:MOST_NAMES]
+
+    @cached_property
     def _pattern(self) -> re.Pattern[bytes]:
-        return re.compile(b"|".join(map(re.escape, self._spellings)))
+        return re.compile(b"|".join(re.escape(one) + self._outside_names(one) for one in self._spellings))
+
+    def _outside_names(self, secret: bytes) -> bytes:
+        """A pattern that fails directly after the secret if this occurrence is part of one of the names."""
+        return b"".join(
+            b"(?!(?<=%s)%s)" % (re.escape(_bytes(before) + secret), re.escape(_bytes(after)))
+            for name in self._readable
+            for before, after in _splits(name, secret.decode(errors="surrogatepass"))
+        )
 
 
 def _bytes(text: str) -> bytes:
