@@ -8,11 +8,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
+from grpclib.exceptions import GRPCError
+
 from jobserver.api.requests.calls import told_of
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.masked_values import check_unmasked
 from jobserver.api.requests.principals import Principals
-from jobserver.model.errors import BadRequest, NotFound, SessionEnded, SessionExists
+from jobserver.model.errors import BadRequest, JobServerError, NotFound, SessionEnded, SessionExists
 from jobserver.model.ownership import Kind
 from jobserver.model.proxy_users import stored_name
 from jobserver.model.sessions import Dialect, Document, Session
@@ -30,6 +32,7 @@ from jobserver.protocols.connect.messages import (
     checked_id,
 )
 from jobserver.protocols.connect.operations import Execution
+from jobserver.protocols.connect.session_secrets import SessionSecrets
 from jobserver.protocols.connect.sessions import SparkSessions
 from jobserver.protocols.connect.wire import Message, written
 from jobserver.service import usage
@@ -52,8 +55,10 @@ class _Call:
     request: Message
     more: AsyncIterator[bytes]
     send: Send
+    secrets: SessionSecrets
 
     async def answer(self, data: bytes = b"") -> None:
+        data = await self.secrets.response(self.method, self.request, data)
         await self.send(data + self.method.ids(self.request.text(messages.SESSION_ID), self.session.id))
 
     async def requests(self) -> AsyncIterator[bytes]:
@@ -63,9 +68,12 @@ class _Call:
 
 
 class Calls:
-    """Serves every call."""
+    """Serves every call. `spark_conf`: the Spark settings that the server gives to all drivers."""
 
-    def __init__(self, service: Service, principals: Principals, limits: ApiLimits) -> None:
+    def __init__(
+        self, service: Service, principals: Principals, limits: ApiLimits, spark_conf: Mapping[str, str]
+    ) -> None:
+        self._spark_conf = spark_conf
         self._service = service
         self._principals = principals
         self._limits = limits
@@ -86,6 +94,15 @@ class Calls:
         self, method: Method, headers: Mapping[str, str], requests: AsyncIterator[bytes], send: Send
     ) -> None:
         """Answers a call. The names of `headers` are in title case. Raises GRPCError and our own errors."""
+        try:
+            await self._serve(method, headers, requests, send)
+        except JobServerError as error:
+            error.message = self._limits.redaction.text(error.message)
+            raise
+
+    async def _serve(
+        self, method: Method, headers: Mapping[str, str], requests: AsyncIterator[bytes], send: Send
+    ) -> None:
         caller = await self._principals.admit(headers, "jobs:start")
         request = Message(await anext(requests, b""))
         client_id = checked_id(request.text(messages.SESSION_ID), "session")
@@ -100,12 +117,18 @@ class Calls:
         if session is not None and not session.ended and method not in _CLEANUP:
             await usage.check_context(self._service, caller, session.context_name)
         session = await self._living(caller, client_id, session, headers)
-        call = _Call(method, caller, session, request, requests, send)
-        if method is messages.CLOSE:
-            await self._service.sessions.end(caller, session)
+        secrets = SessionSecrets(self._service, self._limits.redaction, self._spark_conf, session)
+        return await self._dispatch(_Call(method, caller, session, request, requests, send, secrets))
+
+    async def _dispatch(self, call: _Call) -> None:
+        if call.method is messages.CLOSE:
+            await self._service.sessions.end(call.caller, call.session)
             return await call.answer()
-        self._service.sessions.touch(session, work=True)
-        return await self._handlers.get(method, self._forward)(call)
+        self._service.sessions.touch(call.session, work=True)
+        try:
+            return await self._handlers.get(call.method, self._forward)(call)
+        except GRPCError as error:
+            raise await call.secrets.error(error) from None
 
     async def _find(self, caller: Caller, client_id: str) -> Session | None:
         try:
@@ -189,6 +212,7 @@ class Calls:
             checked_id(operation_id, "operation"),
             call.answer,
             partial(self._admit, call),
+            call.secrets,
         )
 
     async def _admit(self, call: _Call, meaning: plans.Meaning) -> None:

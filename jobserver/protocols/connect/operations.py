@@ -39,6 +39,7 @@ from jobserver.protocols.connect.messages import (
     ReattachExecuteRequest,
 )
 from jobserver.protocols.connect.plans import Meaning
+from jobserver.protocols.connect.session_secrets import SessionSecrets
 from jobserver.protocols.connect.sessions import SparkSessions
 from jobserver.protocols.connect.statuses import NOT_FOUND, failure, says
 from jobserver.protocols.connect.wire import Message, written
@@ -74,7 +75,9 @@ class Execution:
         operation_id: str,
         send: Callable[[bytes], Awaitable[None]],
         admit: Callable[[Meaning], Awaitable[None]],
+        secrets: SessionSecrets,
     ) -> None:
+        self._secrets = secrets
         self._admit = admit
         self._service = service
         self._limits = limits
@@ -93,6 +96,7 @@ class Execution:
     async def run(self, request: Message) -> None:
         """Answers ExecutePlan, which may come more than once."""
         self._request, self._meaning = request, plans.meaning(request)
+        self._secrets.statement = self._meaning.text
         await self._admit(self._meaning)
         self._service.jobs.check_settings({}, self._meaning.text)
         if self._meaning.tells_losses:
@@ -151,7 +155,8 @@ class Execution:
             if says(error, "INVALID_CURSOR.DISCONNECTED"):  # a later call of the client has taken over
                 raise
             told = self._answer_lost() if says(error, NOT_FOUND) else error
-            await self._end_job(spark, ErrorInfo(told.message or told.status.name, "spark.connect.Error"))
+            text = (await self._secrets.error(told)).message or told.status.name
+            await self._end_job(spark, ErrorInfo(text, "spark.connect.Error"))
             raise told from None
         await self._end_job(spark, None)
         if step := plans.step_done(self._meaning, held):

@@ -6,7 +6,7 @@ forwards all others unchanged, including those of newer Spark versions.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 from jobserver.model.errors import BadRequest
 
@@ -62,6 +62,13 @@ class Message:
         """The message with other values in these fields. None takes a field out."""
         kept = [whole for number, _, whole in self._fields if number not in fields]
         return b"".join([*kept, written(fields)])
+
+    def edited(self, field: int, edit: Callable[[memoryview], bytes | str]) -> bytes:
+        """The message with each value of a text or message field replaced, in the same order."""
+        return b"".join(
+            written({field: edit(value)}) if number == field else whole
+            for number, value, whole in self._fields
+        )
 
     def _values(self, field: int) -> list[memoryview]:
         return [value for number, value, _ in self._fields if number == field]

@@ -1,0 +1,81 @@
+"""Finds the secrets that a Spark Connect session can encounter, and masks them in the responses to one call.
+
+They are read from the database, and only for a response that may contain one, so any server can mask any response.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Mapping
+
+from grpclib.exceptions import GRPCError
+
+from jobserver.model.errors import NotFound
+from jobserver.model.launch_spec import flatten
+from jobserver.model.redaction import Masker, Redaction
+from jobserver.model.sessions import Session
+from jobserver.model.sql_effects import without_comments
+from jobserver.protocols.connect import masking, plans, stored_requests
+from jobserver.protocols.connect.messages import CONFIG, EXECUTE, Method
+from jobserver.protocols.connect.sessions import STEP
+from jobserver.protocols.connect.wire import Message
+from jobserver.service.service import Service
+
+_SET = re.compile(r"set\s+`?([^\s=`]+)`?\s*=(.*)", re.IGNORECASE | re.DOTALL)
+
+
+class SessionSecrets:
+    """`rule` and `spark_conf` are those of the server. The coroutines raise StoreUnavailable."""
+
+    def __init__(
+        self, service: Service, rule: Redaction, spark_conf: Mapping[str, str], session: Session
+    ) -> None:
+        self._service = service
+        self._rule = rule
+        self._spark_conf = spark_conf
+        self._session = session
+        self._masker: Masker | None = None
+        self.statement = ""
+        """The statement that the call runs. It must be set before the first response."""
+
+    async def response(self, method: Method, request: Message, data: bytes) -> bytes:
+        """Masks a response. The session's user reads the settings that they have set unmasked."""
+        response = Message(data)
+        if method is CONFIG and (hidden := masking.secret_settings(self._rule, request, response)):
+            own, _ = await self._own()
+            data = masking.masked_settings(self._rule, request, response, hidden - own)
+            response = Message(data)
+        if masking.has_texts(method, response):
+            return masking.masked_texts(await self._known(), method, response)
+        return data
+
+    async def error(self, error: GRPCError) -> GRPCError:
+        """Masks an error."""
+        return masking.masked_error(await self._known(), error)
+
+    async def _known(self) -> Masker:
+        if self._masker is None:
+            context = await self._service.store.context(self._session.context_id)
+            settings, rule = {} if context is None else context.settings, self._rule
+            with contextlib.suppress(re.error):  # the driver logs that it cannot use the context's regex
+                rule = Redaction.of({**self._spark_conf, **dict(flatten(settings))})
+            own, statements = await self._own()
+            texts = [{key: value} for key, value in own], *statements, self.statement
+            self._masker = Masker(rule).including(self._spark_conf, settings, *texts)
+        return self._masker
+
+    async def _own(self) -> tuple[set[masking.Setting], list[str]]:
+        """Returns the settings that the client has set, and the statements that have changed the session."""
+        records, settings, statements = self._service.sessions, set[masking.Setting](), list[str]()
+        for entry in await records.entries(self._session, kind=STEP):
+            method = entry.document["method"]
+            if method == CONFIG.name or (method == EXECUTE.name and not entry.document["files"]):
+                with contextlib.suppress(NotFound):  # the next driver reports the damaged step as lost
+                    async for data in stored_requests.read(records, self._session, entry.document):
+                        if method == CONFIG.name:
+                            settings.update(plans.settings_of_call(CONFIG, Message(data)).items())
+                        elif data:
+                            statements.append(plans.meaning(Message(data)).text)
+        found = (_SET.fullmatch(without_comments(text).rstrip("; \n")) for text in statements)
+        return settings | {(one[1], one[2].strip().strip("`")) for one in found if one}, statements
