@@ -21,6 +21,9 @@ from jobserver.model.users import NOBODY, Caller, User, granted_by
 
 MAX_NAME = 200
 """Characters of a user name without its prefix. Columns hold 255, including the prefixes of providers and personal teams."""
+ENTRY_IDS = ("entryUUID", "objectGUID", "nsUniqueId", "createTimestamp")
+"""LDAP attributes that tell an entry from an earlier one with the same name, best first: those of RFC 4530, Active Directory,
+389 Directory Server and RFC 4512."""
 _KEYS = ("roles", "permissions", "teams")
 
 
@@ -34,9 +37,9 @@ class Provider(StrEnum):
         """Whether a full user or group name belongs to this provider."""
         return name.startswith(f"{self}:")
 
-    def identity(self, account: str, groups: Iterable[str]) -> Identity:
+    def identity(self, account: str, groups: Iterable[str], entry_id: str | None = None) -> Identity:
         """Returns the identity for names as the provider spells them."""
-        return Identity(f"{self}:{account}", frozenset(f"{self}:{group}" for group in groups))
+        return Identity(f"{self}:{account}", frozenset(f"{self}:{group}" for group in groups), entry_id)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +48,8 @@ class Identity:
 
     name: str
     groups: frozenset[str]
+    entry_id: str | None = None
+    """Identifies the user's LDAP entry. Unlike the name, it is never given to another person."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +89,7 @@ def caller_of(identity: Identity, groups: Mapping[str, Group], local_users: Coll
             "ask an administrator to add one of your groups to the users file"
         )
     teams = {team for name in mapped for team in groups[name].teams}
-    return replace(caller, groups=tuple(mapped), teams=tuple(sorted(teams)))
+    return replace(caller, groups=tuple(mapped), teams=tuple(sorted(teams)), entry_id=identity.entry_id)
 
 
 def groups_of(document: Mapping[str, Any], teams: Collection[str]) -> dict[str, Group]:

@@ -23,6 +23,7 @@ from checkpoint.layout import TOKENS
 from checkpoint.sealing import persist, seal
 from ha import clock
 from jobserver.model.errors import BadRequest, NotFound, OutcomeUnknown, StoreUnavailable
+from jobserver.model.logins import ENTRY_IDS, Provider
 from jobserver.model.tokens import (
     FORM,
     ID_LENGTH,
@@ -81,11 +82,18 @@ class Tokens:
     ) -> tuple[TokenRecord, str]:
         """A new token of the user, and its text, which is kept nowhere. Raises BadRequest."""
         check_permissions(permissions, user)
+        if Provider.LDAP.has(user.name) and user.entry_id is None:
+            raise BadRequest(
+                f"{user.name} cannot create tokens, because the LDAP directory does not show a permanent ID of the entry; "
+                f"ask an administrator to let ldap.bind_dn read one of {', '.join(ENTRY_IDS)}"
+            )
         if sum(token.user == user.name for token in await self.listed(user)) >= MOST:
             raise BadRequest(f"{user.name} has {MOST} tokens already; revoke some first")
         text, now = PREFIX + secrets.token_hex(32), self._now()
         expires = now + timedelta(seconds=seconds)
-        token = TokenRecord(digest_of(text), name, user.name, tuple(permissions), now, expires, user.groups)
+        token = TokenRecord(
+            digest_of(text), name, user.name, tuple(permissions), now, expires, user.groups, user.entry_id
+        )
         await _in_store(lambda: seal(self._files, f"{TOKENS}/{token.id}", token_bytes(token, self._secret)))
         with contextlib.suppress(
             StoreUnavailable

@@ -60,7 +60,7 @@ class CompanyLogin:
 
     async def user_of(self, token: TokenRecord) -> Caller | None:
         """Returns the user of an API token: from LDAP with the current groups, from OpenID Connect with the recorded ones."""
-        recorded = Identity(token.user, frozenset(token.groups))
+        recorded = Identity(token.user, frozenset(token.groups), token.entry_id)
         if self.directory is not None and Provider.LDAP.has(token.user):
             return self._caller(await self.directory.current(recorded))
         return self._caller(recorded) if self.oidc is not None and Provider.OIDC.has(token.user) else None

@@ -9,6 +9,7 @@ import math
 import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import Generic, NamedTuple, TypeVar
 
 from jobserver.model.errors import Unavailable
@@ -69,6 +70,7 @@ class Directory:
     async def current(self, recorded: Identity) -> Identity | None:
         """Returns the user of an API token with the current groups, or None if the user no longer exists.
 
+        A user whose name now belongs to another entry no longer exists.
         In an outage, the result is the last one that this server got from the directory, or else `recorded`.
         """
         account = recorded.name.partition(":")[2]
@@ -82,7 +84,9 @@ class Directory:
             cached = self._users.get(account)
         if cached is None:
             return recorded
-        return None if cached.value is None else Identity(recorded.name, cached.value.groups)
+        if cached.value is None or cached.value.entry_id != recorded.entry_id:
+            return None
+        return replace(recorded, groups=cached.value.groups)
 
     def _request(
         self, account: str, password: str | None, digest: bytes

@@ -6,11 +6,12 @@ This is the only module that imports ldap3. Referrals are never followed, becaus
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import logging
 import math
 import re
 import ssl
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import ldap3
@@ -19,11 +20,13 @@ from ldap3.core.exceptions import LDAPException
 from ldap3.utils.conv import escape_filter_chars
 
 from jobserver.model.errors import Unavailable
-from jobserver.model.logins import Identity, Provider
+from jobserver.model.logins import ENTRY_IDS, Identity, Provider
 from jobserver.settings.login import LdapSettings
 
 log = logging.getLogger(__name__)
 
+Attributes = Mapping[str, list[bytes]]
+"""The values of an entry by attribute name, which is case-insensitive."""
 _REFUSED_BIND = frozenset(
     {
         results.RESULT_INVALID_CREDENTIALS,
@@ -110,14 +113,15 @@ class LdapClient:
     def _find(self, connection: ldap3.Connection, account: str, password: str | None) -> Identity | None:
         settings = self._settings
         wanted = f"(&{settings.user_filter}({settings.user_attribute}={escape_filter_chars(account)}))"
-        users = _search(connection, settings.user_base, wanted, settings.user_attribute)
+        users = _search(connection, settings.user_base, wanted, settings.user_attribute, *ENTRY_IDS)
         if len(users) > 1:
             log.warning(
                 "LDAP user %r cannot log in, because several entries have that name: %s", account, list(users)
             )
         if len(users) != 1:
             return None
-        [(dn, names)] = users.items()
+        [(dn, entry)] = users.items()
+        names = _texts(entry, settings.user_attribute)
         # The directory ignores case, so its spelling is used: otherwise one person would have many identities.
         name = next((each for each in names if each.lower() == account.lower()), None)
         if name is None:
@@ -127,7 +131,18 @@ class LdapClient:
         groups = _search(connection, settings.group_base, membership, "cn")
         if password is not None and not _bind(connection, dn, password):
             return None
-        return Provider.LDAP.identity(name, (cn for cns in groups.values() for cn in cns))
+        group_names = (cn for group in groups.values() for cn in _texts(group, "cn"))
+        return Provider.LDAP.identity(name, group_names, _entry_id(entry))
+
+
+def _entry_id(entry: Attributes) -> str | None:
+    """Returns a digest of the entry's best ID, which may be binary, or None if the directory shows none."""
+    ids = (values[0] for attribute in ENTRY_IDS if (values := entry.get(attribute)))
+    return next((hashlib.sha256(value).hexdigest()[:32] for value in ids), None)
+
+
+def _texts(entry: Attributes, attribute: str) -> list[str]:
+    return [value.decode(errors="replace") for value in entry.get(attribute) or ()]
 
 
 def _bind(connection: ldap3.Connection, dn: str, password: str) -> bool:
@@ -142,16 +157,14 @@ def _bind(connection: ldap3.Connection, dn: str, password: str) -> bool:
 
 
 def _search(
-    connection: ldap3.Connection, base: str | None, wanted: str, attribute: str
-) -> dict[str, list[str]]:
-    """Returns the values of the attribute by DN. Raises LDAPException unless the result is complete."""
-    connection.search(base, wanted, attributes=[attribute])
+    connection: ldap3.Connection, base: str | None, wanted: str, *attributes: str
+) -> dict[str, Attributes]:
+    """Returns these attributes of each entry, by DN. Raises LDAPException unless the result is complete."""
+    connection.search(base, wanted, attributes=list(attributes))
     if connection.result["result"] != results.RESULT_SUCCESS:
         raise LDAPException(f"the search below {base} failed with {connection.result['description']}")
     return {
-        entry["dn"]: [
-            value.decode(errors="replace") for value in entry["raw_attributes"].get(attribute) or ()
-        ]
+        entry["dn"]: entry["raw_attributes"]
         for entry in connection.response or ()
         if entry["type"] == "searchResEntry"
     }
