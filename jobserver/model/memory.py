@@ -59,6 +59,18 @@ def shortage(context: str, need: int, server: str, report: MemoryReport) -> str:
     )
 
 
+def standby_shortage(context: str, need: int, server: ServerInfo) -> str | None:
+    """Why the memory budget keeps a server from starting the context's hot standby; None if it does not."""
+    report = server.memory
+    if report is None or need <= report.free or server.draining:
+        return None
+    return (
+        f"{SHORTAGE} for a hot standby of context {context}: it needs {mebibytes(need)}, and server {server.id} has "
+        f"{mebibytes(report.free)} free of its budget of {mebibytes(report.budget)}; failovers are slower until you stop "
+        "other contexts, request less driver memory, or raise memory.budget"
+    )
+
+
 def mebibytes(size: int) -> str:
     """A size for messages."""
     return f"{size >> 20} MiB"
