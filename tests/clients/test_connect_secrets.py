@@ -27,7 +27,8 @@ PROGRAM = """
             spark.sql(text).explain(True)
         return printed.getvalue()
 """
-ALL = "${spark.db.password} ${own.token} ${own.secret}"
+ALL = " ".join(map(planted, ["context", "call", "sql"]))
+"""Literals, because Spark 4.3 itself masks a secret that it substitutes for `${key}`."""
 URL = "mysql://ann:{}@db/shop"
 """Spark 4.3 itself hides the settings that its regex matches, but not the password in a URL."""
 THREE = " ".join([MASK] * 3)
@@ -63,4 +64,4 @@ def test_settings_errors_and_plans_are_masked_but_rows_are_not(live, python):
     assert (THREE in errors, places_in(errors)) == (True, set()), errors
 
     row = python.run("spark.sql(text).first()[0]", text=f"select '{ALL}'")
-    assert row == " ".join(map(planted, ["context", "call", "sql"]))
+    assert row == ALL
