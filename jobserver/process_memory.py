@@ -10,10 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 _CGROUP_FILES = {
-    "": ("memory.max", ("anon", "shmem")),
-    "memory": ("memory.limit_in_bytes", ("total_rss", "total_shmem")),
+    "cgroup2": ("memory.max", ("anon", "shmem")),
+    "cgroup": ("memory.limit_in_bytes", ("total_rss", "total_shmem")),
 }
-"""For cgroups v2 and v1, by controller: the file with the limit, and the entries of memory.stat that cannot be reclaimed."""
+"""For cgroups v2 and v1, by file system: the file with the limit, and the entries of memory.stat that cannot be reclaimed."""
+_MOUNT = re.compile(r"^\d+ \d+ \S+ (\S+) (\S+) .* - (cgroup2?) \S* (\S+)$", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,17 +43,42 @@ def cgroup_limits(root: Path = Path("/")) -> list[CgroupLimit]:
 
 
 def _all_limits(root: Path) -> Iterator[CgroupLimit]:
-    groups = root / "proc/self/cgroup"
-    for line in groups.read_text().splitlines() if groups.exists() else ():
-        _, controller, path = line.split(":", 2)
-        if controller not in _CGROUP_FILES:
-            continue
-        limit, entries = _CGROUP_FILES[controller]
-        group = PurePosixPath(path.lstrip("/"))
-        for each in (group, *group.parents):
-            folder = root / "sys/fs/cgroup" / controller / each
-            with contextlib.suppress(OSError, ValueError):  # the group is not visible, or its limit is "max"
-                yield CgroupLimit(int((folder / limit).read_text()), folder / "memory.stat", entries)
+    for version, top, group in _visible_groups(root):
+        limit, entries = _CGROUP_FILES[version]
+        for folder in (top / each for each in (group, *group.parents)):
+            statistics = folder / "memory.stat"
+            with contextlib.suppress(OSError, ValueError):  # no memory controller, or the limit is "max"
+                size = int((folder / limit).read_text())
+                # only v1 reports the limits of the parents that a container cannot see
+                hidden = _number(_read(statistics), "hierarchical_memory_limit") if folder == top else None
+                yield CgroupLimit(min(size, hidden or size), statistics, entries)
+
+
+def _visible_groups(root: Path) -> Iterator[tuple[str, Path, PurePosixPath]]:
+    """Yields the file system type, the mount point, and the path below it of each memory group of this process.
+
+    The formats are described in cgroups(7) and proc_pid_mountinfo(5).
+    """
+    groups = {}
+    for line in _read(root / "proc/self/cgroup").splitlines():
+        hierarchy, controllers, path = line.split(":", 2)
+        if hierarchy == "0" or "memory" in controllers.split(","):
+            groups["cgroup2" if hierarchy == "0" else "cgroup"] = PurePosixPath(path)
+    for found in _MOUNT.finditer(_read(root / "proc/self/mountinfo")):
+        mounted, point, version, options = map(_unescaped, found.groups())
+        group = groups.get(version)
+        if (
+            group
+            and group.is_relative_to(mounted)
+            and (version == "cgroup2" or "memory" in options.split(","))
+        ):
+            below = group.relative_to(mounted)
+            if ".." not in below.parts:  # otherwise the process has left the mounted namespace
+                yield version, root / point.lstrip("/"), below
+
+
+def _unescaped(field: str) -> str:
+    return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field)
 
 
 def _physical(root: Path) -> int:

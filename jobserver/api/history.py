@@ -8,7 +8,7 @@ from typing import Any
 
 from jobserver.api.access_rules import Rule
 from jobserver.api.envelopes import Answer, instant, json_answer
-from jobserver.api.masking import audit_detail, config_for, text_for
+from jobserver.api.masking import arguments_for, audit_detail, binary_for, statement_for
 from jobserver.api.openapi.responses import Response
 from jobserver.api.openapi.schemas import array, ref
 from jobserver.api.private_jobs import check_open, find_open
@@ -62,11 +62,11 @@ async def get_submission(call: Call) -> Answer:
     job = await find_open(call)
     spec = job.spec
     what: dict[str, Any] = (
-        {"cp": [text_for(call, job.principal, binary.name) for binary in spec.binaries]}
+        {"cp": [binary_for(call, job, binary.name) for binary in spec.binaries]}
         if spec.sql is None
         else {
-            "sql": text_for(call, job.principal, spec.sql.text),
-            "args": config_for(call, job.principal, json.loads(spec.sql.args)),
+            "sql": statement_for(call, job, spec.sql.text),
+            "args": arguments_for(call, job, json.loads(spec.sql.args)),
         }
     )
     if job.team is not None:

@@ -47,7 +47,7 @@ def log_masker(settings: Settings) -> Masker:
         contexts.job_defaults,
         *contexts.predefined.values(),
     ]
-    return Masker(rule, rule.secrets_in(configs))
+    return Masker(rule).including(*configs)
 
 
 def log_to_stderr(level: str, masker: Masker | None = None) -> None:

@@ -43,9 +43,13 @@ def versions_text(picture: Picture) -> str:
 
 
 def troubles(picture: Picture) -> list[str]:
-    """Who cannot reach whom, and which contexts have no executors."""
+    """Who cannot reach whom, and which contexts lack executors, memory or a hot standby."""
     missed = [one["text"] for server in picture["servers"] for one in server.get("unreachable", ())]
-    return missed + [context["trouble"] for context in picture["contexts"] if context.get("trouble")]
+    standbys = [one for context in picture["contexts"] for one in context.get("standbys", ())]
+    reasons = [one["reason"] for one in standbys if "reason" in one]
+    return (
+        missed + [context["trouble"] for context in picture["contexts"] if context.get("trouble")] + reasons
+    )
 
 
 def servers_table(picture: Picture) -> Table:

@@ -377,6 +377,9 @@ def _contexts(
             ports.coordination,
             ports.peers,
             lambda context: _fits_pool(settings, context),
+            lambda context: (
+                pool.budget.need_of(context) if mode_of(context, settings.ha.standby) == "hot" else 0
+            ),
         ),
         kept=kept,
         need_of=pool.budget.need_of,

@@ -41,7 +41,7 @@ async def connect_port(
         job_defaults=nested(settings.contexts.job_defaults),
     )
     async with listening(
-        Calls(service, principals, limits),
+        Calls(service, principals, limits, settings.driver.spark_conf),
         limits,
         server.host,
         server.connect_port,

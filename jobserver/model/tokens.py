@@ -37,6 +37,8 @@ class TokenRecord:
     expires_at: datetime
     groups: tuple[str, ...] = ()
     """The groups that a user of a company login had when the token was created."""
+    entry_id: str | None = None
+    """The ID of an LDAP user's entry. The token is not valid for another entry with the same user name."""
 
     @property
     def id(self) -> str:
@@ -97,13 +99,24 @@ def token_of(data: bytes, secret: bytes) -> TokenRecord | None:
     kept = json.loads(body)
     created, expires = (datetime.fromisoformat(kept[key]) for key in ("created_at", "expires_at"))
     permissions, groups = tuple(kept["permissions"]), tuple(kept.get("groups", ()))
-    return TokenRecord(kept["digest"], kept["name"], kept["user"], permissions, created, expires, groups)
+    return TokenRecord(
+        kept["digest"],
+        kept["name"],
+        kept["user"],
+        permissions,
+        created,
+        expires,
+        groups,
+        kept.get("entry_id"),
+    )
 
 
 def _body(token: TokenRecord) -> bytes:
     fields = asdict(token)
     if not token.groups:
         del fields["groups"]  # existing signatures were computed without this field
+    if token.entry_id is None:
+        del fields["entry_id"]
     return json.dumps(fields, default=datetime.isoformat).encode()
 
 

@@ -151,6 +151,8 @@ class Caller:
     """The groups of a company login that the users file maps. API tokens record them."""
     max_token_lifetime: float | None = None
     """An additional limit, in seconds, on the validity of the caller's new API tokens."""
+    entry_id: str | None = None
+    """The ID of an LDAP user's entry. API tokens record it."""
 
     @property
     def account(self) -> str:

@@ -336,7 +336,12 @@ RULES: tuple[Callable[[Settings], Iterator[str]], ...] = (
     _advertised_can_be_reached,
     _drivers_can_be_reached,
     _kerberos_is_complete,
-    lambda s: login_conflicts(s.ldap, s.oidc, has_users_file=s.access.users_file is not None),
+    lambda s: login_conflicts(
+        s.ldap,
+        s.oidc,
+        has_users_file=s.access.users_file is not None,
+        impersonates=s.access.proxy_users != "none",
+    ),
     _proxy_users_can_be,
     _proxy_users_belong_to_contexts,
 )

@@ -105,6 +105,9 @@ class OidcSettings(Section):
     """Accepted signature algorithms."""
     username_claim: Text = "preferred_username"
     """Claim that contains the user name. It must be unique, and users must not be able to change it."""
+    same_names_as_ldap: bool = False
+    """Confirms that a user name means the same person here and in LDAP. It is required if both providers are used with
+    `access.proxy_users`, because `ldap:ann` and `oidc:ann` then both access Hadoop as `ann`."""
     groups_claim: Text = "groups"
     """Claim that contains the user's groups. Use dots for a nested claim, such as `realm_access.roles`."""
     session_lifetime: Annotated[Duration, Positive] = 8 * 3600.0
@@ -116,7 +119,9 @@ class OidcSettings(Section):
     """Timeout for each request to the provider. Safe range: 1s to 30s."""
 
 
-def login_conflicts(ldap: LdapSettings, oidc: OidcSettings, *, has_users_file: bool) -> Iterator[str]:
+def login_conflicts(
+    ldap: LdapSettings, oidc: OidcSettings, *, has_users_file: bool, impersonates: bool
+) -> Iterator[str]:
     """Yields one message for each incomplete or contradictory combination of settings."""
     for key, enabled, changed in (
         ("ldap.urls", ldap.urls, ldap != LdapSettings()),
@@ -130,6 +135,12 @@ def login_conflicts(ldap: LdapSettings, oidc: OidcSettings, *, has_users_file: b
         yield from _ldap_conflicts(ldap)
     if oidc.issuer:
         yield from _oidc_conflicts(oidc)
+    if ldap.urls and oidc.issuer and impersonates and not oidc.same_names_as_ldap:
+        yield (
+            "ldap.urls, oidc.issuer and access.proxy_users are all set, so ldap:ann and oidc:ann would both access Hadoop "
+            "as ann. If both providers give each name to the same person, set oidc.same_names_as_ldap to true. "
+            "Otherwise, use only one provider."
+        )
 
 
 def _ldap_conflicts(ldap: LdapSettings) -> Iterator[str]:

@@ -9,26 +9,35 @@ from typing import Any
 
 from ha.coordination import Coordination, ServerInfo
 from ha.placement import standby_order
-from jobserver.model import ContextRecord
+from jobserver.model import ContextRecord, ContextState
 from jobserver.model.errors import OwnerUnavailable
+from jobserver.model.memory import standby_shortage
 from jobserver.peers.questions import HotProgress, Peers
 
 log = logging.getLogger(__name__)
 
 Picture = dict[str, Any]
-"""`server` and `mode`; for a hot standby also what `HotStandbys.behind` tells."""
+"""`server` and `mode`; for a hot standby also what `HotStandbys.behind` tells, and `reason` if memory prevents one."""
 Progress = dict[str, dict[str, Any]]
 
 
 class Readiness:
-    """`fits_pool`: whether a warm driver of the servers' pools would be taken for the context."""
+    """`fits_pool`: whether a warm driver of the servers' pools would be taken for the context.
+
+    `hot_need`: the bytes that the context's hot standby needs; 0 if its settings ask for none.
+    """
 
     def __init__(
-        self, coordination: Coordination, peers: Peers, fits_pool: Callable[[ContextRecord], bool]
+        self,
+        coordination: Coordination,
+        peers: Peers,
+        fits_pool: Callable[[ContextRecord], bool],
+        hot_need: Callable[[ContextRecord], int],
     ) -> None:
         self._coordination = coordination
         self._peers = peers
         self._fits_pool = fits_pool
+        self._hot_need = hot_need
 
     async def of(self, contexts: Sequence[ContextRecord]) -> dict[str, tuple[Picture, ...]]:
         """By context id, the servers that would take the context over, in their order; none for an ended context."""
@@ -66,4 +75,10 @@ class Readiness:
         if context.id in info.hot:
             return {"server": info.id, "mode": "hot", **told.get(context.id, {})}
         warm = context.id in info.warm_for or (info.warm > 0 and self._fits_pool(context))
-        return {"server": info.id, "mode": "warm" if warm else "cold"}
+        picture = {"server": info.id, "mode": "warm" if warm else "cold"}
+        reason = self._lacks_hot(context) and standby_shortage(context.name, self._hot_need(context), info)
+        return {**picture, "reason": reason} if reason else picture
+
+    def _lacks_hot(self, context: ContextRecord) -> bool:
+        started = any(context.id in (*one.hot, *one.readying) for one in self._coordination.servers.values())
+        return context.state is ContextState.RUNNING and not context.asleep and not started

@@ -45,7 +45,7 @@ def _read_all(connection: Connection) -> dict[TokenRecord, str]:
 
 def _values(token: TokenRecord, signature: str) -> Values:
     """The column `permissions` holds a list, or an object if the token also has groups."""
-    with_groups = {"permissions": token.permissions, "groups": token.groups}
+    with_groups = {"permissions": token.permissions, "groups": token.groups, "entry_id": token.entry_id}
     return {
         "id": token.id,
         "digest": token.digest,
@@ -67,6 +67,7 @@ def _token_of(row: Row[Any]) -> TokenRecord:
         user=row.principal,
         permissions=tuple(grants["permissions"]),
         groups=tuple(grants["groups"]),
+        entry_id=grants.get("entry_id"),
         created_at=instant(row.created_at),
         expires_at=instant(row.expires_at),
     )

@@ -181,7 +181,6 @@ async def test_only_the_author_sees_a_secret_and_jobs_get_the_real_values(site, 
             "saved_config",
             "saved_sql",
             "saved_args",
-            "job_defaults",
             "job_json",
             "job_arguments",
             "job_hocon",
@@ -191,7 +190,7 @@ async def test_only_the_author_sees_a_secret_and_jobs_get_the_real_values(site, 
     }
     assert own["saved_config"] == {"/configs/{name}", "/jobs/{id}/config"}
     assert own["livy_conf"] == {"/sessions", "/sessions/{name}", "/jobs/{id}/config"}
-    assert set(own) == places_in(str([job.spec for job in store.jobs.values()]))
+    assert {*own, "job_defaults"} == places_in(str([job.spec for job in store.jobs.values()]))
     assert places_in(str([context.settings for context in store.contexts.values()])) == {
         *("context_query", "context_options", "context_url", "context_body", "adhoc_context", "batch_conf")
     }

@@ -45,7 +45,7 @@ def cluster(start_cluster, keycloak, directory, tmp_path_factory):  # noqa: F811
         "driver": {"warm_drivers": 0},
         "access": {"users_file": str(files / "users.yaml"), "proxy_users": "caller"},
         "ldap": directory.settings(),
-        "oidc": {"issuer": keycloak.issuer, "audience": AUDIENCE, **client},
+        "oidc": {"issuer": keycloak.issuer, "audience": AUDIENCE, "same_names_as_ldap": True, **client},
     }
     with no_process_left(start_cluster(tmp_path_factory.mktemp("cluster"), **sections)) as running:
         redirect_uris = [f"{running.url(server)}/" for server in running.servers]

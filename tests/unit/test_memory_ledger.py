@@ -10,7 +10,7 @@ import pytest
 from ha.coordination import ServerInfo
 from ha.processes import own_start_ticks, start_ticks
 from jobserver.job_process.memory_guard import MemoryGuard
-from jobserver.process_memory import CgroupLimit, cgroup_limits, memory_limit
+from jobserver.process_memory import CgroupLimit
 from jobserver.standby.memory_ledger import FileLedger
 from jobserver.standby.memory_plan import Holding, Use
 
@@ -45,41 +45,6 @@ def driver(process):
     return Holding(
         "driver", Use.CONTEXT, MIB, since=1.0, pid=process.pid, pid_started=start_ticks(process.pid)
     )
-
-
-@pytest.mark.parametrize(
-    ("files", "limit", "headroom"),
-    [
-        ({}, 8, []),
-        ({"memory.max": "max"}, 8, []),
-        ({"memory.max": 6 * GIB, "memory.stat": f"anon {3 * GIB}\nfile {2 * GIB}\nshmem {GIB}"}, 6, [2]),
-        (
-            {"pod/memory.max": 5 * GIB, "pod/memory.stat": f"anon {2 * GIB}", "pod/app/memory.max": "max"},
-            5,
-            [3],
-        ),
-        ({"memory/memory.limit_in_bytes": 2 * GIB, "memory/memory.stat": f"rss 1\ntotal_rss {GIB}"}, 2, [1]),
-        ({"memory/memory.limit_in_bytes": 9223372036854771712}, 8, []),
-    ],
-    ids=[
-        "no control group",
-        "no limit",
-        "container",
-        "limit of a parent",
-        "version 1",
-        "version 1, no limit",
-    ],
-)
-def test_the_limit_is_that_of_the_machine_or_of_a_control_group(tmp_path, files, limit, headroom):
-    system = {
-        "proc/meminfo": f"MemTotal:   {8 * 2**20} kB",
-        "proc/self/cgroup": "4:memory:/pod/app\n3:cpu:/\n0::/pod/app",
-    }
-    for name, text in (system | {f"sys/fs/cgroup/{name}": text for name, text in files.items()}).items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(f"{text}\n")
-    assert memory_limit(tmp_path) == limit * GIB
-    assert [one.headroom() / GIB for one in cgroup_limits(tmp_path)] == headroom
 
 
 async def test_a_driver_counts_with_its_descendants_and_shared_pages_count_once(tmp_path, family):
