@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 from typing import Any
+from urllib.parse import quote
 
 from jobserver.api.access_rules import Creates, Deletes, Rule, Uses
 from jobserver.api.envelopes import Answer, error_answer, instant, json_answer, ok
@@ -67,7 +68,9 @@ async def get_context(call: Call) -> Answer:
     view = await of_context(call, call.name, call.service.contexts.view)
     data = await call.service.objects.summary(view.record)
     stored = view.record.name
-    return json_answer(shown(view, shown_name(call.limits.proxy_users, call.caller, stored) or stored, data))
+    name = shown_name(call.limits.proxy_users, call.caller, stored) or stored
+    ui_url = call.origin + call.address(f"/contexts/{quote(name, safe='')}/ui/")
+    return json_answer(shown(view, name, data, ui_url))
 
 
 @Route(
@@ -186,7 +189,7 @@ def _flat(block: Mapping[str, Any], prefix: str) -> dict[str, Any]:
     return flat
 
 
-def shown(view: ContextView, name: str, data: Mapping[str, Any] | None) -> dict[str, Any]:
+def shown(view: ContextView, name: str, data: Mapping[str, Any] | None, ui_url: str) -> dict[str, Any]:
     """A context under the name that the client uses: the keys of existing clients in their order, then ours.
 
     `data` sums up its named objects; None where that is not known.
@@ -203,10 +206,10 @@ def shown(view: ContextView, name: str, data: Mapping[str, Any] | None) -> dict[
     if driver is not None and driver.application_id is not None:
         value["applicationId"] = driver.application_id
         if driver.ui_url is not None:
-            value["url"] = driver.ui_url
+            value["url"] = ui_url
     objects = dict(data or {})
     sleep = {"asleep": record.asleep, "keptAwakeBy": objects.pop(KEPT_AWAKE_BY, [])}
-    return value | {**_ours(view), "data": objects or None, **sleep}
+    return value | {**_ours(view), "data": objects or None, **sleep, "sparkUi": "url" in value}
 
 
 def _ours(view: ContextView) -> dict[str, Any]:

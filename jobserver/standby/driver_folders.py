@@ -1,15 +1,21 @@
-"""Removes what ended drivers have left on this machine: Spark's local files soon, their output and settings after a while.
+"""Saves the end of ended drivers' logs, and removes what they have left on this machine: Spark's local files soon, their
+output and settings after a while.
 
 A folder is in use while a living process names it among its arguments, as every driver and its JVM do.
 """
 
 from __future__ import annotations
 
+import json
 import logging
 import shutil
+import time
 from collections.abc import Iterable
 from pathlib import Path
 
+from checkpoint import driver_logs
+from checkpoint.errors import AlreadyExists, CheckpointError
+from checkpoint.files import FileStore
 from ha.processes import stopped
 from jobserver.model.launch_spec import LOCAL
 
@@ -33,6 +39,28 @@ def names_in_use(root: Path, *, frozen: bool = True) -> set[str]:
                 if here and (frozen or not stopped(int(entry.name))):
                     found.add(below.split(b"/", 1)[0].decode("utf-8", "surrogateescape"))
     return found
+
+
+def save_final_log(folder: Path, files: FileStore) -> None:
+    """Saves the end of an exited driver's logs in the store, if the driver has served a context. Failures are logged."""
+    marker = folder / driver_logs.ORIGIN_FILE
+    try:
+        origin = driver_logs.origin_of(json.loads(marker.read_bytes()))
+        driver_logs.save(files, origin, folder, time.time())  # noqa: TID251 - the clock of the log's own times
+        marker.unlink()
+    except (FileNotFoundError, AlreadyExists):  # nothing to save, or another thread is saving it
+        return
+    except (CheckpointError, OSError, ValueError, KeyError) as error:
+        log.warning("failed to save the log of driver %s in the checkpoint store: %s", folder.name, error)
+
+
+def save_final_logs(root: Path, files: FileStore) -> None:
+    """Saves the logs of drivers that exited while their server or the store was unavailable."""
+    unsaved = [marker.parent for marker in root.glob(f"*/{driver_logs.ORIGIN_FILE}")]
+    in_use = names_in_use(root) if unsaved else set()
+    for folder in unsaved:
+        if folder.name not in in_use:
+            save_final_log(folder, files)
 
 
 def remove_local_files(root: Path) -> list[str]:

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
+from checkpoint.files import FileStore
 from checkpoint.stores.access import HdfsAccess, Keytab
 from checkpoint.stores.s3_access import S3Access
 from ha.processes import start_ticks
@@ -31,7 +32,7 @@ from jobserver.model.errors import ContextInitFailed
 from jobserver.model.launch_spec import LOCAL, LaunchSpec, with_tags
 from jobserver.model.memory import JOB_LIMIT_VARIABLE, NO_GUARD_VARIABLE
 from jobserver.model.protocol import HURRY
-from jobserver.standby.driver_folders import remove_local_files
+from jobserver.standby.driver_folders import remove_local_files, save_final_log
 
 log = logging.getLogger(__name__)
 
@@ -115,9 +116,12 @@ class _EndedSilently(ContextInitFailed):
 
 
 class ProcessLauncher:
-    """Drivers as processes of this machine."""
+    """Drivers as processes of this machine. `files` is the store that keeps the end of their logs."""
 
-    def __init__(self, settings: LauncherSettings, yarn: ClusterManager | None = None) -> None:
+    def __init__(
+        self, settings: LauncherSettings, yarn: ClusterManager | None = None, files: FileStore | None = None
+    ) -> None:
+        self._files = files
         self._settings = settings
         self._yarn = yarn
         self._starting: set[subprocess.Popen[bytes]] = set()
@@ -229,10 +233,12 @@ class ProcessLauncher:
         }
 
     def _reap(self, process: subprocess.Popen[bytes], folder: Path) -> None:
-        """Waits for the process in a thread, so that it leaves no zombie, and removes Spark's local files."""
+        """Waits for the process in a thread, so that it leaves no zombie. Then saves its log and removes Spark's local files."""
 
         def wait() -> None:
             process.wait()
+            if self._files is not None:
+                save_final_log(folder, self._files)
             time.sleep(CLEARED_AFTER)
             for _ in range(JVM_ENDS):
                 remove_local_files(self._settings.folder)

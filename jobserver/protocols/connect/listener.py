@@ -1,4 +1,4 @@
-"""The Spark Connect listener: connections, TLS and request size limits.
+"""The Spark Connect listener: connections, TLS and the dispatch of calls.
 
 grpclib runs in the server's event loop and starts no threads, so the server can safely start driver processes. It also
 accepts the same TLS contexts as the HTTP port, which reload their certificate files.
@@ -23,11 +23,12 @@ from grpclib.server import Server, Stream
 
 from jobserver.api.connections import BACKLOG, SPARE_FILES, allow_files
 from jobserver.api.requests.limits import ApiLimits
-from jobserver.api.requests.rejections import too_large, too_slow
 from jobserver.api.tls_port import TlsPort
-from jobserver.model.errors import BadRequest, JobServerError
+from jobserver.model.errors import JobServerError, TooLarge
+from jobserver.protocols.connect import health
 from jobserver.protocols.connect.handlers import Calls
 from jobserver.protocols.connect.messages import METHODS, Method
+from jobserver.protocols.connect.requests import LargeMessages, Requests
 from jobserver.protocols.connect.statuses import RawDetails, RawMessages, failure, failure_of, shortened
 
 log = logging.getLogger(__name__)
@@ -79,17 +80,20 @@ class _Door:
         self._limits = limits
         self._most = most
         self._tls_only = tls_only
-        self._leaving = False
+        self._leaving = asyncio.Event()
+        self._large = LargeMessages(limits.max_connect_message)
         self._refused = 0
         self._connections: WeakSet[H2Protocol] = WeakSet()
         self._running: WeakSet[asyncio.Task[Any]] = WeakSet()
         self._grpc = Server([self], codec=RawMessages(), status_details_codec=RawDetails(), config=_PINGS)
 
     def __mapping__(self) -> Mapping[str, Handler]:
+        handlers = {method.path: partial(self._serve, method) for method in METHODS.values()}
+        handlers |= {path: partial(self._serve_health, path) for path in (health.CHECK, health.WATCH)}
         # on the wire a single message looks like a stream of one
         return {
-            method.path: Handler(partial(self._serve, method), Cardinality.STREAM_STREAM, bytes, bytes)
-            for method in METHODS.values()
+            path: Handler(handler, Cardinality.STREAM_STREAM, bytes, bytes)
+            for path, handler in handlers.items()
         }
 
     def __call__(self) -> asyncio.Protocol:
@@ -107,7 +111,7 @@ class _Door:
 
     async def leave(self) -> None:
         """Takes no new calls, lets short ones end, and closes all connections."""
-        self._leaving = True
+        self._leaving.set()
         if running := set(self._running):
             await asyncio.wait(running, timeout=LEAVE_TIMEOUT)
         for protocol in self._open():
@@ -119,42 +123,36 @@ class _Door:
         return [one for one in made if not one.connection.is_closing()]
 
     async def _serve(self, method: Method, stream: Stream[bytes, bytes]) -> None:
-        if self._leaving:
+        if self._leaving.is_set():
             raise failure(Status.UNAVAILABLE, "This server is shutting down.")
         if self._tls_only and stream.peer._transport.get_extra_info("ssl_object") is None:
             raise failure(Status.FAILED_PRECONDITION, TLS_ONLY)
         self._running.add(cast("asyncio.Task[Any]", asyncio.current_task()))
         given = stream.metadata.items() if stream.metadata else ()
         headers = {name.title(): value for name, value in given if isinstance(value, str)}
+        requests = Requests(stream._stream.recv_data, self._limits, self._large)
         try:
-            await self._calls.serve(method, headers, self._requests(stream), stream.send_message)
+            await self._calls.serve(method, headers, requests.messages(), stream.send_message)
         except JobServerError as error:
             raise failure_of(error) from error
         except GRPCError as error:
             raise shortened(error) from error
+        finally:
+            requests.release()
 
-    async def _requests(self, stream: Stream[bytes, bytes]) -> AsyncIterator[bytes]:
-        """The messages of a call. grpclib's own reading has no limit."""
-        limits, total = self._limits, 0
-        while head := await self._read(stream, 5):
-            size = int.from_bytes(head[1:])
-            total += size
-            if head[0]:
-                raise BadRequest(
-                    "This server does not support compressed messages. Disable gRPC compression in the client."
-                )
-            if size > limits.max_config:
-                raise too_large(size, limits.max_config, "api.max_config")
-            if total > limits.max_body:
-                raise too_large(total, limits.max_body, "api.max_body")
-            yield await self._read(stream, size)
-
-    async def _read(self, stream: Stream[bytes, bytes], size: int) -> bytes:
+    async def _serve_health(self, path: str, stream: Stream[bytes, bytes]) -> None:
+        """Needs neither authentication nor TLS, because the probes of Kubernetes support neither."""
+        self._running.add(cast("asyncio.Task[Any]", asyncio.current_task()))
+        requests = Requests(stream._stream.recv_data, self._limits, LargeMessages(health.MAX_REQUEST))
         try:
-            async with asyncio.timeout(self._limits.read_timeout):
-                return await stream._stream.recv_data(size)
-        except TimeoutError as error:
-            raise too_slow(self._limits.read_timeout) from error
+            await health.serve(
+                path, await anext(requests.messages(), b""), self._leaving, stream.send_message
+            )
+        except TooLarge as error:
+            text = f"A health check request is limited to {health.MAX_REQUEST} bytes."
+            raise failure(Status.RESOURCE_EXHAUSTED, text) from error
+        except JobServerError as error:
+            raise failure_of(error) from error
 
 
 class _Refusal(asyncio.Protocol):

@@ -56,9 +56,7 @@ class LivyCall:
     @property
     def ui_url(self) -> str:
         """The URL of the web UI as the client sees it."""
-        request = self._call.request
-        scheme = "https" if request.headers.get("X-Forwarded-Proto") == "https" else request.scheme
-        return f"{scheme}://{request.host}{self._call.address('/')}"
+        return self._call.origin + self._call.address("/")
 
     def proxy_user(self, asked: str | None) -> str | None:
         """Returns the user that Spark runs as if the caller requests this one. Raises Rejected."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from datetime import datetime
 from typing import Any
-from urllib.parse import urlencode
+from urllib.parse import quote
 
 from jobserver.api.envelopes import Answer, dumps, encoded, json_answer
 from jobserver.api.requests.rejections import Rejected
@@ -28,11 +28,11 @@ def session(seen: Seen, log: list[str], page: str) -> dict[str, Any]:
     """A session or a batch. `page`: the address of this server's page."""
     record = seen.session
     driver = seen.context.driver if seen.context else None
-    jobs = f"{page}#/jobs?{urlencode({'context': record.context_name})}"
-    if application := record.document.get("application"):
-        jobs = f"{page}#/jobs/{record.id}"
-        if Application(**application).is_jar:  # its Spark is not the driver's
-            driver = None
+    context = f"{page}contexts/{quote(record.context_name, safe='')}"
+    links = {"sparkUiUrl": f"{context}/ui/", "driverLogUrl": f"{context}/log"}
+    if (application := record.document.get("application")) and Application(**application).is_jar:
+        # A jar starts its own Spark application, whose log is the output of its job.
+        driver, links = None, dict.fromkeys(links, f"{page}#/jobs/{record.id}")
     shown = record.document["shown"]
     if record.limits.idle is not None and shown.get("idleTimeout") is None:  # the operator's default
         shown = {**shown, "idleTimeout": f"{record.limits.idle:.0f}s"}
@@ -42,7 +42,7 @@ def session(seen: Seen, log: list[str], page: str) -> dict[str, Any]:
         "appId": driver and driver.application_id,
         "owner": record.user,
         "state": seen.state,
-        "appInfo": {"sparkUiUrl": (driver and driver.ui_url) or jobs, "driverLogUrl": jobs},
+        "appInfo": links,
         "log": log,
         **shown,
     }

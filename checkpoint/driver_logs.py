@@ -1,0 +1,132 @@
+"""Keeps the end of each driver's logs in the store, where it outlives the driver and its host.
+
+A file `drivers.logs/<context>/<epoch>-<seq>` holds one `Excerpt` as JSON. The epoch is the one in which the driver was
+activated, and the highest sequence number is its newest excerpt. The folder is outside the context's checkpoint, because the
+logs are needed after the context has ended.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from dataclasses import asdict, dataclass, fields
+from pathlib import Path
+
+from checkpoint import layout
+from checkpoint.errors import Corrupt, Missing
+from checkpoint.files import FileStore
+
+FILES = {"spark": "jvm.log", "driver": "stderr"}
+"""The logs in a driver's directory, by the name of their source."""
+ORIGIN_FILE = "log-origin.json"
+"""Holds the `Origin` in the directory of an activated driver, until the final excerpt has been saved."""
+SAVED_BYTES = 256 * 1024
+"""How much of each log is saved."""
+DRIVERS = 5
+"""The number of drivers per context whose logs are kept."""
+_LISTINGS = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """The driver that wrote a log."""
+
+    context_id: str
+    epoch: int
+    driver_id: str
+    host: str
+
+
+@dataclass(frozen=True, slots=True)
+class Tail:
+    """The end of a log. It is `truncated` if the log has more before it."""
+
+    text: str
+    truncated: bool
+
+    def last_lines(self, count: int) -> Tail:
+        """Returns at most `count` lines."""
+        cut = len(self.text.removesuffix("\n"))
+        for _ in range(count):
+            if (cut := self.text.rfind("\n", 0, cut)) < 0:
+                return self
+        return Tail(self.text[cut + 1 :], True)
+
+
+@dataclass(frozen=True, slots=True)
+class Excerpt:
+    """The ends of a driver's logs by source. `saved_at` is in seconds since 1970."""
+
+    origin: Origin
+    saved_at: float
+    tails: dict[str, Tail]
+
+
+def folder_of(context_id: str) -> str:
+    """Returns the folder of a context's logs. The dot keeps every release from taking its parent for a context."""
+    return f"drivers.logs/{layout.component(context_id)}"
+
+
+def tail_of(file: Path, limit: int) -> Tail:
+    """Reads the complete lines in the last `limit` bytes of a file, or the end of a single longer line."""
+    try:
+        with file.open("rb") as opened:
+            start = opened.seek(max(opened.seek(0, os.SEEK_END) - limit, 0))
+            data = opened.read(limit)
+    except FileNotFoundError:
+        return Tail("", False)
+    if start:
+        data = data.partition(b"\n")[2] or data
+    return Tail(data.decode(errors="replace"), start > 0)
+
+
+def save(files: FileStore, origin: Origin, directory: Path, now: float) -> None:
+    """Saves the end of the logs in a driver's directory, and removes obsolete excerpts. Raises CheckpointError, OSError."""
+    tails = {source: tail_of(directory / name, SAVED_BYTES) for source, name in FILES.items()}
+    folder = folder_of(origin.context_id)
+    stored = _stored(files, folder)
+    new = origin.epoch, _newest(stored).get(origin.epoch, 0) + 1
+    files.write_new(f"{folder}/{layout.pair(*new)}", json.dumps(asdict(Excerpt(origin, now, tails))).encode())
+    kept = _newest([*stored, new]).items()
+    for key in (*stored, new):
+        if key not in kept:
+            files.remove(f"{folder}/{layout.pair(*key)}")
+
+
+def load(files: FileStore, context_id: str) -> list[Excerpt]:
+    """Returns the newest excerpt of each driver, oldest driver first. Raises CheckpointError."""
+    folder, found = folder_of(context_id), dict[int, Excerpt]()
+    for remaining in reversed(range(_LISTINGS)):
+        try:
+            for epoch, seq in _newest(_stored(files, folder)).items():
+                if epoch not in found:
+                    found[epoch] = _read(files, f"{folder}/{layout.pair(epoch, seq)}")
+            break
+        except Missing:  # the driver has replaced its excerpt since the listing
+            if not remaining:
+                raise
+    return [found[epoch] for epoch in sorted(found)]
+
+
+def origin_of(plain: dict[str, object]) -> Origin:
+    """Returns the origin in a JSON object. Keys of later releases are ignored. Raises KeyError."""
+    return Origin(**{field.name: plain[field.name] for field in fields(Origin)})  # type: ignore[arg-type]
+
+
+def _read(files: FileStore, path: str) -> Excerpt:
+    data = files.read(path)
+    try:
+        plain = json.loads(data)
+        tails = {source: Tail(tail["text"], tail["truncated"]) for source, tail in plain["tails"].items()}
+        return Excerpt(origin_of(plain["origin"]), plain["saved_at"], tails)
+    except (ValueError, KeyError, TypeError) as error:
+        raise Corrupt(f"the saved driver log {path} is damaged") from error
+
+
+def _stored(files: FileStore, folder: str) -> list[tuple[int, int]]:
+    return [key for name in files.names(folder) if (key := layout.parse_pair(name))]
+
+
+def _newest(keys: list[tuple[int, int]]) -> dict[int, int]:
+    """Returns the highest sequence number of each of the last `DRIVERS` epochs."""
+    return dict(list(dict(sorted(keys)).items())[-DRIVERS:])

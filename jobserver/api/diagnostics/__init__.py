@@ -1,0 +1,1 @@
+"""The Spark UI and the driver logs of a context."""

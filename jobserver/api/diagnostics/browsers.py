@@ -1,0 +1,23 @@
+"""Recognizes a browser that opens a link, and sends it to the web UI to log in."""
+
+from __future__ import annotations
+
+from urllib.parse import urlencode
+
+from jobserver.api.envelopes import Answer
+from jobserver.api.requests.calls import Call
+
+
+def is_navigation(call: Call) -> bool:
+    """Whether a browser loads the URL as a page. `Sec-Fetch-Mode` would be exact, but is not sent over plain HTTP."""
+    return call.request.method == "GET" and call.request.headers.get("Accept", "").startswith("text/html")
+
+
+def redirect(location: str, **headers: str) -> Answer:
+    """Returns a redirect that is not cached."""
+    return Answer(302, b"", headers={"Location": location, "Cache-Control": "no-store", **headers})
+
+
+def to_web_ui(call: Call, view: str, **query: str) -> Answer:
+    """Redirects to a view of the web UI for the context in the path."""
+    return redirect(call.address(f"/#/{view}?{urlencode({'context': call.name, **query})}"))

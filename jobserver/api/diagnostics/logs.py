@@ -1,0 +1,113 @@
+"""The route that returns the logs of a context's drivers."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import Any
+
+from checkpoint.driver_logs import FILES, Tail
+from jobserver.api.access_rules import Uses
+from jobserver.api.diagnostics.browsers import is_navigation, to_web_ui
+from jobserver.api.envelopes import JSON, Answer, instant, json_answer, text_answer
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import PLAIN_TEXT, TEXT, WHOLE, array, nullable, record
+from jobserver.api.requests.calls import Call, of_context
+from jobserver.api.requests.parameters import Whole, Word
+from jobserver.api.requests.rejections import not_allowed
+from jobserver.api.routing import Route
+from jobserver.model.ownership import Kind, Level
+from jobserver.model.redaction import Redaction
+from jobserver.service.diagnostics import DriverLog, DriverState
+
+DEFAULT_LINES = 1000
+LINES = Whole("lines", "Number of lines from the end of each driver's log.", 1, 100_000, DEFAULT_LINES)
+SOURCE = Word(
+    "source",
+    "`spark` (the default) is Spark's log with the output of local tasks, and `driver` is the log of the "
+    "driver's Python process.",
+    tuple(FILES),
+)
+FORMAT = Word("format", "The format of the response. The default is `text`.", ("text", "json"))
+_DRIVER = record(
+    {
+        "id": TEXT,
+        "host": TEXT,
+        "epoch": WHOLE,
+        "state": {"type": "string", "enum": [state.value for state in DriverState]},
+        "savedAt": nullable(TEXT),
+        "truncated": {"type": "boolean"},
+        "text": TEXT,
+    }
+)
+_HEADERS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store"}
+
+
+def check_reads_jobs(call: Call) -> None:
+    """Raises Rejected without `jobs:read`, because logs and Spark's pages show what jobs do."""
+    if "jobs:read" not in call.caller.permissions:
+        raise not_allowed("jobs:read")
+
+
+async def _log_in(call: Call) -> Answer | None:
+    return to_web_ui(call, "driver-log") if is_navigation(call) else None
+
+
+@Route(
+    "GET",
+    "/contexts/{name}/log",
+    "contexts:read",
+    [
+        Response(
+            200,
+            "The logs, oldest driver first.",
+            record({"drivers": array(_DRIVER)}, warning=TEXT),
+            JSON,
+            others=(PLAIN_TEXT,),
+        )
+    ],
+    access=Uses(Kind.CONTEXT, Level.READ),
+    parameters=[LINES, SOURCE, FORMAT],
+    unauthenticated=_log_in,
+)
+async def get_driver_log(call: Call) -> Answer:
+    """Returns the end of the logs of a context's last five drivers, even if the context has ended. It also requires the
+    `jobs:read` permission.
+    """
+    check_reads_jobs(call)
+    lines, source = LINES.read(call.query) or DEFAULT_LINES, SOURCE.read(call.query) or "spark"
+    as_json = FORMAT.read(call.query) == "json"
+    context = await of_context(call, call.name, call.service.diagnostics.context)
+    found, warning = await call.service.diagnostics.logs(context, source)
+    rule = call.limits.redaction
+    logs = await asyncio.to_thread(lambda: [_shortened(log, lines, rule) for log in found])
+    warnings = {} if warning is None else {"warning": rule.text(warning)}
+    if as_json:
+        return json_answer({"drivers": [_as_json(log) for log in logs], **warnings}, headers=_HEADERS)
+    sections = [*(f"==> {text} <==\n" for text in warnings.values()), *map(_as_text, logs)]
+    return text_answer("\n".join(sections) or "==> No driver log is available. <==\n", headers=_HEADERS)
+
+
+def _shortened(log: DriverLog, lines: int, rule: Redaction) -> DriverLog:
+    """Drivers mask what they log, but a crashing process writes to its log directly."""
+    tail = log.tail.last_lines(lines)
+    return replace(log, tail=Tail(rule.text(tail.text), tail.truncated))
+
+
+def _as_json(log: DriverLog) -> dict[str, Any]:
+    return {
+        "id": log.driver_id,
+        "host": log.host,
+        "epoch": log.epoch,
+        "state": log.state.value,
+        "savedAt": log.saved_at and instant(log.saved_at),
+        "truncated": log.tail.truncated,
+        "text": log.tail.text,
+    }
+
+
+def _as_text(log: DriverLog) -> str:
+    facts = [f"driver {log.driver_id} on {log.host}", f"epoch {log.epoch}", log.state.value]
+    facts += [f"saved at {instant(log.saved_at)}"] if log.saved_at else []
+    facts += ["earlier lines omitted"] if log.tail.truncated else []
+    return f"==> {', '.join(facts)} <==\n{log.tail.text}".removesuffix("\n") + "\n"

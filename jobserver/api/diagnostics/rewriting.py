@@ -1,0 +1,80 @@
+"""Checks paths of the Spark UI, and adapts its pages to the sandbox in which they run. Pure.
+
+Any job can change what its driver serves, so the pages must not run with the privileges of the server's origin. The policy
+`sandbox` gives them an origin of their own. Such a page has no local storage, and the browser sends its cookie only when it
+follows a link. All other URLs in the page therefore get a ticket.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from urllib.parse import urlsplit
+
+from jobserver.model.errors import BadRequest
+
+HEADERS = {
+    "Content-Security-Policy": (
+        "sandbox allow-scripts allow-forms allow-modals allow-downloads allow-popups "
+        "allow-popups-to-escape-sandbox; frame-ancestors 'none'"
+    ),
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+}
+_PATH = re.compile(r"(?:[\w-][\w.:@+,-]*+(?:/|\Z))*", re.ASCII)
+_QUERY = re.compile(r"[!-~]*")
+_HEAD = re.compile(rb"<head\b[^>]*>")
+_STORAGE = b"""<script>(() => {
+  let items = {};
+  try { items = { ...JSON.parse(window.name) }; } catch {}
+  const save = () => { window.name = JSON.stringify(items); };
+  const value = {
+    getItem: (key) => (Object.hasOwn(items, key) ? items[key] : null),
+    setItem: (key, item) => { items[key] = String(item); save(); },
+    removeItem: (key) => { delete items[key]; save(); },
+  };
+  for (const name of ["localStorage", "sessionStorage"]) Object.defineProperty(window, name, { value });
+})();</script>"""
+"""Replaces the browser's storage by the name of the tab, which also survives navigation."""
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A path below the root of the Spark UI, without a leading slash, and its query. Raises BadRequest.
+
+    Only plain paths are valid. Spark's web server would decode and normalize others, and could find a kill link in them.
+    """
+
+    path: str
+    query: str = ""
+
+    def __post_init__(self) -> None:
+        if not (_PATH.fullmatch(self.path) and _QUERY.fullmatch(self.query)):
+            raise BadRequest(f"{str(self)[:200]!r} is not a valid path of the Spark UI")
+
+    def __str__(self) -> str:
+        return f"/{self.path}?{self.query}" if self.query else f"/{self.path}"
+
+    @property
+    def kills(self) -> bool:
+        """Whether this is a kill link. Spark accepts them with GET."""
+        return "kill" in self.path.split("/")
+
+    @property
+    def is_static(self) -> bool:
+        return self.path.startswith("static/")
+
+
+def redirect_target(location: str, prefix: str) -> Target:
+    """Returns where a redirect of Spark leads. Only some of its redirects include the prefix. Raises BadRequest."""
+    parts = urlsplit(location)
+    return Target(parts.path.removeprefix(prefix).removeprefix("/"), parts.query)
+
+
+def sandboxed(page: bytes, prefix: str, read_prefix: str, kill_prefix: str) -> bytes:
+    """Adapts a page whose URLs begin with `prefix`. Ordinary links stay as they are, so that users can share them."""
+    plain = re.escape(prefix.encode())
+    reads = rb"(?<=setUIRoot\(['\"])%b|%b(?=/(?:static|api)/)" % (plain, plain)
+    page = re.sub(reads, lambda _: read_prefix.encode(), page)
+    page = re.sub(plain + rb"(?=(?:/\w+)*/kill\b)", lambda _: kill_prefix.encode(), page)
+    return _HEAD.sub(lambda head: head[0] + _STORAGE, page, count=1)

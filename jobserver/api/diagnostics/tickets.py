@@ -1,0 +1,70 @@
+"""Signed tickets, with which a browser reaches the Spark UI of one context. Pure.
+
+The web UI sends its credentials in a header, which links, scripts and style sheets cannot do. A ticket records that a user had
+access to a context a short while ago. It contains no credentials, is valid on every server, and grants nothing else.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import json
+from dataclasses import astuple, dataclass
+from enum import StrEnum
+
+LOGIN_LIFETIME = 60
+"""Seconds for a browser to exchange its first ticket for a cookie."""
+LIFETIME = 3600
+"""Seconds after which the user's access is checked again."""
+_ROUNDING = 600
+
+
+class Purpose(StrEnum):
+    """What a ticket can be used for. Each appears in different places, so none is accepted for another."""
+
+    LOGIN = "login"
+    COOKIE = "cookie"
+    READ = "read"
+    KILL = "kill"
+
+
+@dataclass(frozen=True, slots=True)
+class Ticket:
+    """`expires` is in seconds since 1970. A ticket to kill names the driver, because Spark's job IDs restart with each."""
+
+    purpose: Purpose
+    context_id: str
+    user: str
+    may_kill: bool
+    expires: int
+    driver_id: str = ""
+
+
+def expiry(now: float) -> int:
+    """Returns the end of a new ticket. It is rounded down, so that static files keep their URLs and can be cached."""
+    return int(now + LIFETIME) // _ROUNDING * _ROUNDING
+
+
+def encode(secret: bytes, name: str, ticket: Ticket) -> str:
+    """Returns the ticket as a path segment, which is valid only in URLs with this context name."""
+    payload = _base64(json.dumps(astuple(ticket), separators=(",", ":")).encode())
+    return f"{payload}.{_signature(secret, name, payload)}"
+
+
+def decode(secret: bytes, name: str, text: str, now: float) -> Ticket | None:
+    """Returns the ticket, or None if it is forged or has expired."""
+    payload, _, signature = text.partition(".")
+    if not text.isascii() or not hmac.compare_digest(signature, _signature(secret, name, payload)):
+        return None
+    purpose, *values = json.loads(base64.urlsafe_b64decode(payload + "=="))
+    ticket = Ticket(Purpose(purpose), *values)
+    return ticket if now < ticket.expires else None
+
+
+def _signature(secret: bytes, name: str, payload: str) -> str:
+    key = hmac.digest(secret, b"tickets for the Spark UI", "sha256")
+    return _base64(hmac.digest(key, f"{payload} {name}".encode(), "sha256")[:18])
+
+
+def _base64(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")

@@ -1,0 +1,123 @@
+"""Closes the port of the Spark UI to everybody but this process, and fetches its pages for servers.
+
+Spark binds the UI to the address that executors use, so a servlet filter (`java_source/UiFilter.java`) requires a secret that
+never leaves the driver. Servers send their requests over the driver's own authenticated connection.
+"""
+
+from __future__ import annotations
+
+import base64
+import functools
+import html
+import http.client
+import json
+import re
+import secrets
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from typing import Any
+
+from pyspark import SparkContext
+
+from jobserver.driver.config import DriverConfig
+from jobserver.driver.jvm import java_classes
+from jobserver.driver.masking import SECRETS
+from jobserver.model.protocol import UI_TIMEOUT
+from jobserver.pyspark_compat import handles
+
+MAX_RESPONSE = 16 * 2**20
+"""Bytes of the largest response."""
+_FILTER = "UiFilter"
+_FILTERS, _PROXY_BASE = "spark.ui.filters", "spark.ui.proxyBase"
+_YARN_FILTER = ".AmIpFilter"
+_SECRET = secrets.token_hex(32)
+_TEXT_NODE = re.compile(r"(?<=>)[^<]+")
+_JSON_STRING = re.compile(r'"(?:[^"\\]++|\\.)*+"')
+_fetching = threading.Semaphore(4)
+_reconfiguring = threading.Lock()
+
+
+def protect(config: DriverConfig) -> None:
+    """Installs the filter if the UI is enabled. Call it before the SparkContext exists."""
+    if config.spark_conf.get("spark.ui.enabled", "").strip().lower() != "true":
+        return
+    handles.connect_gateway()
+    jvm, name = handles.jvm(SparkContext), f"jobserver.{_FILTER}"
+    jar = java_classes.compiled_jar(SparkContext, _FILTER, config.dir / "jobserver-ui.jar")
+    loader = jvm.java.lang.Thread.currentThread().getContextClassLoader()
+    loader.addURL(jvm.java.net.URL(jar.as_uri()))
+    loader.loadClass(name).getField("secret").set(None, _SECRET)
+    system = jvm.java.lang.System
+    system.setProperty(_FILTERS, ",".join(filter(None, [name, system.getProperty(_FILTERS)])))
+    system.setProperty("spark.ssl.ui.enabled", "false")  # requests to this port never leave the host
+
+
+def fetch(context: Any, host: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Handles the `ui` request of `model/protocol.py`. `host` is the address to which Spark has bound the UI."""
+    ui = handles.java_context(context).sc().ui().get()
+    _leave_other_proxies(context, ui)
+    headers = {"X-Jobserver-Secret": _SECRET, "X-Forwarded-Context": request["prefix"]}
+    if request["method"] == "POST":
+        headers["Content-Type"] = "application/x-www-form-urlencoded"
+    with _fetching, closing(http.client.HTTPConnection(host, ui.boundPort(), timeout=UI_TIMEOUT)) as link:
+        link.request(request["method"], request["target"], request["form"].encode() or None, headers)
+        response = link.getresponse()
+        body, content_type = response.read(MAX_RESPONSE + 1), response.getheader("Content-Type", "")
+        if len(body) > MAX_RESPONSE:
+            text = f"The response of the Spark UI exceeds {MAX_RESPONSE // 2**20} MiB. Request fewer rows."
+            return _reply(502, "text/plain", text.encode())
+        if not request["target"].startswith("/static/"):
+            body = masked(body, content_type, SECRETS.text)
+        return _reply(response.status, content_type, body, response.getheader("Location"))
+
+
+def _reply(status: int, content_type: str, body: bytes, location: str | None = None) -> dict[str, Any]:
+    encoded = base64.b64encode(body).decode()
+    return {"status": status, "content_type": content_type, "location": location, "body": encoded}
+
+
+def masked(body: bytes, content_type: str, mask: Callable[[str], str]) -> bytes:
+    """Masks the secrets in the text of a response. Each text is masked separately, so that the markup stays valid."""
+    if "html" in content_type:
+        return _each(_TEXT_NODE, body, html.unescape, mask, functools.partial(html.escape, quote=False))
+    if "json" in content_type:
+        return _each(_JSON_STRING, body, json.loads, mask, json.dumps)
+    return mask(body.decode(errors="replace")).encode() if content_type.startswith("text/") else body
+
+
+def _each(
+    pattern: re.Pattern[str],
+    body: bytes,
+    decode: Callable[[str], str],
+    mask: Callable[[str], str],
+    encode: Callable[[str], str],
+) -> bytes:
+    @functools.cache
+    def replacement(written: str) -> str:
+        text = decode(written)
+        return written if (shown := mask(text)) == text else encode(shown)
+
+    return pattern.sub(lambda found: replacement(found[0]), body.decode(errors="replace")).encode()
+
+
+def _leave_other_proxies(context: Any, ui: Any) -> None:
+    """Undoes the setup for YARN's web proxy, which Spark repeats whenever an application master registers.
+
+    Its base path would override ours in all links, and its filter would redirect our requests to the resource manager.
+    """
+    jvm = handles.jvm(context)
+    with _reconfiguring:
+        if jvm.java.lang.System.clearProperty(_PROXY_BASE) is None:
+            return
+        conf = handles.java_context(context).sc().conf()
+        names = conf.get(_FILTERS).split(",")
+        conf.set(_FILTERS, ",".join(name for name in names if not name.strip().endswith(_YARN_FILTER)))
+        handlers = ui.getHandlers().iterator()
+        while handlers.hasNext():
+            servlets = handlers.next().getServletHandler()
+            mappings = servlets.getFilterMappings()
+            for mapping in mappings:
+                if _YARN_FILTER in mapping.getFilterName():
+                    mapping.setPathSpec("/unused")  # the Jetty of Spark 3.5 cannot remove a mapping
+            servlets.setFilterMappings(mappings)

@@ -1,0 +1,113 @@
+"""Reads the request messages of a gRPC call with bounded memory. grpclib's own reader has no limit and cannot decompress."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.rejections import too_slow
+from jobserver.model.errors import BadRequest, TooLarge, Unavailable
+
+_HEADER = 5
+_PIECE = 256 * 1024
+_EXPANDED_PIECE = 4 * 2**20
+_GZIP_OR_DEFLATE = 32 + zlib.MAX_WBITS
+_BAD_COMPRESSION = "The request cannot be decompressed. Use gzip, deflate or no gRPC compression."
+
+
+class LargeMessages:
+    """The memory that all calls share for messages above `api.max_config`. It is enough for one of the largest size."""
+
+    def __init__(self, largest: int) -> None:
+        self.largest = largest
+        self.free = largest
+
+
+class Requests:
+    """The requests of one call. `receive` returns exactly the given number of bytes, or none at the end of the call.
+
+    A large message keeps its share of the memory until `release`, because an operation holds its plan until it ends.
+    """
+
+    def __init__(
+        self, receive: Callable[[int], Awaitable[bytes]], limits: ApiLimits, shared: LargeMessages
+    ) -> None:
+        self._receive = receive
+        self._limits = limits
+        self._shared = shared
+        self._reserved = 0
+        self._total = 0
+
+    def release(self) -> None:
+        """Returns the call's share of the memory."""
+        self._shared.free += self._reserved
+        self._reserved = 0
+
+    async def messages(self) -> AsyncIterator[bytes]:
+        """Yields each message. Raises BadRequest, TooLarge, Rejected, and Unavailable if the client should retry."""
+        while header := await self._read(_HEADER):
+            size = int.from_bytes(header[1:])
+            self._admit(size)
+            yield await (self._expanded(size) if header[0] else self._plain(size))
+
+    async def _plain(self, size: int) -> bytes:
+        self._total += size
+        return b"".join([piece async for piece in self._pieces(size)])
+
+    async def _expanded(self, compressed_size: int) -> bytes:
+        inflater, parts, size = zlib.decompressobj(_GZIP_OR_DEFLATE), [], 0
+        try:
+            async for piece in self._pieces(compressed_size):
+                pending = piece
+                while part := inflater.decompress(pending, _EXPANDED_PIECE):
+                    size += len(part)
+                    self._admit(size)
+                    parts.append(part)
+                    pending = inflater.unconsumed_tail
+                    await asyncio.sleep(0)  # one piece can expand a thousandfold
+                if inflater.unused_data:
+                    raise BadRequest(_BAD_COMPRESSION)
+        except zlib.error as error:
+            raise BadRequest(_BAD_COMPRESSION) from error
+        if not inflater.eof:
+            raise BadRequest(_BAD_COMPRESSION)
+        self._total += size
+        return b"".join(parts)
+
+    def _admit(self, size: int) -> None:
+        """Checks the size that the current message has reached, and reserves memory for it."""
+        shared, limits = self._shared, self._limits
+        if size > shared.largest:
+            raise TooLarge(
+                f"The request exceeds {shared.largest} bytes, the limit in the server setting "
+                "api.max_connect_message."
+            )
+        if self._total + size > limits.max_body:
+            raise TooLarge(
+                f"The upload exceeds {limits.max_body} bytes, the limit in the server setting api.max_body."
+            )
+        if size > max(limits.max_config, self._reserved):
+            # Waiting would stall the client's other calls, which share the connection's flow control window.
+            if size - self._reserved > shared.free:
+                raise Unavailable("The server is busy with other large requests. Try again later.")
+            shared.free -= size - self._reserved
+            self._reserved = size
+
+    async def _pieces(self, size: int) -> AsyncIterator[bytes]:
+        deadline = asyncio.get_running_loop().time() + self._limits.read_timeout
+        for start in range(0, size, _PIECE):
+            if not (piece := await self._read(min(_PIECE, size - start), deadline)):
+                raise BadRequest("The request ended in the middle of a message.")
+            yield piece
+
+    async def _read(self, size: int, deadline: float | None = None) -> bytes:
+        seconds = self._limits.read_timeout
+        try:
+            async with asyncio.timeout(seconds) if deadline is None else asyncio.timeout_at(deadline):
+                return await self._receive(size)
+        except TimeoutError as error:
+            raise too_slow(seconds) from error
+        except AssertionError as error:  # how grpclib reports fewer bytes than were requested
+            raise BadRequest("The request ended in the middle of a message.") from error

@@ -1,0 +1,1 @@
+"""The Spark UI and the driver log with real Spark, in a real browser (`make spark-ui`)."""
