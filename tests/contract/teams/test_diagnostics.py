@@ -10,8 +10,9 @@ from checkpoint import driver_logs
 from jobserver.api.diagnostics import tickets
 from jobserver.model.protocol import Refused
 from jobserver.model.redaction import MASK
-from tests.contract.teams.conftest import Driver, login
+from tests.contract.teams.conftest import login
 from tests.fakes.cluster import until
+from tests.fakes.known_jobs import KnownJobs
 
 CONTEXT = "/contexts/sales-shop"
 UI = f"{CONTEXT}/ui"
@@ -24,7 +25,7 @@ PAGE = """<html><head><script src="{0}/static/a.js"></script><script>setUIRoot('
 @pytest.fixture
 def requests(monkeypatch):
     """Gives drivers a Spark UI, and lists the requests to it. List this fixture before `world`."""
-    received, activate = [], Driver._on_activate
+    received, activate = [], KnownJobs._on_activate
 
     def serve(self, message, writer):
         received.append((message["method"], message["target"], message["form"]))
@@ -33,9 +34,9 @@ def requests(monkeypatch):
         body = base64.b64encode(PAGE.format(message["prefix"]).encode()).decode()
         return {"status": 200, "content_type": "text/html", "location": None, "body": body}
 
-    monkeypatch.setattr(Driver, "_on_ui", serve)
+    monkeypatch.setattr(KnownJobs, "_on_ui", serve)
     monkeypatch.setattr(
-        Driver, "_on_activate", lambda *given: {**activate(*given), "ui_url": "http://driver:4040"}
+        KnownJobs, "_on_activate", lambda *given: {**activate(*given), "ui_url": "http://driver:4040"}
     )
     return received
 
@@ -189,7 +190,7 @@ async def test_the_log_has_the_end_of_a_dead_driver_even_after_the_context_has_e
 
 async def test_a_driver_of_an_earlier_release_is_named_as_the_reason(requests, world, monkeypatch):
     for name in ("_on_log", "_on_ui"):
-        monkeypatch.setattr(Driver, name, lambda *_: {"refused": Refused.UNKNOWN, "message": "unknown"})
+        monkeypatch.setattr(KnownJobs, name, lambda *_: {"refused": Refused.UNKNOWN, "message": "unknown"})
     for path in ("log", "ui/"):
         assert "run a switchover" in (await world.second("ann", "GET", f"{CONTEXT}/{path}")).text
 
