@@ -124,9 +124,9 @@ async def with_ui_ticket(call: Call) -> Answer:
         return _logged_in(call, ticket)
     if is_navigation(call) and not changes and not target.query.startswith(_PAGE):
         return redirect(f"{_prefix(call)}{target}")  # scripts build links with the ticket
-    context = ticket and await call.service.store.context(ticket.context_id)
+    context = None if ticket is None else await call.service.store.context(ticket.context_id)
     if ticket is None or context is None:
-        raise Rejected(403, "This link to the Spark UI is invalid or has expired. Reload the page.")
+        raise Rejected(404, "This link to the Spark UI is invalid or has expired. Reload the page.")
     if ticket.purpose is not (Purpose.KILL if changes else Purpose.READ):
         raise Rejected(403, "The ticket in this link does not allow this request.")
     if changes and (context.driver is None or context.driver.driver_id != ticket.driver_id):
