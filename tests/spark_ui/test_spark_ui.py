@@ -71,7 +71,7 @@ async def test_all_tabs_work_with_their_scripts_and_rest_calls(page):
     await follow(page, "a[href*='/jobs/job/?id=']")
     await follow(page, "table a[href*='/stages/stage/?id=']")
     await shows(page.locator("#active-tasks-table"), "SUCCESS")
-    for tab, text in [("storage", "Memory"), ("environment", "Java Home"), ("executors", "Thread Dump")]:
+    for tab, text in [("storage", "Storage"), ("environment", "Java Home"), ("executors", "Thread Dump")]:
         await follow(page, f"nav a[href$='/{tab}/']")
         await shows(body, text)
     await follow(page, "nav a[href$='/SQL/']")
