@@ -14,6 +14,7 @@
     access.tokens/<id>                            hash, user, permissions and end of a client's token
     clients.sessions/<session>/…                  large bytes of a client's session
     data.loads/<time>-<job>/…                     the uploaded and converted files of an unfinished load
+    drivers.logs/<context>/<epoch>-<seq>          the end of a driver's logs
     drills.scorecards/<id>                        scorecards of drills
     probes/<server>/…                             written to see whether the store takes data
 

@@ -37,6 +37,7 @@ from jobserver.api import (
     tokens,
 )
 from jobserver.api.access_rules import FOR_DASHBOARDS, enforced
+from jobserver.api.diagnostics import logs, spark_ui
 from jobserver.api.envelopes import Answer, Streamed, internal_error, text_answer
 from jobserver.api.login import routes as login
 from jobserver.api.masking import audit_detail
@@ -48,6 +49,7 @@ from jobserver.api.requests.principals import ANY_USER, Everybody, Principals, U
 from jobserver.api.requests.queries import METHOD, plain_query
 from jobserver.api.routing import ROUTER, Endpoint, Route, Router, effective_method
 from jobserver.model.errors import JobServerError
+from jobserver.model.users import Caller
 from jobserver.service.saved import note
 from jobserver.service.service import Service
 
@@ -56,6 +58,7 @@ log = logging.getLogger(__name__)
 REST_MODULES = (
     *(binaries, contexts, objects, loads, jobs, job_views, history, clients, tokens, saved),
     *(cluster, current_user, login, sharing, metrics, drills, pages),
+    *(logs, spark_ui),
 )
 """The modules that declare the routes of the REST API."""
 _REST_ROUTES = Router(*REST_MODULES)
@@ -149,10 +152,17 @@ class _Api:
             method = effective_method(request.method, request.query.get(METHOD))
             endpoint, name, item = self._router.match(method, raw_path)
             route = endpoint.route
-            if not self._has_pass(request):
+            if not (route.any_origin or self._has_pass(request)):
                 cors.check_change(request, method, self._limits.trusted_origins)
             permission = ANY_USER if route.access in FOR_DASHBOARDS else route.permission
-            who = await self._principals.admit(request.headers, permission)
+            try:
+                who = await self._principals.admit(request.headers, permission)
+            except JobServerError as refusal:
+                nobody = Call(self._service, self._limits, name, {}, request, caller=Caller(""))
+                fallback = route.unauthenticated if refusal.http_status == 401 else None
+                if fallback is None or (other := await fallback(nobody)) is None:
+                    raise
+                return other, route
             query = _query(request, endpoint, reads=method == "GET")
             if "redacted" in request.rel_url.raw_query_string:
                 check_unmasked(query, self._limits.redaction)

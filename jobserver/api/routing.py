@@ -68,6 +68,12 @@ class Route:
     """The action that the audit log records for a successful request."""
     timer: str | None = None
     """The name of the route's timer in `/metricz`, for routes that Spark Job Server also times."""
+    subtree: bool = False
+    """Whether a route of the form `/fixed/{name}/fixed` also receives all paths below its own."""
+    any_origin: bool = False
+    """Whether pages of any origin may make changes. Only for routes whose URL contains a secret."""
+    unauthenticated: Callable[[Call], Awaitable[Answer | None]] | None = None
+    """Can respond in place of a 401. Its call has no valid `caller`, and no access rule has been applied."""
 
     def __call__(self, handler: Handler) -> Handler:
         summary = " ".join((inspect.getdoc(handler) or "").partition("\n\n")[0].split())
@@ -114,6 +120,8 @@ class Router:
         if siblings is None:
             raise no_route()
         endpoint = siblings.get((method, len(rest), *rest[1::2]))
+        if len(rest) > 2 and (root := siblings.get((method, 2, rest[1]))) and root.route.subtree:
+            endpoint, rest = root, rest[:2]
         if endpoint is None or "" in rest:
             methods = dict.fromkeys(sibling.route.method for sibling in siblings.values())
             raise no_route() if method in methods else wrong_method(", ".join(methods))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 import uuid
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -151,6 +152,21 @@ class AsyncJobClient:
     async def delete_context(self, name: str, *, keep_data: bool = False) -> bool:
         """Stops a context and deletes its named objects."""
         return await self._carry_out(self._talk.delete_context(name, keep_data=keep_data))
+
+    async def driver_log(self, context: str, *, lines: int = 1000, source: str = "spark") -> str:
+        """Returns the last `lines` lines of the logs of a context's current and previous drivers.
+
+        `source` is `spark` for Spark's log, or `driver` for the log of the driver's Python process.
+        """
+        return (await self._carry_out(self._talk.driver_log(context, lines, source, "text"))).decode()
+
+    async def driver_logs(self, context: str, *, lines: int = 1000, source: str = "spark") -> Any:
+        """Returns the same logs as a dictionary, whose `drivers` have the keys `id`, `host`, `state` and `text`."""
+        return json.loads(await self._carry_out(self._talk.driver_log(context, lines, source, "json")))
+
+    async def spark_ui_url(self, context: str) -> str:
+        """Returns the URL of a context's Spark UI. Raises an error that gives the reason if there is none."""
+        return await self._carry_out(self._talk.spark_ui_url(context))
 
     async def cluster(self) -> Any:
         """Returns the cluster state from `GET /cluster`."""

@@ -447,6 +447,21 @@ class Conversations:
         response = yield from self.request("DELETE", path, wait=self._patience)
         return response.status != 202
 
+    def driver_log(self, context: str, lines: int, source: str, form: str) -> Conversation[bytes]:
+        """The end of the logs of a context's drivers, as `text` or `json`."""
+        query = {"lines": lines, "source": source, "format": form}
+        path = _with_query(f"/contexts/{_quoted(context)}/log", query)
+        return (yield from self.request("GET", path, wait=self._patience)).body
+
+    def spark_ui_url(self, context: str) -> Conversation[str]:
+        """The URL of a context's Spark UI."""
+        path = f"/contexts/{_quoted(context)}"
+        yield from self.request("POST", f"{path}/ui-ticket")  # its error says why there is no UI
+        found = (yield from self.request("GET", path)).json()
+        if "url" not in found:
+            raise BadRequest(f"context {context} has no driver at the moment; try again later")
+        return str(found["url"])
+
     def cluster(self) -> Conversation[Any]:
         """Servers, leader and contexts, as the server that answers sees them."""
         return (yield from self.request("GET", "/cluster", wait=PICTURE_TIME)).json()

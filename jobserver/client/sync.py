@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import json
 import ssl
 import time
 import uuid
@@ -185,6 +186,21 @@ class JobClient:
         context.
         """
         return self._carry_out(self._talk.delete_context(name, keep_data=keep_data))
+
+    def driver_log(self, context: str, *, lines: int = 1000, source: str = "spark") -> str:
+        """Returns the last `lines` lines of the logs of a context's current and previous drivers.
+
+        `source` is `spark` for Spark's log, or `driver` for the log of the driver's Python process.
+        """
+        return (self._carry_out(self._talk.driver_log(context, lines, source, "text"))).decode()
+
+    def driver_logs(self, context: str, *, lines: int = 1000, source: str = "spark") -> Any:
+        """Returns the same logs as a dictionary, whose `drivers` have the keys `id`, `host`, `state` and `text`."""
+        return json.loads(self._carry_out(self._talk.driver_log(context, lines, source, "json")))
+
+    def spark_ui_url(self, context: str) -> str:
+        """Returns the URL of a context's Spark UI. Raises an error that gives the reason if there is none."""
+        return self._carry_out(self._talk.spark_ui_url(context))
 
     def cluster(self) -> Any:
         """Returns the cluster state from `GET /cluster`.

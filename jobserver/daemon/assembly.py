@@ -37,6 +37,7 @@ from jobserver.service.addresses import Fetch, refuse
 from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
 from jobserver.service.data_files import DataFiles
+from jobserver.service.diagnostics import Diagnostics
 from jobserver.service.drain import Drainer, Rebalancer
 from jobserver.service.drills import Scorecards
 from jobserver.service.endpoints import Endpoints
@@ -240,6 +241,7 @@ def _service(
         contexts=contexts,
         objects=Objects(store, owners, patience=settings.contexts.sync_timeout),
         endpoints=endpoints,
+        diagnostics=Diagnostics(store, files, owners, ports.connect),
         binaries=binaries,
         data=data,
         loads=Loads(store, files, jobs, ports.new_id),

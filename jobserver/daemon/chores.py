@@ -12,12 +12,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from checkpoint.files import FileStore
 from jobserver.daemon.assembly import Core
 from jobserver.daemon.retention import Pruner
 from jobserver.model.errors import JobServerError
 from jobserver.owner.registry import ContextRegistry
 from jobserver.service.drain import Rebalancer
-from jobserver.standby.driver_folders import remove_ended, remove_local_files
+from jobserver.standby.driver_folders import remove_ended, remove_local_files, save_final_logs
 from jobserver.standby.hot import HotStandbys
 from jobserver.standby.pool import REFILL_DELAY
 
@@ -58,12 +59,13 @@ async def retain(
                 log.exception("unexpected error during retention cleanup; it will be retried")
 
 
-async def clear_disk(folders: Path, interval: float) -> None:
-    """Removes the files that Spark has left for drivers that were killed while their server was away."""
+async def clear_disk(folders: Path, files: FileStore, interval: float) -> None:
+    """Removes Spark's files and saves the logs of drivers that were killed while their server was unavailable."""
     while True:
         try:
             for name in await asyncio.to_thread(remove_local_files, folders):
                 log.info("removed the temporary Spark files of driver %s", name)
+            await asyncio.to_thread(save_final_logs, folders, files)
         except OSError as error:
             log.warning("could not remove the files of stopped drivers: %s", error)
         await asyncio.sleep(interval)

@@ -36,6 +36,7 @@ async def connect_port(
     limits = ApiLimits(
         max_body=api.max_body,
         max_config=api.max_config,
+        max_connect_message=api.max_connect_message,
         redaction=Redaction.of(settings.driver.spark_conf),
         proxy_users=ProxyUsers(settings.access.proxy_users),
         job_defaults=nested(settings.contexts.job_defaults),

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Final
 
-from checkpoint import catalog, layout
+from checkpoint import catalog, driver_logs, layout
 from checkpoint.errors import CheckpointError
 from checkpoint.files import FileStore
 from jobserver.model.errors import JobServerError, StoreUnavailable
@@ -219,6 +219,7 @@ class Pruner:
         while goes_on() and (found := await self._store.old_contexts(place, before, self._pace.batch)):
             place = found[-1]
             ids = [one.job_id for one in found if one.job_id not in kept]
+            await self._remove_files(map(driver_logs.folder_of, ids))
             removed.contexts += await self._store.delete_contexts(ids) if ids else 0
             await self._pause(self._pace.pause)
 

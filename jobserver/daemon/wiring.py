@@ -95,13 +95,14 @@ def wire(settings: Settings, store: Metadata) -> Parts:
     trouble = TroubleCount()
     launching = from_settings.launcher_settings(settings, secret)
     starts = yarn_starts(settings, lambda: coordination.cluster_id)
+    files = WatchedFiles(from_settings.checkpoint_files(settings), trouble)
     ports = Ports(
         me=me,
         coordination=coordination,
         peers=ways,
         store=store,
-        files=WatchedFiles(from_settings.checkpoint_files(settings), trouble),
-        launcher=ProcessLauncher(launching, starts),
+        files=files,
+        launcher=ProcessLauncher(launching, starts, files),
         connect=connect,
         start_lock=machine_lock(from_settings.archive_dir(settings) / "warming.lock"),
         resolve_packages=SparkResolver(

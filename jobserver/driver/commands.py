@@ -8,8 +8,10 @@ import secrets
 import socket
 import threading
 from collections.abc import Callable
+from dataclasses import asdict
 from typing import Any
 
+from checkpoint import driver_logs
 from jobserver.driver.binding import BindingRefused, ContextRef, Role
 from jobserver.driver.driver import Driver
 from jobserver.driver.jobs.attempts import AttemptRefused
@@ -18,6 +20,7 @@ from jobserver.driver.listener import Connection
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.orders import ObjectOrderRefused
 from jobserver.driver.sessions.endpoints import EndpointRefused
+from jobserver.driver.spark import ui
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import ErrorInfo, ObjectDeed, ObjectOrder, SqlQuery
 from jobserver.model.protocol import Message, ProtocolError, Refused, Request
@@ -29,7 +32,7 @@ Answer = dict[str, Any] | None
 
 _SLOW = frozenset(
     {Request.ACTIVATE, Request.WARM, Request.BIND, Request.FILL, Request.OBJECT, Request.FLUSH, Request.REST}
-    | {Request.ENDPOINT, Request.AWAIT_OPERATION}
+    | {Request.ENDPOINT, Request.AWAIT_OPERATION, Request.LOG, Request.UI}
 )
 """Requests that are handled in a thread of their own."""
 
@@ -67,6 +70,8 @@ class Commands:
             Request.TUNNEL: self._tunnel,
             Request.AWAIT_OPERATION: self._await_operation,
             Request.END_OPERATION: self._end_operation,
+            Request.LOG: self._log,
+            Request.UI: self._ui,
             Request.PING: self._ping,
             Request.SHUTDOWN: self._shutdown,
             Request.ACTIVATE: self._activate,
@@ -261,6 +266,13 @@ class Commands:
         error = message["error"]
         self._driver.endpoints.forwarded.end(message["job_id"], None if error is None else ErrorInfo(**error))
         return {}
+
+    def _log(self, connection: Connection, message: Message) -> Answer:
+        file = self._driver.config.dir / driver_logs.FILES[message["source"]]
+        return asdict(driver_logs.tail_of(file, int(message["limit"])))
+
+    def _ui(self, connection: Connection, message: Message) -> Answer:
+        return ui.fetch(self._driver.spark.context, self._driver.config.reached_at, message)
 
     def _ping(self, connection: Connection, message: Message) -> Answer:
         return {

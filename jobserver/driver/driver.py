@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from checkpoint import binaries
+from checkpoint import binaries, driver_logs
 from checkpoint.base import Base
 from checkpoint.contents import Changes
 from checkpoint.errors import CheckpointError, Missing, StoreUnavailable
@@ -35,6 +35,7 @@ from jobserver.driver.jobs.progress_board import ProgressBoard
 from jobserver.driver.jobs.result_store import keep_result
 from jobserver.driver.lifetime import Lifetime
 from jobserver.driver.listener import Connection
+from jobserver.driver.log_saver import LogSaver
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.held import Held
 from jobserver.driver.objects.journal import ContextFolder, Journal
@@ -257,6 +258,8 @@ class Driver:
             self._jobs.serve(served, context.settings)
             self.journal, self.binding = journal, new
             self._change_owner(connection, reply)
+        origin = driver_logs.Origin(context.id, epoch, self.config.driver_id, self.config.reached_at)
+        LogSaver(self._log_files, origin, self.config.dir).start()
         self.spark.executors.claim(replaces, self._later_epoch_began)
         if journal is not None:
             code = self._jobs.uploads.sources

@@ -60,6 +60,10 @@ endpoint   ``endpoint`` (a name of `operations.py`), which starts at the first t
 tunnel     ``endpoint``. After the answer the server sends one byte; from then on the connection leads to the endpoint's port
 await_op   ``job_id``, ``seconds``. Answer: ``running``: whether the job of an operation runs, or began to within that time
 end_op     ``job_id``, ``error`` or null: lets that job end so
+log        ``source`` (a key of `driver_logs.FILES`), ``limit`` in bytes. Answer: ``text``, ``truncated``. Every server may
+           send this request and the next
+ui         ``method``, ``target``, ``prefix``, ``form``: an HTTP request to the Spark UI. Answer: ``status``, ``content_type``,
+           ``location``, ``body`` (base64)
 shutdown   ``reason``; the driver answers, ends its JVM and itself
 =========  =====================================================================================================
 
@@ -101,6 +105,9 @@ MOVED = "the context has moved"
 ASLEEP = "the context sleeps"
 """The reason of a shutdown after which the context has no driver until it is needed."""
 
+UI_TIMEOUT = 30.0
+"""Seconds that the Spark UI has to respond."""
+
 Message = dict[str, Any]
 _LENGTH = struct.Struct(">I")
 PIECE = 64 * 1024
@@ -130,6 +137,8 @@ class Request(StrEnum):
     TUNNEL = "tunnel"
     AWAIT_OPERATION = "await_op"
     END_OPERATION = "end_op"
+    LOG = "log"
+    UI = "ui"
     PING = "ping"
     SHUTDOWN = "shutdown"
 

@@ -9,6 +9,7 @@ from jobserver.service.access import Access
 from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
 from jobserver.service.data_files import DataFiles
+from jobserver.service.diagnostics import Diagnostics
 from jobserver.service.drills import Faults, Scorecards
 from jobserver.service.endpoints import Endpoints
 from jobserver.service.health import Vitals
@@ -33,6 +34,7 @@ class Service:
     contexts: Contexts
     objects: Objects
     endpoints: Endpoints
+    diagnostics: Diagnostics
     binaries: Binaries
     data: DataFiles
     loads: Loads

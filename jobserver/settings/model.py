@@ -463,6 +463,9 @@ class ApiSettings(Section):
     max_config: Annotated[Size, Positive] = 30 * 2**20
     """Maximum size of a configuration in a request. The entire configuration is held in memory. If you set only `max_body`,
     its value also applies here."""
+    max_connect_message: Annotated[Size, Positive] = 128 * 2**20
+    """Maximum size of a Spark Connect message after decompression. It also limits the total size of the messages above
+    `max_config` that a server processes at a time. If you set only `max_config` or `max_body`, that value also applies here."""
     max_wait: Annotated[Duration, Positive] = 3600.0
     """Maximum wait time that a request can specify. Safe range: 1m to 1d."""
     max_connections: Annotated[int, Field(ge=16, le=1_000_000)] = 4096
@@ -476,7 +479,9 @@ class ApiSettings(Section):
     def _as_before(cls, given: object) -> object:
         """Files that are older than `max_config` mean all bodies by `max_body`."""
         if isinstance(given, dict) and "max_body" in given:
-            return {"max_config": given["max_body"], **given}
+            given = {"max_config": given["max_body"], **given}
+        if isinstance(given, dict) and "max_config" in given:
+            return {"max_connect_message": given["max_config"], **given}
         return given
 
 

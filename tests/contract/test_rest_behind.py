@@ -119,7 +119,7 @@ async def test_a_context_is_shown_to_the_byte(rest: Rest, behind: OneServer) -> 
         '{"id":"id1","name":"ctx","startTime":"2013-05-29T00:00:00.007Z","endTime":"2013-05-29T01:00:00.007Z",'
         '"state":"ERROR","epoch":3,"owner":null,"standbys":[],'
         '"lastFailover":{"at":"2013-05-29T00:00:00.007Z","kind":"adopted","seconds":0.25},"data":null,'
-        '"asleep":false,"keptAwakeBy":[]}'
+        '"asleep":false,"keptAwakeBy":[],"sparkUi":false}'
     )
 
 
@@ -131,8 +131,9 @@ async def test_a_living_context_shows_its_owner_and_who_comes_next(rest: Rest, b
 
 
 async def test_a_running_context_shows_its_application(rest: Rest, behind: OneServer) -> None:
-    shown = (await rest("GET", f"/contexts/{await rest.context()}")).json
-    assert (shown["applicationId"], shown["url"]) == ("local-1337", "http://127.0.0.1:4040")
+    path = f"/contexts/{await rest.context()}"
+    shown = (await rest("GET", path)).json
+    assert (shown["applicationId"], shown["url"]) == ("local-1337", f"{rest.base}{path}/ui/")
 
 
 async def test_context_settings_of_the_body_win_over_those_of_the_query(

@@ -37,7 +37,7 @@ async def test_an_ended_context_can_still_be_read(rest: Rest) -> None:
 
 async def test_our_own_keys_of_a_context_come_after_those_of_the_contract(rest: Rest) -> None:
     shown = (await rest("GET", f"/contexts/{await rest.context()}")).json
-    ours = ["epoch", "owner", "standbys", "lastFailover", "data", "asleep", "keptAwakeBy"]
+    ours = ["epoch", "owner", "standbys", "lastFailover", "data", "asleep", "keptAwakeBy", "sparkUi"]
     assert list(shown)[-len(ours) :] == ours
 
 

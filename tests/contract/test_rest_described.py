@@ -174,7 +174,10 @@ def test_every_route_except_static_files_is_described() -> None:
         if each[method]["summary"]
     }
     declared = {(each.route.method.lower(), each.path) for each in ALL_ROUTES.endpoints}
-    assert declared - described == {("get", "/html/{name}")}
+    assert declared - described == {
+        *(("get", "/html/{name}"), ("post", "/contexts/{name}/ui")),
+        *((method, "/contexts/{name}/ui-access") for method in ("get", "post")),
+    }
 
 
 def test_operation_ids_are_unique() -> None:

@@ -168,6 +168,12 @@ class FakeDriver:
             writer.close()
             self._end_listening()
 
+    def _on_log(self, message: Message, writer: asyncio.StreamWriter) -> Message:
+        return {"text": f"{message['source']} log of {self.record.driver_id}\n", "truncated": False}
+
+    def _on_ui(self, message: Message, writer: asyncio.StreamWriter) -> Message:
+        return {"status": 302, "content_type": "", "location": "http://127.0.0.1:4040/jobs/", "body": ""}
+
     def _on_hello(self, message: Message, writer: asyncio.StreamWriter) -> Message:
         self._nonce = secrets.token_hex(8)
         return {"context_id": self.context_id, "nonce": self._nonce, "has_owner": self._owner is not None}

@@ -20,6 +20,7 @@ Plans over Delta and Iceberg tables are in `cells_delta_plan.xz` and `cells_iceb
 The states of JDBC connections are in `jdbc_states.json`, and the origin of a source with its settings in `source_origin_1.json`.
 A Spark Connect step with captured changes is in `connect_step_changes_1.json`.
 Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/test_scala/test_frozen.py`).
+The saved end of a driver's logs is in `driver_log_1.json`.
 The configuration of a load job is in `load_job_1.json`.
 `job_warnings_1.json` shows how development builds before 0.2.0 stored warnings in the column `error`.
 A schema that only adds tables or nullable columns has an export with such rows: `export_<revision>.jsonl`.

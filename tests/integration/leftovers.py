@@ -35,12 +35,11 @@ def context_nodes(zookeeper: str, cluster: str = "default") -> list[str]:
 def left_on_disk(root: Path) -> list[Path]:
     """Files of checkpoints that were never sealed, as their writers died, and what Spark had on disk for drivers that died.
 
-    In a job's output an unfinished file stays as long as the output does.
+    In a job's output or a driver's log, an unfinished file stays as long as that log does.
     """
     found = [path for path in root.glob("*/drivers/*/local") if not naming(path.parent)]
     for folder, inner, names in os.walk(root / "checkpoints"):  # passes over folders that go meanwhile
-        if "logs" in inner:
-            inner.remove("logs")
+        inner[:] = [name for name in inner if name not in ("logs", "drivers.logs")]
         found += [Path(folder) / name for name in names if name.endswith(".unfinished")]
     return found
 

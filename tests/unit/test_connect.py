@@ -303,7 +303,7 @@ async def test_what_cannot_work_is_refused_with_a_sentence_and_a_status_that_cli
     await refused(client.run("select 1"), Status.INVALID_ARGUMENT, "needs pyspark 4")
     await refused(client.run("select 1", "first"), Status.INVALID_ARGUMENT, "must be a UUID")
     await refused(client.call(messages.EXECUTE, b"\xff"), Status.INVALID_ARGUMENT, "cannot be parsed")
-    await refused(client.run("select " + "1" * 2**20), Status.RESOURCE_EXHAUSTED, "api.max_config")
+    await refused(client.run("select " + "1" * 2**20), Status.RESOURCE_EXHAUSTED, "api.max_connect_message")
     await refused(Client(client.port, context="mall").set("a"), Status.NOT_FOUND, "context mall not found")
     client.headers = {"x-jobserver-context": "mall"}
     await refused(client.set("a"), Status.INVALID_ARGUMENT, "belongs to context shop")

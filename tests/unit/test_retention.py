@@ -169,7 +169,10 @@ async def test_an_ended_context_goes_when_its_jobs_have_gone(world: World) -> No
     assert await world.pruner(Limits(contexts_age=30 * DAY)).prune() == Removed()
     both = world.pruner(Limits(contexts_age=30 * DAY, jobs_age=30 * DAY))
     assert await both.count() == Removed(jobs=1)
+    for name in ("c1", "c2"):
+        world.files.write_new(f"drivers.logs/{name}/log", b"x")
     assert await both.prune() == Removed(jobs=1, contexts=1)
+    assert world.files.names("drivers.logs") == ["c2"]
     assert await world.store.context("c1") is None
     assert await world.store.context("c2") is not None
 

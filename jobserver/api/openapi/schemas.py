@@ -92,7 +92,8 @@ SCHEMAS: dict[str, Schema] = {
             "state": {"type": "string", "enum": [state.value for state in ContextState]},
         },
         applicationId=TEXT,
-        url=TEXT,
+        url={**TEXT, "description": "The URL of the Spark UI, if it is enabled and the context is awake."},
+        sparkUi={"type": "boolean", "description": "Whether `url` is present."},
         asleep={
             "type": "boolean",
             "description": "Whether the context is asleep: it is RUNNING without a driver, and a job wakes it.",

@@ -66,6 +66,12 @@ class Call:
         return prefix + path if _PREFIX.fullmatch(prefix) else path
 
     @property
+    def origin(self) -> str:
+        """The scheme, host and port of this server as the client sees them."""
+        forwarded = self.request.headers.get("X-Forwarded-Proto") == "https"
+        return f"{'https' if forwarded else self.request.scheme}://{self.request.host}"
+
+    @property
     def content_type(self) -> str | None:
         """The header as sent, or None."""
         return self.request.headers.get("Content-Type")

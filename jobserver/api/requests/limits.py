@@ -20,6 +20,8 @@ class ApiLimits:
     """Largest request body in bytes; a larger one is a 413."""
     max_config: int = 31_457_280
     """The same for a body that is no upload, and so is in memory as a whole."""
+    max_connect_message: int = 128 * 2**20
+    """Largest Spark Connect message in bytes, after decompression."""
     uploads: Path | None = None
     """Folder for uploads while they arrive; None: the system's for temporary files."""
     max_hocon: int = 262_144

@@ -16,7 +16,7 @@ from importlib import resources
 from pathlib import Path
 from typing import Any
 
-from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat import handles, versions
 
 _kept: list[Path] = []
 
@@ -88,7 +88,10 @@ def _compiler(context: Any, name: str, parent: Any) -> Any:
     source = resources.files("jobserver.driver").joinpath("java_source", f"{name}.java")
     compiler = handles.jvm(context).org.codehaus.janino.SimpleCompiler()
     compiler.setParentClassLoader(parent)
-    compiler.cook(source.read_text())
+    text = source.read_text()
+    if versions.installed().startswith("3."):
+        text = text.replace("import jakarta.servlet.", "import javax.servlet.")
+    compiler.cook(text)
     return compiler
 
 

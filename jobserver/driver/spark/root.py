@@ -24,7 +24,7 @@ from jobserver.driver import s3a
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.jvm import bytecode_patches, java_classes
 from jobserver.driver.jvm.jvm import Jvm, JvmFailed
-from jobserver.driver.spark import stored_rows, yarn_files
+from jobserver.driver.spark import stored_rows, ui, yarn_files
 from jobserver.driver.spark.added_files import AddedFiles
 from jobserver.driver.spark.executors import Executors, executors_of
 from jobserver.driver.spark.isolation import Isolation, isolate_jobs
@@ -125,6 +125,7 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
         others |= yarn_files.prepare(
             handles.jvm(SparkContext), config, s3a.with_store_settings(config, config.spark_conf)
         )
+    ui.protect(config)
     root = SparkSession.builder.config(map=others).getOrCreate()
     handles.java_session(
         root

@@ -113,7 +113,9 @@ class World:
     async def _serve(self, server, users):
         service = server.service
         service.access.cache.fresh = FRESH
-        api = served(service, ApiLimits(), UsersFile(users, tokens=service.tokens), server.core.livy)
+        api = served(
+            service, ApiLimits(secret=SALT), UsersFile(users, tokens=service.tokens), server.core.livy
+        )
         return Server(await self._stack.enter_async_context(api), service)
 
     async def spark_connect(self):
