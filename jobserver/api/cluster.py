@@ -20,6 +20,7 @@ from jobserver.api.requests.parameters import Flag, Span, Word
 from jobserver.api.requests.principals import PUBLIC
 from jobserver.api.routing import Route
 from jobserver.model import timeline
+from jobserver.model.load import ServerLoad
 from jobserver.model.ownership import Kind, Level
 from jobserver.service.contexts import ContextView
 
@@ -27,6 +28,7 @@ TO = Word("to", "Server that takes over the context. By default, the most suitab
 GRACE = Span("grace", "Time to wait for running jobs. Unfinished jobs are retried after the move.")
 KEEP_DRIVER = Flag("keep-driver", "Keep the running driver, which the new owner adopts.")
 KEEP_DRIVERS = Flag("keep-drivers", "Keep the running drivers, which the new owners adopt.")
+LOAD = Flag("load", "Add `load` to each server and context. This waits up to a second for each server.")
 GONE_FOR = timedelta(days=3)
 """How long a server is listed after it has left: over a weekend."""
 
@@ -48,6 +50,15 @@ async def health(call: Call) -> Answer:
     return ok()
 
 
+@Route("GET", "/readyz", PUBLIC, [Response(200, "The server accepts requests.", ref("Health"))], tag="server")
+async def ready(call: Call) -> Answer:
+    """Checks that the server accepts requests, regardless of its dependencies. Use it as a readiness probe.
+
+    If all servers left a load balancer during a database outage, clients would get refused connections instead of a 503.
+    """
+    return ok()
+
+
 @Route(
     "GET",
     "/cluster",
@@ -55,6 +66,7 @@ async def health(call: Call) -> Answer:
     [Response(200, "The cluster status.", ref("Cluster"))],
     access=Rule.FILTERED,
     tag="server",
+    parameters=[LOAD],
 )
 async def cluster(call: Call) -> Answer:
     """Returns the servers, the leader and the owner of each context."""
@@ -72,9 +84,30 @@ async def cluster(call: Call) -> Answer:
         missed = unreached_by(server["id"], coordination.servers)
         server["unreachable"] = [{**asdict(one), "text": sentence(server["id"], one)} for one in missed]
     shown = [_context(view) for view in contexts]
+    if LOAD.read(call.query):
+        _add_loads(servers, shown, await call.service.monitoring.loads())
     return json_answer(
         {"servers": servers, "leader": coordination.leader, "contexts": shown, "gone": await _gone(call)}
     )
+
+
+def _add_loads(
+    servers: list[dict[str, Any]], contexts: list[dict[str, Any]], loads: Mapping[str, ServerLoad]
+) -> None:
+    for server in servers:
+        load = loads.get(server["id"])
+        server["load"] = load and {
+            "cpus": load.cpus,
+            "load_average": round(load.load_average, 2),
+            "memory_limit": load.memory_limit,
+            "memory_used": sum(one.memory_used or 0 for one in load.contexts.values()),
+            "jobs_running": sum(one.jobs_running for one in load.contexts.values()),
+            "jobs_waiting": sum(one.jobs_waiting for one in load.contexts.values()),
+        }
+    for context in contexts:
+        owner = loads.get(context["owner"])
+        own = owner.contexts.get(context["id"]) if owner else None
+        context["load"] = own and asdict(own)
 
 
 async def _gone(call: Call) -> list[dict[str, Any]]:

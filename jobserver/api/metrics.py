@@ -33,6 +33,7 @@ from jobserver.api.requests.principals import PUBLIC
 from jobserver.api.routing import Route
 from jobserver.model.accelerator import DUCKDB, SPARK
 from jobserver.service.health import Vitals
+from jobserver.service.monitoring import Monitoring
 
 PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
 WEB = "spark.jobserver.WebApi"
@@ -44,9 +45,9 @@ _READS = frozenset({"GET", "HEAD", "OPTIONS"})
 
 
 class Metrics:
-    """One per server. `vitals` is asked for its gauges when a monitor looks."""
+    """One per server. `vitals` and `monitoring` are read when the metrics are requested."""
 
-    def __init__(self, vitals: Vitals, routes: Iterable[Route] = ()) -> None:
+    def __init__(self, vitals: Vitals, monitoring: Monitoring, routes: Iterable[Route] = ()) -> None:
         self.requests = self.internal_errors = 0
         self._reads = self._writes = self._failed = 0
         self._vitals = vitals
@@ -74,7 +75,7 @@ class Metrics:
         self._series: dict[tuple[Route | None, int], tuple[Histogram, Counter]] = {}
         ProcessCollector(registry=self._registry)
         PlatformCollector(registry=self._registry)
-        self._registry.register(_Gauges(vitals))
+        self._registry.register(_ServiceMetrics(vitals, monitoring))
 
     def answered(self, route: Route | None, method: str, status: int, seconds: float) -> None:
         """Counts a request that has ended. `route` is None when no route was found."""
@@ -128,11 +129,12 @@ COUNTERS = web.AppKey("api_counters", Metrics)
 """Where the application keeps them."""
 
 
-class _Gauges(Collector):
-    """The metrics that `Vitals` provides, for Prometheus."""
+class _ServiceMetrics(Collector):
+    """The metrics that `Vitals` and `Monitoring` provide, for Prometheus."""
 
-    def __init__(self, vitals: Vitals) -> None:
+    def __init__(self, vitals: Vitals, monitoring: Monitoring) -> None:
         self._vitals = vitals
+        self._monitoring = monitoring
 
     def collect(self) -> Iterable[Metric]:
         for gauge in self._vitals.gauges():
@@ -145,6 +147,7 @@ class _Gauges(Collector):
         for engine in (DUCKDB, SPARK):
             queries.add_metric((engine,), self._vitals.named_data_queries()[engine])
         yield queries
+        yield from self._monitoring.collect()
 
     def describe(self) -> Iterable[Metric]:
         """Names nothing before it is asked: the parts of the server may not be there yet."""
@@ -172,6 +175,7 @@ async def metricz(call: Call) -> Answer:
 )
 async def prometheus(call: Call) -> Answer:
     """Returns Prometheus metrics."""
+    await call.service.monitoring.refresh()
     return Answer(200, call.request.app[COUNTERS].prometheus(), PROMETHEUS)
 
 

@@ -1,0 +1,27 @@
+"""The current load of a server and of its contexts. Servers send these values to each other."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class ContextLoad:
+    """The jobs and the driver of an awake context. Sizes are in bytes, and None until the driver has reported them."""
+
+    jobs_running: int
+    jobs_waiting: int
+    heap_used: int | None = None
+    heap_max: int | None = None
+    memory_used: int | None = None
+    """The memory of the driver's Python process, JVM and job processes."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerLoad:
+    """A server's machine or container, and the contexts that the server owns, by ID."""
+
+    cpus: int
+    load_average: float
+    memory_limit: int
+    contexts: dict[str, ContextLoad]

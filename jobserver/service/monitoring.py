@@ -1,0 +1,211 @@
+"""The state of a server and of the cluster, for Prometheus and for `GET /cluster?load=true`.
+
+Each value has one source in the cluster: a context's owner, or the leader for values from the database. Sums over all servers
+are therefore correct. `Activity` has the counters of events, and `Vitals` the gauges that `/metricz` also shows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+
+from ha.coordination import Coordination
+from jobserver.model import ContextRecord, JobState
+from jobserver.model.errors import JobServerError, OwnerUnavailable
+from jobserver.model.lifecycle import LIVING_CONTEXT_STATES
+from jobserver.model.load import ServerLoad
+from jobserver.model.sessions import Dialect
+from jobserver.owner.activity import CHECKPOINT_CAUSES, Activity
+from jobserver.owner.load import context_load
+from jobserver.owner.registry import ContextRegistry
+from jobserver.peers.questions import ReportLoad
+from jobserver.service.health import Vitals
+from jobserver.service.owners import Owners
+from jobserver.standby.warm_placement import MODES, mode_of
+from jobserver.store.metadata import Metadata
+
+log = logging.getLogger(__name__)
+
+SCRAPE_WAIT = 0.5
+"""Seconds that a scrape waits for a new sample before it uses the previous one."""
+SAMPLE_TIMEOUT = 5.0
+"""Seconds after which a pending sample means that the database is down. The other health checks time out earlier."""
+
+_OF_CONTEXTS = {
+    "context_jobs_running": "Number of running jobs.",
+    "context_jobs_waiting": "Number of jobs that wait for their first or next attempt.",
+    "oldest_queued_job_seconds": "Time for which the oldest queued job has waited.",
+    "driver_memory_bytes": "Memory of the drivers, including their JVMs and job processes.",
+    "driver_heap_used_bytes": "Used heap of the drivers, including garbage.",
+    "driver_heap_max_bytes": "Maximum heap of the drivers.",
+    "checkpoint_lag_seconds": "Age of the oldest named object update that is not checkpointed yet.",
+    "contexts_without_hot_standby": "Number of contexts that are configured with a hot standby but have none ready.",
+}
+"""The gauges with a `context` label. Where contexts share a label, times are the maximum and other values the sum."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """What needs I/O. `sessions` by protocol and `contexts` by state are empty unless this server is the leader."""
+
+    database_up: bool
+    problems: int
+    sessions: Mapping[str, int]
+    contexts: Mapping[str, int]
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """The parts that `Monitoring` reads."""
+
+    me: str
+    store: Metadata
+    coordination: Coordination
+    registry: ContextRegistry
+    owners: Owners
+    vitals: Vitals
+    checkpoint_errors: Callable[[], Mapping[str, int]]
+    """This server's own checkpoint store errors, by kind."""
+    default_standby: str
+    fits_pool: Callable[[ContextRecord], bool]
+    """Whether a failover of the context can use a warm driver with the default configuration."""
+
+
+class Monitoring:
+    """One per server. Belongs to the event loop."""
+
+    def __init__(self, activity: Activity, sources: Sources) -> None:
+        self.activity = activity
+        self._of = sources
+        self._sample = Sample(True, 0, {}, {})  # a server starts only if it can read the database
+        self._sampling: asyncio.Task[None] | None = None
+        self._began = 0.0
+
+    async def loads(self) -> dict[str, ServerLoad]:
+        """The load of each server, by ID. Servers that do not respond in time, or run version 0.1.0, are missing."""
+        servers = list(self._of.coordination.servers)
+        loads = await asyncio.gather(*map(self._load_of, servers))
+        return {server: load for server, load in zip(servers, loads, strict=True) if load is not None}
+
+    async def _load_of(self, server: str) -> ServerLoad | None:
+        try:
+            return await asyncio.wait_for(self._of.owners.ask_server(server, ReportLoad()), ReportLoad.needs)
+        except (OwnerUnavailable, TimeoutError):
+            return None
+
+    async def refresh(self) -> None:
+        """Takes a sample for `collect`. Concurrent scrapes share one, so they do not pile up on a slow database."""
+        if self._sampling is None or self._sampling.done():
+            self._sampling = asyncio.create_task(self._take_sample(), name="metrics-sample")
+            self._began = time.monotonic()
+        done, _ = await asyncio.wait([self._sampling], timeout=SCRAPE_WAIT)
+        if not done and time.monotonic() - self._began > SAMPLE_TIMEOUT:
+            self._sample = Sample(False, self._sample.problems, {}, {})
+
+    async def _take_sample(self) -> None:
+        store, problems = self._of.store, self._sample.problems
+        try:
+            health = await self._of.vitals.health()
+            problems = len(health.degraded)
+            if health.down is not None or not self._leads:
+                self._sample = Sample(health.down is None, problems, {}, {})
+                return
+            sessions = Counter(one.dialect for one in await store.sessions.not_cleaned() if not one.ended)
+            contexts = Counter(one.state for one in await store.active_contexts())
+        except JobServerError:
+            self._sample = Sample(False, problems, {}, {})
+        except Exception:  # the boundary of a task: the scrape still gets all other metrics
+            log.exception("unexpected error while sampling metrics")
+        else:
+            by_state = {state.value: contexts[state] for state in sorted(LIVING_CONTEXT_STATES)}
+            self._sample = Sample(True, problems, {one.value: sessions[one] for one in Dialect}, by_state)
+
+    @property
+    def _leads(self) -> bool:
+        return self._of.coordination.leader == self._of.me
+
+    def collect(self) -> Iterator[Metric]:
+        """All metrics, as a Prometheus collector returns them."""
+        yield from self.activity.registry.collect()
+        yield from self._sampled()
+        yield from self._totals()
+        yield from self._of_contexts()
+
+    def _sampled(self) -> Iterator[Metric]:
+        sample = self._sample
+        meaning = "1 if this server can read the database, otherwise 0."
+        yield GaugeMetricFamily("jobserver_database_up", meaning, value=sample.database_up)
+        meaning = "Number of problems that `/healthz` lists under `degraded`."
+        yield GaugeMetricFamily("jobserver_health_problems", meaning, value=sample.problems)
+        if self._leads and sample.sessions:
+            meaning = "Number of open client sessions in the cluster. Only the leader exports it."
+            yield _gauges("sessions", meaning, "protocol", sample.sessions)
+            meaning = "Number of contexts in the cluster. Only the leader exports it."
+            yield _gauges("contexts", meaning, "state", sample.contexts)
+
+    def _totals(self) -> Iterator[Metric]:
+        sleepers, own = self._of.registry.sleepers, self._of.checkpoint_errors()
+        meaning = "Number of times that this server has woken a context."
+        yield CounterMetricFamily("jobserver_context_wakes", meaning, value=sleepers.wakings)
+        meaning = "Time that this server has spent waking contexts."
+        yield CounterMetricFamily("jobserver_context_wake_seconds", meaning, value=sleepers.waking_seconds)
+        meaning = "Number of failed checkpoint store calls by this server and the drivers of its contexts."
+        errors = CounterMetricFamily("jobserver_checkpoint_errors", meaning, labels=["cause"])
+        for kind, cause in CHECKPOINT_CAUSES.items():
+            errors.add_metric([cause], own.get(kind, 0) + self.activity.driver_checkpoint_errors[kind])
+        yield errors
+
+    def _of_contexts(self) -> Iterator[Metric]:
+        gauges = {name: dict.fromkeys(self.activity.labels, 0.0) for name in _OF_CONTEXTS}
+        standbys = dict.fromkeys(MODES, 0)
+        for context, standby, values in self._owned():
+            label = self.activity.label_of(context.name)
+            standbys[standby] += 1
+            for name, value in values.items():
+                before = gauges[name][label]
+                gauges[name][label] = max(before, value) if name.endswith("_seconds") else before + value
+        yield from (_gauges(name, meaning, "context", gauges[name]) for name, meaning in _OF_CONTEXTS.items())
+        meaning = "Number of this server's awake contexts, by the best standby driver that is ready for them."
+        yield _gauges("contexts_by_standby", meaning, "standby", standbys)
+
+    def _owned(self) -> Iterable[tuple[ContextRecord, str, dict[str, float]]]:
+        """Each awake context of this server, with its best standby and its values for `_OF_CONTEXTS`."""
+        now = self._of.store.now()
+        for keeper in self._of.registry.owned():
+            assert keeper.jobs is not None  # its gate is open
+            context, load, jobs = keeper.jobs.context, context_load(keeper), keeper.jobs.table.rows.values()
+            oldest = min((job.submitted_at for job in jobs if job.state is JobState.QUEUED), default=now)
+            standby = self._best_standby(context)
+            wants_hot = mode_of(context, self._of.default_standby) == "hot" and not context.adhoc
+            values = {
+                "context_jobs_running": load.jobs_running,
+                "context_jobs_waiting": load.jobs_waiting,
+                "oldest_queued_job_seconds": (now - oldest).total_seconds(),
+                "driver_memory_bytes": load.memory_used or 0,
+                "driver_heap_used_bytes": load.heap_used or 0,
+                "driver_heap_max_bytes": load.heap_max or 0,
+                "checkpoint_lag_seconds": (keeper.watch.data or {}).get("behind", {}).get("seconds", 0.0),
+                "contexts_without_hot_standby": int(wants_hot and standby != "hot"),
+            }
+            yield context, standby, values
+
+    def _best_standby(self, context: ContextRecord) -> str:
+        """A failover takes a standby driver from any server, so all of them count."""
+        servers = self._of.coordination.servers.values()
+        if any(context.id in server.hot for server in servers):
+            return "hot"
+        pooled = any(server.warm for server in servers) and self._of.fits_pool(context)
+        return "warm" if pooled or any(context.id in server.warm_for for server in servers) else "cold"
+
+
+def _gauges(name: str, meaning: str, label: str, values: Mapping[str, float]) -> Metric:
+    family = GaugeMetricFamily(f"jobserver_{name}", meaning, labels=[label])
+    for key, value in values.items():
+        family.add_metric([key], value)
+    return family
