@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import gc
-import logging
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from jobserver.model.redaction import Masker, MaskingFormatter, Redaction
+from jobserver.cli.server_log import log_to_stderr
+from jobserver.model.redaction import Masker, Redaction
 
 if TYPE_CHECKING:
     from jobserver.settings import Settings
 
-LOG_FORMAT = "%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s: %(message)s"
 STARTING = 100_000
 """New objects after which the garbage collector runs until the server serves: imports make many, and nearly all of them stay."""
 
@@ -24,7 +22,10 @@ def serve(config: Path, parent_pipe: int | None = None) -> None:
     from jobserver.settings import load
 
     settings = load(config)
-    log_to_stderr(settings.server.log_level, log_masker(settings))
+    server = settings.server
+    log_to_stderr(
+        server.log_level, log_masker(settings), as_json=server.log_format == "json", server=server.id
+    )
     # imported only now, so that a bad settings file is refused at once
     from checkpoint.errors import LoginFailed
     from jobserver.daemon.predefined_contexts import check_predefined
@@ -48,19 +49,3 @@ def log_masker(settings: Settings) -> Masker:
         *contexts.predefined.values(),
     ]
     return Masker(rule, rule.secrets_in(configs))
-
-
-def log_to_stderr(level: str, masker: Masker | None = None) -> None:
-    """Logs one line for each event, with times in UTC and secrets masked.
-
-    Libraries log warnings only: at INFO they report every reconnect.
-    """
-    handler = logging.StreamHandler()
-    formatter = MaskingFormatter(
-        (masker or Masker(Redaction())).text, LOG_FORMAT, datefmt="%Y-%m-%dT%H:%M:%S"
-    )
-    formatter.converter = time.gmtime
-    handler.setFormatter(formatter)
-    logging.basicConfig(level=level.upper(), handlers=[handler])
-    for library in ("kazoo", "alembic"):
-        logging.getLogger(library).setLevel(max(logging.WARNING, logging.getLogger().level))

@@ -1,0 +1,50 @@
+"""The access log: one line for each HTTP request of a client, written after its response.
+
+Headers, bodies and query strings are never logged, because any of them can hold a credential. The log's formatter masks the rest.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from aiohttp import web
+from aiohttp.abc import AbstractAccessLogger
+
+from jobserver.owner.activity import access_log
+
+USER = web.RequestKey("user", str)
+"""The key under which a request holds the name of its user, once authentication and the permission check have passed."""
+
+
+class AccessLogger(AbstractAccessLogger):
+    """aiohttp creates one for each connection, and only if the access log is enabled."""
+
+    def log(self, request: web.BaseRequest, response: web.StreamResponse, time: float) -> None:
+        """Logs a request that took `time` seconds. Requests between servers are left out unless they were rejected."""
+        path = request.rel_url.raw_path
+        if path.startswith("/internal/") and response.status != 401:
+            return
+        user, (resource, _, rest) = request.get(USER), path[1:].partition("/")
+        name = rest.partition("/")[0] or None
+        fields = {
+            "protocol": "http",
+            "client": request.remote,
+            "user": user,
+            "method": request.method,
+            "path": path,
+            "http_status": response.status,
+            "bytes": response.body_length,
+            "seconds": round(time, 6),
+            "context": name if resource in ("contexts", "jdbc") else request.query.get("context"),
+            "job_id": name if resource == "jobs" else None,
+        }
+        self.logger.info(
+            "%s %s %s %d %d B %.3f s user=%r",
+            *(request.remote, request.method, path, response.status, response.body_length, time, user),
+            extra=fields,
+        )
+
+
+def logger_if(enabled: bool) -> logging.Logger | None:
+    """The value for aiohttp's `access_log`. With None, aiohttp does not even read the clock."""
+    return access_log if enabled else None
