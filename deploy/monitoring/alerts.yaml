@@ -1,0 +1,144 @@
+# Prometheus alert rules. They expect the scrape job `jobserver`. Adjust the thresholds to your load.
+# Each runbook_url is a path in the project's repository; put the address of your copy in front of it.
+groups:
+  - name: jobserver-servers
+    rules:
+      - alert: JobServerDown
+        expr: up{job="jobserver"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Server {{ $labels.instance }} does not respond.
+          runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - alert: JobServerDatabaseUnavailable
+        expr: jobserver_database_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Server {{ $labels.instance }} cannot read the database, so it rejects new jobs.
+          runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - alert: JobServerZooKeeperUnavailable
+        expr: jobserver_zookeeper_connected == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Server {{ $labels.instance }} is not connected to ZooKeeper, so it cannot take over contexts.
+          runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - alert: JobServerDegraded
+        expr: jobserver_health_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The health check of server {{ $labels.instance }} lists problems.
+          runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - alert: JobServerPeerUnreachable
+        expr: jobserver_unreachable > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.instance }} cannot reach another server or a driver.
+          runbook_url: docs/troubleshooting.md#servers-cannot-reach-each-other
+      - alert: JobServerInternalErrors
+        expr: increase(jobserver_internal_errors_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Requests to server {{ $labels.instance }} failed with unexpected errors.
+          runbook_url: docs/troubleshooting.md#a-request-fails
+      - alert: JobServerRpcErrors
+        expr: |
+          sum by (job, protocol) (increase(jobserver_rpc_calls_total{outcome="error"}[10m])) >= 5
+          and sum by (job, protocol) (increase(jobserver_rpc_calls_total{outcome="error"}[10m]))
+            > 0.1 * sum by (job, protocol) (increase(jobserver_rpc_calls_total[10m]))
+        labels: {severity: warning}
+        annotations:
+          summary: More than 10% of the {{ $labels.protocol }} calls failed in the last 10 minutes.
+          runbook_url: docs/troubleshooting.md#a-request-fails
+
+  - name: jobserver-contexts
+    rules:
+      - alert: JobServerFailover
+        expr: sum by (job, context) (increase(jobserver_failovers_total[10m])) > 0
+        labels: {severity: info}
+        annotations:
+          summary: Context {{ $labels.context }} failed over in the last 10 minutes.
+          runbook_url: docs/troubleshooting.md#a-context-fails-over
+      - alert: JobServerDriverDied
+        expr: sum by (job, context) (increase(jobserver_driver_deaths_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A driver of context {{ $labels.context }} died in the last 10 minutes.
+          runbook_url: docs/troubleshooting.md#a-context-fails-over
+      - alert: JobServerFailoverStuck
+        expr: max by (job) (jobserver_contexts{state="RESTARTING"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A context has been waiting for a new driver for 5 minutes.
+          runbook_url: docs/troubleshooting.md#failover-log-messages
+      - alert: JobServerNoHotStandby
+        expr: sum by (job, context) (jobserver_contexts_without_hot_standby) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Context {{ $labels.context }} lacks its hot standby, so a failover would be slow.
+          runbook_url: docs/troubleshooting.md#a-context-fails-over
+      - alert: JobServerNoExecutors
+        expr: jobserver_contexts_without_executors > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A context on server {{ $labels.instance }} has no executors.
+          runbook_url: docs/troubleshooting.md#a-job-is-slow
+      - alert: JobServerOutOfMemoryBudget
+        expr: jobserver_contexts_waiting_for_memory > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Contexts are waiting for memory on server {{ $labels.instance }}.
+          runbook_url: docs/troubleshooting.md#a-job-fails-or-runs-twice
+
+  - name: jobserver-jobs
+    rules:
+      - alert: JobServerJobsFailing
+        expr: |
+          sum by (job, context) (increase(jobserver_jobs_ended_total{status="ERROR"}[10m])) >= 5
+          and sum by (job, context) (increase(jobserver_jobs_ended_total{status="ERROR"}[10m]))
+            > 0.1 * sum by (job, context) (increase(jobserver_jobs_ended_total[10m]))
+        labels: {severity: warning}
+        annotations:
+          summary: More than 10% of the jobs of context {{ $labels.context }} failed in the last 10 minutes.
+          runbook_url: docs/troubleshooting.md#a-job-fails-or-runs-twice
+      - alert: JobServerQueueStalled
+        expr: max by (job, context) (jobserver_oldest_queued_job_seconds) > 600
+        labels: {severity: warning}
+        annotations:
+          summary: A job of context {{ $labels.context }} has been queued for more than 10 minutes.
+          runbook_url: docs/troubleshooting.md#a-job-is-slow
+      - alert: JobServerJobsStuck
+        expr: jobserver_jobs_stuck > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Killed jobs keep running in a context on server {{ $labels.instance }}.
+          runbook_url: docs/troubleshooting.md#a-job-fails-or-runs-twice
+
+  - name: jobserver-checkpoints
+    rules:
+      - alert: JobServerCheckpointErrors
+        expr: sum by (job, cause) (increase(jobserver_checkpoint_errors_total[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Calls to the checkpoint store failed ({{ $labels.cause }}).
+          runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - alert: JobServerCheckpointLag
+        expr: max by (job, context) (jobserver_checkpoint_lag_seconds) > 120
+        labels: {severity: warning}
+        annotations:
+          summary: A failover of context {{ $labels.context }} would lose more than 2 minutes of asynchronous updates.
+          runbook_url: docs/troubleshooting.md#data-is-missing-after-a-failover
+      - alert: JobServerCheckpointDamaged
+        expr: jobserver_checkpoint_damaged + jobserver_checkpoint_damaged_objects > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A context on server {{ $labels.instance }} has a damaged checkpoint.
+          runbook_url: docs/troubleshooting.md#data-is-missing-after-a-failover

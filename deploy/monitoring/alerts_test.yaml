@@ -1,0 +1,283 @@
+# Run with `promtool test rules alerts_test.yaml`. Samples are one minute apart.
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - name: a server is down for a minute
+    interval: 1m
+    input_series:
+      - {series: 'up{job="jobserver",instance="h1"}', values: 1x1 0x2 1x1}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: JobServerDown, exp_alerts: []}
+      - eval_time: 3m
+        alertname: JobServerDown
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: critical}
+            exp_annotations:
+              summary: Server h1 does not respond.
+              runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - {eval_time: 6m, alertname: JobServerDown, exp_alerts: []}
+  - name: the database is unavailable for a minute
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_database_up{job="jobserver",instance="h1"}', values: 1x1 0x2 1x1}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: JobServerDatabaseUnavailable, exp_alerts: []}
+      - eval_time: 3m
+        alertname: JobServerDatabaseUnavailable
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: critical}
+            exp_annotations:
+              summary: Server h1 cannot read the database, so it rejects new jobs.
+              runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - {eval_time: 6m, alertname: JobServerDatabaseUnavailable, exp_alerts: []}
+  - name: ZooKeeper is unavailable for a minute
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_zookeeper_connected{job="jobserver",instance="h1"}', values: 1x1 0x2 1x1}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: JobServerZooKeeperUnavailable, exp_alerts: []}
+      - eval_time: 3m
+        alertname: JobServerZooKeeperUnavailable
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: critical}
+            exp_annotations:
+              summary: Server h1 is not connected to ZooKeeper, so it cannot take over contexts.
+              runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - {eval_time: 6m, alertname: JobServerZooKeeperUnavailable, exp_alerts: []}
+  - name: a server stays degraded
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_health_problems{job="jobserver",instance="h1"}', values: 0x1 2x6 0x1}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: JobServerDegraded, exp_alerts: []}
+      - eval_time: 7m
+        alertname: JobServerDegraded
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: warning}
+            exp_annotations:
+              summary: The health check of server h1 lists problems.
+              runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - {eval_time: 10m, alertname: JobServerDegraded, exp_alerts: []}
+  - name: a peer stays unreachable
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_unreachable{job="jobserver",instance="h1"}', values: 0x1 1x3 0x1}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: JobServerPeerUnreachable, exp_alerts: []}
+      - eval_time: 4m
+        alertname: JobServerPeerUnreachable
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: warning}
+            exp_annotations:
+              summary: Server h1 cannot reach another server or a driver.
+              runbook_url: docs/troubleshooting.md#servers-cannot-reach-each-other
+      - {eval_time: 7m, alertname: JobServerPeerUnreachable, exp_alerts: []}
+  - name: the first internal error fires, and a restart does not
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_internal_errors_total{job="jobserver",instance="h1"}', values: 0x2 1x12}
+      - {series: 'jobserver_internal_errors_total{job="jobserver",instance="h2"}', values: 4x1 0x13}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: JobServerInternalErrors, exp_alerts: []}
+      - eval_time: 3m
+        alertname: JobServerInternalErrors
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: warning}
+            exp_annotations:
+              summary: Requests to server h1 failed with unexpected errors.
+              runbook_url: docs/troubleshooting.md#a-request-fails
+      - {eval_time: 14m, alertname: JobServerInternalErrors, exp_alerts: []}
+  - name: a large share of failed calls fires, and a small share does not
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_rpc_calls_total{job="jobserver",instance="h1",protocol="jdbc",outcome="error"}', values: 0+1x10}
+      - {series: 'jobserver_rpc_calls_total{job="jobserver",instance="h1",protocol="jdbc",outcome="ok"}', values: 0+4x10}
+      - {series: 'jobserver_rpc_calls_total{job="jobserver",instance="h1",protocol="connect",outcome="error"}', values: 0+1x10}
+      - {series: 'jobserver_rpc_calls_total{job="jobserver",instance="h1",protocol="connect",outcome="ok"}', values: 0+100x10}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: JobServerRpcErrors, exp_alerts: []}
+      - eval_time: 10m
+        alertname: JobServerRpcErrors
+        exp_alerts:
+          - exp_labels: {job: jobserver, protocol: jdbc, severity: warning}
+            exp_annotations:
+              summary: More than 10% of the jdbc calls failed in the last 10 minutes.
+              runbook_url: docs/troubleshooting.md#a-request-fails
+  - name: the first failover fires, and a restart does not
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_failovers_total{job="jobserver",instance="h1",context="shop",kind="adopted"}', values: 0x2 1x12}
+      - {series: 'jobserver_failovers_total{job="jobserver",instance="h2",context="shop",kind="adopted"}', values: 4x1 0x13}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: JobServerFailover, exp_alerts: []}
+      - eval_time: 3m
+        alertname: JobServerFailover
+        exp_alerts:
+          - exp_labels: {job: jobserver, context: shop, severity: info}
+            exp_annotations:
+              summary: Context shop failed over in the last 10 minutes.
+              runbook_url: docs/troubleshooting.md#a-context-fails-over
+      - {eval_time: 14m, alertname: JobServerFailover, exp_alerts: []}
+  - name: the first driver death fires, and a restart does not
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_driver_deaths_total{job="jobserver",instance="h1",context="shop"}', values: 0x2 1x12}
+      - {series: 'jobserver_driver_deaths_total{job="jobserver",instance="h2",context="shop"}', values: 4x1 0x13}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: JobServerDriverDied, exp_alerts: []}
+      - eval_time: 3m
+        alertname: JobServerDriverDied
+        exp_alerts:
+          - exp_labels: {job: jobserver, context: shop, severity: warning}
+            exp_annotations:
+              summary: A driver of context shop died in the last 10 minutes.
+              runbook_url: docs/troubleshooting.md#a-context-fails-over
+      - {eval_time: 14m, alertname: JobServerDriverDied, exp_alerts: []}
+  - name: a stuck failover fires although the leader changes
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_contexts{job="jobserver",instance="h1",state="RESTARTING"}', values: 0x1 1x1 stale}
+      - {series: 'jobserver_contexts{job="jobserver",instance="h2",state="RESTARTING"}', values: _x4 1x4 0x1}
+      - {series: 'jobserver_contexts{job="jobserver",instance="h2",state="RUNNING"}', values: _x4 3x6}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: JobServerFailoverStuck, exp_alerts: []}
+      - eval_time: 7m
+        alertname: JobServerFailoverStuck
+        exp_alerts:
+          - exp_labels: {job: jobserver, severity: critical}
+            exp_annotations:
+              summary: A context has been waiting for a new driver for 5 minutes.
+              runbook_url: docs/troubleshooting.md#failover-log-messages
+      - {eval_time: 10m, alertname: JobServerFailoverStuck, exp_alerts: []}
+  - name: a hot standby stays missing
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_contexts_without_hot_standby{job="jobserver",instance="h1",context="shop"}', values: 0x1 1x11 0x1}
+    alert_rule_test:
+      - {eval_time: 11m, alertname: JobServerNoHotStandby, exp_alerts: []}
+      - eval_time: 12m
+        alertname: JobServerNoHotStandby
+        exp_alerts:
+          - exp_labels: {job: jobserver, context: shop, severity: warning}
+            exp_annotations:
+              summary: Context shop lacks its hot standby, so a failover would be slow.
+              runbook_url: docs/troubleshooting.md#a-context-fails-over
+      - {eval_time: 15m, alertname: JobServerNoHotStandby, exp_alerts: []}
+  - name: a context stays without executors
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_contexts_without_executors{job="jobserver",instance="h1"}', values: 0x1 1x6 0x1}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: JobServerNoExecutors, exp_alerts: []}
+      - eval_time: 7m
+        alertname: JobServerNoExecutors
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: warning}
+            exp_annotations:
+              summary: A context on server h1 has no executors.
+              runbook_url: docs/troubleshooting.md#a-job-is-slow
+      - {eval_time: 10m, alertname: JobServerNoExecutors, exp_alerts: []}
+  - name: contexts keep waiting for memory
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_contexts_waiting_for_memory{job="jobserver",instance="h1"}', values: 0x1 1x6 0x1}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: JobServerOutOfMemoryBudget, exp_alerts: []}
+      - eval_time: 7m
+        alertname: JobServerOutOfMemoryBudget
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: warning}
+            exp_annotations:
+              summary: Contexts are waiting for memory on server h1.
+              runbook_url: docs/troubleshooting.md#a-job-fails-or-runs-twice
+      - {eval_time: 10m, alertname: JobServerOutOfMemoryBudget, exp_alerts: []}
+  - name: a large share of failed jobs fires, and a small share or a single job does not
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_jobs_ended_total{job="jobserver",instance="h1",context="shop",status="ERROR"}', values: 0+1x10}
+      - {series: 'jobserver_jobs_ended_total{job="jobserver",instance="h1",context="shop",status="FINISHED"}', values: 0+4x10}
+      - {series: 'jobserver_jobs_ended_total{job="jobserver",instance="h1",context="busy",status="ERROR"}', values: 0+1x10}
+      - {series: 'jobserver_jobs_ended_total{job="jobserver",instance="h1",context="busy",status="FINISHED"}', values: 0+100x10}
+      - {series: 'jobserver_jobs_ended_total{job="jobserver",instance="h1",context="quiet",status="ERROR"}', values: 0x5 1x4}
+      - {series: 'jobserver_jobs_ended_total{job="jobserver",instance="h1",context="quiet",status="FINISHED"}', values: 0x10}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: JobServerJobsFailing, exp_alerts: []}
+      - eval_time: 10m
+        alertname: JobServerJobsFailing
+        exp_alerts:
+          - exp_labels: {job: jobserver, context: shop, severity: warning}
+            exp_annotations:
+              summary: More than 10% of the jobs of context shop failed in the last 10 minutes.
+              runbook_url: docs/troubleshooting.md#a-job-fails-or-runs-twice
+  - name: a job is queued for ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_oldest_queued_job_seconds{job="jobserver",instance="h1",context="shop"}', values: 590x1 610x1 590x1}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: JobServerQueueStalled, exp_alerts: []}
+      - eval_time: 2m
+        alertname: JobServerQueueStalled
+        exp_alerts:
+          - exp_labels: {job: jobserver, context: shop, severity: warning}
+            exp_annotations:
+              summary: A job of context shop has been queued for more than 10 minutes.
+              runbook_url: docs/troubleshooting.md#a-job-is-slow
+      - {eval_time: 5m, alertname: JobServerQueueStalled, exp_alerts: []}
+  - name: a killed job keeps running
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_jobs_stuck{job="jobserver",instance="h1"}', values: 0x1 1x6 0x1}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: JobServerJobsStuck, exp_alerts: []}
+      - eval_time: 7m
+        alertname: JobServerJobsStuck
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: warning}
+            exp_annotations:
+              summary: Killed jobs keep running in a context on server h1.
+              runbook_url: docs/troubleshooting.md#a-job-fails-or-runs-twice
+      - {eval_time: 10m, alertname: JobServerJobsStuck, exp_alerts: []}
+  - name: the first checkpoint error fires, and a restart does not
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_checkpoint_errors_total{job="jobserver",instance="h1",cause="full"}', values: 0x2 1x7}
+      - {series: 'jobserver_checkpoint_errors_total{job="jobserver",instance="h2",cause="full"}', values: 4x1 0x8}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: JobServerCheckpointErrors, exp_alerts: []}
+      - eval_time: 3m
+        alertname: JobServerCheckpointErrors
+        exp_alerts:
+          - exp_labels: {job: jobserver, cause: full, severity: warning}
+            exp_annotations:
+              summary: Calls to the checkpoint store failed (full).
+              runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      - {eval_time: 9m, alertname: JobServerCheckpointErrors, exp_alerts: []}
+  - name: the checkpoint falls behind
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_checkpoint_lag_seconds{job="jobserver",instance="h1",context="shop"}', values: 5x1 130x1 5x1}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: JobServerCheckpointLag, exp_alerts: []}
+      - eval_time: 2m
+        alertname: JobServerCheckpointLag
+        exp_alerts:
+          - exp_labels: {job: jobserver, context: shop, severity: warning}
+            exp_annotations:
+              summary: A failover of context shop would lose more than 2 minutes of asynchronous updates.
+              runbook_url: docs/troubleshooting.md#data-is-missing-after-a-failover
+      - {eval_time: 5m, alertname: JobServerCheckpointLag, exp_alerts: []}
+  - name: a manifest is damaged
+    interval: 1m
+    input_series:
+      - {series: 'jobserver_checkpoint_damaged{job="jobserver",instance="h1"}', values: 0x1 1x1 0x1}
+      - {series: 'jobserver_checkpoint_damaged_objects{job="jobserver",instance="h1"}', values: 0x6}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: JobServerCheckpointDamaged, exp_alerts: []}
+      - eval_time: 2m
+        alertname: JobServerCheckpointDamaged
+        exp_alerts:
+          - exp_labels: {job: jobserver, instance: h1, severity: critical}
+            exp_annotations:
+              summary: A context on server h1 has a damaged checkpoint.
+              runbook_url: docs/troubleshooting.md#data-is-missing-after-a-failover
+      - {eval_time: 5m, alertname: JobServerCheckpointDamaged, exp_alerts: []}

@@ -1,0 +1,1 @@
+"""`make monitoring`: deploy/monitoring with a real Prometheus and a real cluster."""
