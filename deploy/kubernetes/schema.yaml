@@ -18,7 +18,8 @@ spec:
           env:                        # the configuration requires these, although no server runs here
             - {name: SERVER_ID, value: schema}
             - {name: ADVERTISE, value: "http://schema:8090"}
-            - {name: DATA_DIR, value: /var/lib/jobserver}
+            - {name: POD_NAMESPACE, value: unused}
+            - {name: IMAGE, value: unused}
           volumeMounts:
             - {name: settings, mountPath: /etc/jobserver, readOnly: true}
       volumes:

@@ -1,4 +1,4 @@
-# Three servers and the Service that clients connect to: http://jobserver:8090
+# Three servers and the Service that clients connect to, such as http://jobserver:8090
 apiVersion: v1
 kind: Service
 metadata:
@@ -7,8 +7,10 @@ spec:
   selector: {app.kubernetes.io/name: jobserver}
   ports:
     - {name: api, port: 8090, targetPort: api}
+    - {name: thrift, port: 10000, targetPort: thrift}
+    - {name: connect, port: 15002, targetPort: connect}
 ---
-# Gives each server its own DNS name. The servers must reach each other before they are ready.
+# Gives each server its own DNS name. Servers and executors must reach a pod before it is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -42,6 +44,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: jobserver}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "8090"}
     spec:
       # SIGTERM starts a drain, which takes up to server.stop_grace, plus 30 s for requests in progress
       terminationGracePeriodSeconds: 150
@@ -49,33 +52,39 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor     # otherwise an empty control plane node would keep a pod pending
           labelSelector:
             matchLabels: {app.kubernetes.io/name: jobserver}
-      automountServiceAccountToken: false   # jobs run user code; enable it only for `driver.master: k8s://…`
-      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
+      serviceAccountName: jobserver   # see executors.yaml
+      enableServiceLinks: false
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
       containers:
         - name: server
-          image: jobserver:0.2.0
+          image: &image jobserver:0.2.0
           command: [jobserver-task]
           env:
             - {name: JOBSERVER_CONFIG, value: /etc/jobserver/cluster.yaml}
-            - {name: DATA_DIR, value: /var/lib/jobserver}
-            - {name: ON_STOP, value: drain}
+            - {name: IMAGE, value: *image}      # for executors
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: SERVER_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: ADVERTISE, value: "http://$(SERVER_ID).jobserver-peers:8090"}
           ports:
             - {name: api, containerPort: 8090}
+            - {name: thrift, containerPort: 10000}
+            - {name: connect, containerPort: 15002}
+          # No probe uses /healthz, which fails on all servers during a database outage. Clients would get refused
+          # connections instead of a 503, and restarts would kill the drivers.
           startupProbe:
-            httpGet: {path: /healthz, port: api}
+            httpGet: {path: /readyz, port: api}
             periodSeconds: 2
             failureThreshold: 60
           readinessProbe:
-            httpGet: {path: /healthz, port: api}
+            httpGet: {path: /readyz, port: api}
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 6
-          # Do not use /healthz: it fails on all servers during a database outage, which would kill their drivers
           livenessProbe:
             tcpSocket: {port: api}
             periodSeconds: 10
@@ -92,6 +101,11 @@ spec:
           projected:
             defaultMode: 0440
             sources:
-              - configMap: {name: jobserver}    # cluster.yaml
-              - secret: {name: jobserver}       # secret, database-password
-        - {name: data, emptyDir: {}}
+              - configMap: {name: jobserver}    # cluster.yaml, executor.yaml
+              - secret: {name: jobserver}       # secret, database-password, users.yaml
+  volumeClaimTemplates:               # keeps the drivers' logs when a pod is replaced
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 20Gi}

@@ -1,0 +1,24 @@
+"""`jobserver executor`. tests/deployment/test_kubernetes_executors.py runs it with the variables that Spark really sets."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from jobserver.cli.executor import java_arguments
+from jobserver.model.errors import LocalPartFailed
+
+NAMES = "DRIVER_URL EXECUTOR_ID EXECUTOR_CORES APPLICATION_ID EXECUTOR_POD_IP RESOURCE_PROFILE_ID EXECUTOR_POD_NAME"
+POD = {**{f"SPARK_{name}": "1" for name in NAMES.split()}, "SPARK_EXECUTOR_MEMORY": "2048m"}
+
+
+def test_jvm_options_keep_their_numeric_order_and_their_spaces():
+    options = {"SPARK_JAVA_OPT_10": "-Dlast=a b", "SPARK_JAVA_OPT_2": "-Dfirst=1"}
+    arguments = java_arguments({**POD, **options, "SPARK_CONF_DIR": "/conf"}, Path("/jars"))
+    assert arguments[:5] == ["-Dfirst=1", "-Dlast=a b", "-Xmx2048m", "-cp", "/conf:/jars/*:."]
+
+
+def test_outside_a_pod_the_error_names_the_missing_variables():
+    with pytest.raises(LocalPartFailed, match=r"only in an executor pod.*not set: SPARK_DRIVER_URL\.$"):
+        java_arguments({**POD, "SPARK_DRIVER_URL": ""}, Path("/jars"))
