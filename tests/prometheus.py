@@ -1,16 +1,14 @@
 """A real Prometheus on the loopback address, and its `promtool`.
 
-The programs are those on PATH, or conda-forge's, which micromamba installs into the project's cache on first use.
+The programs are those on PATH, or those of Debian's package, which is unpacked into the project's cache on first use.
 """
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http.client import HTTPConnection, HTTPException
@@ -18,43 +16,26 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from jobserver.jars.locations import archive_cache
 from jobserver.local.ports import LOOPBACK, free_ports
 from jobserver.local.processes import end_children, start, wait_until
+from tests.debian import unpacked
 
-VERSION = "3.5"
 MONITORING = Path(__file__).parents[1] / "deploy" / "monitoring"
 RULES = MONITORING / "alerts.yaml"
 
 
 class PrometheusMissing(Exception):
-    """Neither Prometheus nor micromamba is installed."""
+    """Neither Prometheus nor apt is installed."""
 
 
 def program(name: str) -> Path:
     """`prometheus` or `promtool`. Raises PrometheusMissing, or CalledProcessError if the installation fails."""
     if found := shutil.which(name):
         return Path(found)
-    folder = archive_cache(os.environ) / f"prometheus-{VERSION}"
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    with Path(f"{folder}.lock").open("ab") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "installed").exists():
-            _install(name, folder)
-            (folder / "installed").touch()
-    return folder / "bin" / name
-
-
-def _install(name: str, folder: Path) -> None:
-    micromamba = shutil.which("micromamba")
-    if micromamba is None:
-        raise PrometheusMissing(
-            f"this test needs `{name}` on PATH, or `micromamba` to install it from conda-forge"
-        )
-    shutil.rmtree(folder, ignore_errors=True)
-    options = ("--yes", "--quiet", "--prefix", folder, "--override-channels", "--channel", "conda-forge")
-    command = [micromamba, "create", *options, f"prometheus={VERSION}"]
-    subprocess.run(command, check=True, stdout=sys.stderr.fileno(), timeout=500)
+    folder = unpacked("prometheus", "prometheus")
+    if folder is None:
+        raise PrometheusMissing(f"this test needs `{name}` on PATH, or `apt-get` to download it")
+    return folder / "usr" / "bin" / name
 
 
 def promtool(*arguments: str | Path, text: str = "") -> None:
@@ -112,7 +93,12 @@ def scraping(folder: Path, targets: Sequence[str]) -> Iterator[Prometheus]:
     }
     (folder / "prometheus.yml").write_text(json.dumps(config))
     [port] = free_ports(1)
-    command = [program("prometheus"), f"--web.listen-address={LOOPBACK}:{port}"]
+    command = [
+        program("prometheus"),
+        f"--web.listen-address={LOOPBACK}:{port}",
+        f"--config.file={folder}/prometheus.yml",
+        f"--storage.tsdb.path={folder}/data",
+    ]
     child = start("Prometheus", command, log=folder / "prometheus.log", cwd=folder, env={"PATH": os.defpath})
     try:
         server = Prometheus(port)

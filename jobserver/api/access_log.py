@@ -6,6 +6,7 @@ Headers, bodies and query strings are never logged, because any of them can hold
 from __future__ import annotations
 
 import logging
+import re
 
 from aiohttp import web
 from aiohttp.abc import AbstractAccessLogger
@@ -14,6 +15,7 @@ from jobserver.owner.activity import access_log
 
 USER = web.RequestKey("user", str)
 """The key under which a request holds the name of its user, once authentication and the permission check have passed."""
+_TICKET = re.compile(r"(/ui-access/+)[^/]+")
 
 
 class AccessLogger(AbstractAccessLogger):
@@ -21,7 +23,7 @@ class AccessLogger(AbstractAccessLogger):
 
     def log(self, request: web.BaseRequest, response: web.StreamResponse, time: float) -> None:
         """Logs a request that took `time` seconds. Requests between servers are left out unless they were rejected."""
-        path = request.rel_url.raw_path
+        path = logged_path(request.rel_url.raw_path)
         if path.startswith("/internal/") and response.status != 401:
             return
         user, (resource, _, rest) = request.get(USER), path[1:].partition("/")
@@ -43,6 +45,11 @@ class AccessLogger(AbstractAccessLogger):
             *(request.remote, request.method, path, response.status, response.body_length, time, user),
             extra=fields,
         )
+
+
+def logged_path(raw_path: str) -> str:
+    """A path without the ticket that logs a browser in to the Spark UI."""
+    return _TICKET.sub(r"\1-", raw_path)
 
 
 def logger_if(enabled: bool) -> logging.Logger | None:

@@ -245,17 +245,21 @@ async def test_the_access_log_names_user_context_and_job_but_no_credential(
     cluster, tmp_path, caplog, enabled
 ):
     caplog.set_level(logging.INFO, "jobserver.access")
-    (tmp_path / "users.yaml").write_text(users(ann=["jobs"]))
+    (tmp_path / "users.yaml").write_text(users(reader=["jobs"]))
     app = http_app(cluster.first.service, None, None, UsersFile(tmp_path / "users.yaml"))
     runner = http_runner(app, 1.0, access_log=enabled)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0).start()
     async with aiohttp.ClientSession() as session:
         rest = Rest(session, f"http://127.0.0.1:{runner.addresses[0][1]}")
-        await rest("GET", "/jobs?context=ctx&code=hunter2", None, basic("ann"))
-        await rest("GET", "/jobs/j1", None, basic("ann", "hunter2"))
+        await rest("GET", "/jobs?context=ctx&code=hunter2", None, basic("reader"))
+        await rest("GET", "/jobs/j1", None, basic("reader", "hunter2"))
+        await rest("GET", "/contexts/ctx/ui-access/hunter2/")
     await runner.cleanup()
     lines = [line for line in caplog.records if line.name == "jobserver.access"]
-    expected = [("/jobs", "ann", "ctx", None), ("/jobs/j1", None, None, "j1")]
-    assert [(one.path, one.user, one.context, one.job_id) for one in lines] == (expected if enabled else [])
+    expected = [("/jobs", "reader", "ctx", None), ("/jobs/j1", None, None, "j1")]
+    assert [one.path for one in lines[2:]] == (["/contexts/ctx/ui-access/-/"] if enabled else [])
+    assert [(one.path, one.user, one.context, one.job_id) for one in lines[:2]] == (
+        expected if enabled else []
+    )
     assert "hunter2" not in str([vars(line) for line in lines])
