@@ -7,7 +7,7 @@ PYTEST := $(BIN)/python -m pytest -rs
 # For suites in which a single test takes many minutes.
 LONG_PYTEST := $(PYTEST) --timeout=3600
 
-.PHONY: setup demo drill fences quick test release-check scala parity differential accelerator spark35 lake bench-lake sim reuse deployment hosts hadoop s3 login clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences quick test release-check scala parity differential accelerator spark35 lake bench-lake sim reuse deployment hosts hadoop s3 login monitoring clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -76,6 +76,7 @@ release-check:
 	$(MAKE) fences
 	$(MAKE) s3
 	$(MAKE) login
+	$(MAKE) monitoring
 	$(MAKE) drill
 	$(MAKE) differential
 
@@ -120,6 +121,10 @@ s3: setup
 # Company login with a real Keycloak, OpenLDAP and Chromium. It needs Maven; the first run downloads 160 MB.
 login: setup
 	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/login $(PART)
+
+# deploy/monitoring with a real Prometheus, which scrapes drills on a local cluster.
+monitoring: setup
+	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/monitoring $(PART)
 
 # The cluster of docs/machines.md with Spark and HDFS, on hosts made of namespaces. It needs root.
 hosts: setup

@@ -6,13 +6,9 @@ not need root. `python -m tests.openldap` installs it and prints its path.
 
 from __future__ import annotations
 
-import fcntl
 import os
-import shutil
 import socket
-import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,9 +17,9 @@ from typing import Any
 import ldap3
 import trustme
 
-from jobserver.jars.locations import archive_cache
 from jobserver.local.ports import LOOPBACK, free_ports
 from jobserver.local.processes import Child, end_children, start, wait_until
+from tests.debian import unpacked
 
 BASE = "dc=example,dc=org"
 PEOPLE, GROUPS = f"ou=people,{BASE}", f"ou=groups,{BASE}"
@@ -58,39 +54,10 @@ def installation() -> Path:
     """The directory that contains `usr/sbin/slapd`. Raises OpenLdapMissing, or CalledProcessError if the download fails."""
     if Path("/usr/sbin/slapd").exists() and Path("/etc/ldap/schema").exists():
         return Path("/")
-    folder = archive_cache(os.environ) / "openldap"
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    with Path(f"{folder}.lock").open("ab") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "installed").exists():
-            _install(folder)
-            (folder / "installed").touch()
-    return folder
-
-
-def _install(folder: Path) -> None:
-    """Unpacks slapd and those of its dependencies that the system lacks. The system's apt state is not changed."""
-    if shutil.which("apt-get") is None:
+    folder = unpacked("slapd", "openldap")
+    if folder is None:
         raise OpenLdapMissing("the LDAP tests need Debian's package slapd, or `apt-get` to download it")
-    shutil.rmtree(folder, ignore_errors=True)
-    with tempfile.TemporaryDirectory() as state:
-        Path(state).chmod(0o755)  # as root, apt downloads as another user
-        for name in ("lists", "archives"):
-            Path(state, name, "partial").mkdir(parents=True)
-        options = (
-            f"Dir::State::Lists={state}/lists",
-            f"Dir::Cache::Archives={state}/archives",
-            "Debug::NoLocking=1",
-        )
-        apt = ["apt-get", "-qq", *(f"--option={option}" for option in options)]
-        _run(*apt, "update")
-        _run(*apt, "install", "--download-only", "--no-install-recommends", "slapd")
-        for package in Path(state, "archives").glob("*.deb"):
-            _run("dpkg-deb", "--extract", package, folder)
-
-
-def _run(*command: str | Path) -> None:
-    subprocess.run(command, check=True, stdout=sys.stderr.fileno(), timeout=300)
+    return folder
 
 
 class OpenLdap:

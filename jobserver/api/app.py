@@ -36,6 +36,7 @@ from jobserver.api import (
     sharing,
     tokens,
 )
+from jobserver.api.access_log import USER, logged_path
 from jobserver.api.access_rules import FOR_DASHBOARDS, enforced
 from jobserver.api.envelopes import Answer, Streamed, internal_error, text_answer
 from jobserver.api.login import routes as login
@@ -79,7 +80,7 @@ def make_app(
     app[ROUTER] = router
     if isinstance(principals, UsersFile):
         app[login.COMPANY_LOGIN] = principals.company
-    app[COUNTERS] = Metrics(service.vitals, (endpoint.route for endpoint in router.endpoints))
+    app[COUNTERS] = Metrics(service.vitals, service.monitoring, (one.route for one in router.endpoints))
     api = _Api(router, service, bounds, app[COUNTERS], principals or Everybody())
     app.on_shutdown.append(api.end_lasting)
     for path in ("/jobs", "/{path:(?s:.*)}"):  # the busiest path is found without a pattern
@@ -153,6 +154,7 @@ class _Api:
                 cors.check_change(request, method, self._limits.trusted_origins)
             permission = ANY_USER if route.access in FOR_DASHBOARDS else route.permission
             who = await self._principals.admit(request.headers, permission)
+            request[USER] = who.name
             query = _query(request, endpoint, reads=method == "GET")
             if "redacted" in request.rel_url.raw_query_string:
                 check_unmasked(query, self._limits.redaction)
@@ -166,7 +168,8 @@ class _Api:
             return route.on_error(error) if route else self._router.on_unmatched(raw_path, error), route
         except Exception:  # a client must not see the details of a bug
             self._metrics.unforeseen()
-            log.exception("unexpected error while handling %s %s", request.method, raw_path)
+            path, fields = logged_path(raw_path), {"user": request.get(USER)}
+            log.exception("unexpected error while handling %s %s", request.method, path, extra=fields)
             return internal_error(), route
 
 

@@ -25,6 +25,7 @@ from jobserver.model.errors import JobServerError
 from jobserver.model.ids import new_id
 from jobserver.model.sessions import Dialect
 from jobserver.model.setting_rules import SettingRules
+from jobserver.owner.activity import Activity
 from jobserver.owner.answers import Answers
 from jobserver.owner.fail_points import Reach, nowhere
 from jobserver.owner.memory_holders import holders
@@ -44,6 +45,7 @@ from jobserver.service.health import Vitals, WriteWatch
 from jobserver.service.jobs import Jobs
 from jobserver.service.kept_checkpoints import KeptCheckpoints
 from jobserver.service.loads import Loads
+from jobserver.service.monitoring import Monitoring, Sources
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.owners import Owners
@@ -143,11 +145,12 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
     standbys = _standbys(settings, ports, pool)
     silent_drivers = SilentDrivers(ports.store, ports.connect, lambda: standbys.hot)
     timeline = TimelineWriter(ports.me, ports.coordination, ports.store)
+    activity = Activity(settings.server.metrics_contexts, access_log=settings.server.access_log)
     registry.use(
         KeeperParts(
             me=ports.me,
             coordination=ports.coordination,
-            takeover=_takeover(settings, secret, ports, pool, standbys, silent_drivers),
+            takeover=_takeover(settings, secret, ports, pool, standbys, silent_drivers, activity),
             peers=ports.peers,
             times=_times(settings),
             sleepers=registry.sleepers,
@@ -163,7 +166,7 @@ def assemble(settings: Settings, secret: str, ports: Ports) -> Core:
     writes = WriteWatch(ports.files, ports.me.id)
     answers = Answers(ports.me, registry, ports.store, standbys, pool)
     owners = Owners(ports.me, registry, answers, ports.peers)
-    service = _service(settings, secret, ports, registry, owners, pool, kept, writes)
+    service = _service(settings, secret, ports, registry, owners, pool, kept, writes, activity)
     livy_settings = from_settings.livy_settings(settings)
     livy = Livy(ports.store, service.sessions, service.jobs, service.watch, livy_settings, ports.new_id)
     announcer = Announcer(ports.me, ports.coordination, pool, standbys)
@@ -209,6 +212,7 @@ def _service(
     pool: DriverPool,
     kept: KeptCheckpoints,
     writes: WriteWatch,
+    activity: Activity,
 ) -> Service:
     """What the routes ask."""
     me, store, files, coordination = ports.me.id, ports.store, ports.files, ports.coordination
@@ -233,6 +237,21 @@ def _service(
     endpoints = Endpoints(store, owners, jobs, ports.connect, patience=settings.ha.takeover_timeout)
     sessions.on_end(Dialect.JDBC, endpoints.close_jdbc)
     data = DataFiles(files, store.now)
+    vitals = Vitals(
+        me,
+        store,
+        coordination,
+        files,
+        registry,
+        pool,
+        writes,
+        ports.trouble,
+        lambda: ending_certificates(settings, store.now()),
+    )
+    fits_pool = partial(_fits_pool, settings)
+    sources = Sources(
+        me, store, coordination, registry, owners, vitals, ports.trouble, settings.ha.standby, fits_pool
+    )
     return Service(
         access=Access(store, data, ports.new_id, settings.contexts.predefined),
         jobs=jobs,
@@ -248,17 +267,8 @@ def _service(
         sessions=sessions,
         tokens=Tokens(store.tokens, files, secret.encode(), store.now),
         switchover=switchover,
-        vitals=Vitals(
-            me,
-            store,
-            coordination,
-            files,
-            registry,
-            pool,
-            writes,
-            ports.trouble,
-            lambda: ending_certificates(settings, store.now()),
-        ),
+        vitals=vitals,
+        monitoring=Monitoring(activity, sources),
         coordination=coordination,
         store=store,
     )
@@ -294,6 +304,7 @@ def _takeover(
     pool: DriverPool,
     standbys: HotStandbys,
     silent_drivers: SilentDrivers,
+    activity: Activity,
 ) -> TakeoverParts:
     @lru_cache(maxsize=1024)  # called for each job
     def path_of(digest: str) -> str | None:
@@ -328,6 +339,7 @@ def _takeover(
         standby_of=lambda context: mode_of(context, settings.ha.standby),
         servers=lambda: ports.coordination.servers,
         memory_timeout=settings.memory.wait_timeout,
+        activity=activity,
     )
 
 

@@ -19,6 +19,7 @@ import uvloop
 from aiohttp import web
 
 from ha.errors import HaError
+from jobserver.api.access_log import AccessLogger, logger_if
 from jobserver.api.connections import listening
 from jobserver.api.login.routes import COMPANY_LOGIN
 from jobserver.api.requests.limits import ApiLimits
@@ -111,7 +112,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
             core.service.binaries, settings.binaries.preload, ApiLimits(uploads=settings.server.dir)
         ):
             log.info("uploaded binary %s from binaries.preload", name)
-        runner = http_runner(parts.app, LEAVE_TIMEOUT)
+        runner = http_runner(parts.app, LEAVE_TIMEOUT, access_log=settings.server.access_log)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
         await _announce(parts)
@@ -166,11 +167,15 @@ async def add_tables(store: Metadata) -> None:
             log.info("added the tables of schema %s to the database", schema.newest_revision())
 
 
-def http_runner(app: web.Application, leave_timeout: float) -> web.AppRunner:
+def http_runner(app: web.Application, leave_timeout: float, *, access_log: bool = False) -> web.AppRunner:
     """What answers clients. At its end requests have `leave_timeout` seconds."""
     # aiohttp waits for each twice: until it ends, and then again after it has closed the request's body
     return web.AppRunner(
-        app, access_log=None, shutdown_timeout=leave_timeout / 2, keepalive_timeout=KEEPALIVE
+        app,
+        access_log=logger_if(access_log),
+        access_log_class=AccessLogger,
+        shutdown_timeout=leave_timeout / 2,
+        keepalive_timeout=KEEPALIVE,
     )
 
 

@@ -188,7 +188,9 @@ def run(
     driver.hurry = courtesy.end if config.warm_up else jvm.optimizer.activated
     driver.yield_more, driver.share, driver.yield_less = courtesy.resume, courtesy.share, courtesy.pause
     driver.storage_trouble = watch_storage(driver)
-    listener.serve(Commands(driver, ending.ask, jvm.process.pid, silence).received)
+    commands = Commands(driver, ending.ask, jvm.process.pid, silence)
+    commands.memory = watch_memory(driver)
+    listener.serve(commands.received)
     facts = process_facts(config, listener.port, jvm, spark)
     write_private(config.dir / "driver.json", json.dumps(facts))
     driver.lifetime.heard(time.monotonic())
@@ -206,7 +208,10 @@ def run(
         courtesy.leave()
     if maker is not None:
         maker.kill()
-    threading.Thread(target=lambda: shut_down(spark), name="spark-stop", daemon=True).start()
+    stopping = threading.Thread(target=lambda: shut_down(spark), name="spark-stop", daemon=True)
+    stopping.start()
+    if config.spark_conf.get("spark.master", "").startswith("k8s://"):
+        stopping.join(JVM_PATIENCE)  # otherwise the JVM exits before it has deleted its executors' pods
     jvm.end(JVM_PATIENCE)
 
 
@@ -254,6 +259,16 @@ def watch_storage(driver: Driver) -> Callable[[], str | None]:
     storage = credentials.StorageCheck(access)
     credentials.repeat("storage-check", storage.check, credentials.CHECK_INTERVAL)
     return storage.trouble
+
+
+def watch_memory(driver: Driver) -> Callable[[], dict[str, int]]:
+    """Measure the memory of the active driver periodically. Returns a function that reports the latest values."""
+    from jobserver.driver.binding import Role
+    from jobserver.driver.memory_use import IDLE_INTERVAL, MemoryUse
+
+    memory = MemoryUse(driver.spark.context, lambda: driver.binding.role is Role.ACTIVE)
+    credentials.repeat("memory-use", memory.measure, IDLE_INTERVAL)
+    return memory.latest
 
 
 def watch_spark(runs: Callable[[], bool], end: Callable[[str], None]) -> Callable[[], float]:

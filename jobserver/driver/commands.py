@@ -48,6 +48,7 @@ class Commands:
         self._end = end
         self._jvm_pid = jvm_pid
         self._jvm_silence = jvm_silence
+        self.memory: Callable[[], dict[str, int]] = dict
         self._nonce = ""
         self._looks = UnkillableThreads("look", 1)
         self._handlers: dict[str, Callable[[Connection, Message], Answer]] = {
@@ -274,6 +275,7 @@ class Commands:
             "store_trouble": self._driver.store_trouble.plain(),
             "storage_trouble": self._driver.storage_trouble(),
             "data": self._driver.data(),
+            "memory": self.memory(),
         }
 
     def _shutdown(self, connection: Connection, message: Message) -> Answer:

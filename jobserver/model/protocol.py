@@ -54,7 +54,7 @@ rest       ``seconds``, as for flush. Answer: what speaks against ending the dri
 ping       nothing. Answer: ``epoch`` it is bound to, ``owner_lost`` (it had an owner, and that connection has ended),
            ``jvm_silence`` in seconds, number of ``running`` and ``abandoned`` jobs, ``store_trouble``: how
            often the checkpoint store had each `checkpoint.errors.Trouble`; ``no_executors``: null, or why tasks wait;
-           ``storage_trouble``: null, or why Spark cannot access the checkpoint store
+           ``storage_trouble``: null, or why Spark cannot access the checkpoint store; ``memory``: see `MemoryUse.latest`
 endpoint   ``endpoint`` (a name of `operations.py`), which starts at the first time; ``question`` for it, may be absent.
            Answer: ``secret``, ``answer``. Refused: ``cannot``. Every server may send this request and the next three
 tunnel     ``endpoint``. After the answer the server sends one byte; from then on the connection leads to the endpoint's port

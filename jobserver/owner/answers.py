@@ -14,6 +14,7 @@ from jobserver.model.job_events import EventId
 from jobserver.model.protocol import Refused, Request
 from jobserver.owner.jobs.context_jobs import ContextJobs
 from jobserver.owner.keeper import ContextKeeper
+from jobserver.owner.load import server_load
 from jobserver.owner.registry import ContextRegistry
 from jobserver.peers.questions import (
     ELECTION_TIMEOUT,
@@ -35,6 +36,7 @@ from jobserver.peers.questions import (
     Move,
     NamedObject,
     Question,
+    ReportLoad,
     Stop,
     Submit,
     SumUpObjects,
@@ -115,6 +117,8 @@ class Answers:
                 return self._pool.hand_over(spec)
             case HotProgress():
                 return await self._standbys.behind()
+            case ReportLoad():
+                return server_load(self._registry.owned())
             case Incarnation():
                 return self._me.incarnation
             case Drain(grace=grace, keep_drivers=keep_drivers):

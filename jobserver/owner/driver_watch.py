@@ -12,6 +12,7 @@ from ha.clock import now
 from ha.coordination import Starved
 from jobserver.model.errors import JobServerError
 from jobserver.model.protocol import Request
+from jobserver.owner.activity import Activity
 from jobserver.owner.parts import KeeperTimes
 from jobserver.owner.takeover import Takeover
 
@@ -24,7 +25,16 @@ PING_INTERVAL = 1.0
 class DriverWatch:
     """The public attributes are what the driver told last. Belongs to the event loop."""
 
-    def __init__(self, context_id: str, times: KeeperTimes, give_up: Callable[[Takeover, str], None]) -> None:
+    def __init__(
+        self,
+        context_id: str,
+        times: KeeperTimes,
+        give_up: Callable[[Takeover, str], None],
+        activity: Activity,
+    ) -> None:
+        self._activity = activity
+        self._counted: Mapping[str, int] | None = None
+        self.memory: Mapping[str, int] = {}
         self._context_id = context_id
         self._times = times
         self._give_up = give_up
@@ -37,7 +47,9 @@ class DriverWatch:
     async def follow(self, takeover: Takeover) -> None:
         """Pings until the driver is gone. Gives it up when it is silent for too long, or killed jobs go on in it."""
         limit = self._times.driver_timeout
-        self.stuck_jobs, self.starved = 0, None
+        self.stuck_jobs, self.starved, self.memory = 0, None, {}
+        # the previous owner has counted the earlier checkpoint errors of an adopted driver
+        self._counted = None if takeover.how == "adopted" else {}
         while not takeover.link.closed:
             silence, stuck = await self._ping(takeover, limit)
             if silence >= limit and not takeover.link.closed:
@@ -55,6 +67,9 @@ class DriverWatch:
             answer = await takeover.link.request(Request.PING, timeout=limit)
             silence = answer.get("jvm_silence", 0.0)
             self.store_trouble = answer.get("store_trouble", {})
+            if self._counted is not None:
+                self._activity.checkpoint_errors(self._counted, self.store_trouble)
+            self._counted, self.memory = self.store_trouble, answer.get("memory", {})
             self.storage_trouble = (cause := answer.get("storage_trouble")) and (
                 f"Spark cannot access the checkpoint store in context {takeover.context.name}; updates of "
                 f"named DataFrames fail ({cause})"

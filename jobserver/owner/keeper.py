@@ -46,7 +46,7 @@ from ha.events import (
 )
 from ha.ownership import step
 from ha.phases import HOLDING, TAKING_OVER, Ownership, Phase
-from jobserver.model import ContextState, DriverRecord, ErrorInfo, JobRecord
+from jobserver.model import ContextRecord, ContextState, DriverRecord, ErrorInfo, JobRecord
 from jobserver.model.errors import ContextInitFailed, MoveRefused, OwnerUnavailable
 from jobserver.model.errors import Superseded as SupersededError
 from jobserver.model.protocol import ASLEEP, MOVED, Message, Request
@@ -87,7 +87,7 @@ class ContextKeeper:
         self._deadline: asyncio.TimerHandle | None = None
         self._background = Background(context_id)
         self._needless = False
-        self.watch = DriverWatch(context_id, parts.times, self._give_up_driver)
+        self.watch = DriverWatch(context_id, parts.times, self._give_up_driver, parts.takeover.activity)
         self.idleness = Idleness(self._background, self.post)
         self._needed: Needed | None = None
         self._moves = Moves()
@@ -273,6 +273,7 @@ class ContextKeeper:
             self._state.phase,
             decision.state.phase,
             decision.because,
+            extra={"context_id": self.context_id},
         )
         if decision.state.phase is not self._state.phase:
             self._step.cancel()
@@ -344,6 +345,7 @@ class ContextKeeper:
             superseded=lambda why: self._hear(takeover, Superseded(why)),
             driver_lost=lambda why: self._hear(takeover, DriverLost(why)),
             job_ended=lambda job: self._job_ended(takeover, job),
+            restarting=self._restarting,
             previous=previous,
         )
         return await takeover.grant()
@@ -353,12 +355,17 @@ class ContextKeeper:
         if takeover is self._takeover:
             self.post(event)
 
+    def _restarting(self, context: ContextRecord) -> None:
+        if not self._moves.planned:
+            self._parts.takeover.activity.driver_died(context)
+
     def _job_ended(self, takeover: Takeover, job: JobRecord) -> None:
         self.idleness.used()
         if not self._answered:
             self._answered = True
             self._parts.takeover.pool.refill(AFTER_ANSWER)
         self._parts.queries.add(job.engine)
+        self._parts.takeover.activity.job_ended(job)
         self.ending.job_ended(takeover, job)
 
     def _set_deadline(self, seconds: float) -> None:
@@ -399,6 +406,7 @@ class ContextKeeper:
         failover = takeover.failover(self._moves.told(takeover.how), steps)
         await takeover.publish(failover)
         if failover is not None:
+            self._parts.takeover.activity.took_over(takeover.context, failover)
             self._parts.to_timeline(of_context(takeover.context.name, failover, takeover.source, cause))
         self._reached(Point.PUBLISHED)
         if takeover.context.state is ContextState.STOPPING:

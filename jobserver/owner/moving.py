@@ -145,6 +145,11 @@ class Moves:
         self._replacing = isinstance(action, HandOver) and self._mover.order.to is None
         return self._mover.work_of(action)
 
+    @property
+    def planned(self) -> bool:
+        """Whether the takeover in progress is a planned move."""
+        return self._planned
+
     def told(self, how: str) -> str:
         """How a takeover that is now complete is recorded: as `moved-…` if it was a planned move."""
         planned, self._planned = self._planned, False

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ParamSpec, Protocol, TypeVar
 
 from checkpoint.files import FileStore
@@ -15,6 +15,7 @@ from jobserver.model.accelerator import QueryCounts
 from jobserver.model.history import Operation
 from jobserver.model.launch_spec import LaunchSpec
 from jobserver.model.sleep_settings import SleepSettings
+from jobserver.owner.activity import Activity
 from jobserver.owner.fail_points import Reach, nowhere
 from jobserver.owner.jobs.context_jobs import JobsSettings
 from jobserver.owner.jobs.delivery import BinaryPath
@@ -68,6 +69,7 @@ class TakeoverParts:
     standby_of: Callable[[ContextRecord], str] = lambda context: "warm"
     servers: Callable[[], Mapping[str, ServerInfo]] = dict
     memory_timeout: float = 0.0
+    activity: Activity = field(default_factory=Activity)
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,6 +66,7 @@ class Takeover:
     """One epoch of one context on this server, from its grant on. Belongs to the event loop.
 
     `previous`: the epoch whose driver this one replaces. `superseded`, `driver_lost`, `job_ended`: called when that happens.
+    `restarting` is called once the database records that the running context needs a new driver.
     """
 
     def __init__(
@@ -78,6 +79,7 @@ class Takeover:
         superseded: Callable[[str], None],
         driver_lost: Callable[[str], None],
         job_ended: Callable[[JobRecord], None],
+        restarting: Callable[[ContextRecord], None],
         previous: Takeover | None,
     ) -> None:
         self._context_id = context_id
@@ -87,6 +89,7 @@ class Takeover:
         self._superseded = superseded
         self._driver_lost = driver_lost
         self._job_ended = job_ended
+        self._restarting = restarting
         self._previous = previous
         self._context: ContextRecord | None = None
         self._fence: Fence | None = None
@@ -193,7 +196,9 @@ class Takeover:
             return granted
         self._context, self._fence, self._driver = granted.context, granted.fence, granted.context.driver
         self.source = granted.source
-        self._writes = FencedWrites(self._parts.store, granted.fence, self._superseded)
+        self._writes = FencedWrites(
+            self._parts.store, granted.fence, self._superseded, self._parts.activity.job_ended
+        )
         self.is_failover = granted.context.state is not ContextState.STARTED
         asleep = held is None and granted.context.asleep and not await self._has_jobs()
         return Granted(granted.fence.epoch, self._driver is not None, asleep)
@@ -223,8 +228,9 @@ class Takeover:
             self._driver = None
         if self.context.state is ContextState.STOPPING:
             return await self._end_without_driver()
-        if self.context.state is ContextState.RUNNING and not self.context.asleep:
-            await self.writes.restarting()
+        was_running = self.context.state is ContextState.RUNNING and not self.context.asleep
+        if was_running and await self.writes.restarting():
+            self._restarting(self.context)
         try:
             base = await make_base(self.context, self.fence, self._parts)
         except checkpoint_errors.Superseded as error:
@@ -293,6 +299,7 @@ class Takeover:
         ended = await self.writes.end_waiting(job, state, error)
         if ended and (row := await self.writes.job(job.id)):
             self._waiters.ended(row)
+            self._parts.activity.job_ended(row)
         return ended
 
     def interrupt_start(self) -> None:

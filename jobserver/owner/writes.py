@@ -37,7 +37,14 @@ STORE_RETRY = 0.25
 class FencedWrites:
     """One per epoch. All but `insert` and `insert_started` wait until the store answers."""
 
-    def __init__(self, store: Metadata, fence: Fence, superseded: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        store: Metadata,
+        fence: Fence,
+        superseded: Callable[[str], None],
+        ended_with_context: Callable[[JobRecord], None] = lambda job: None,
+    ) -> None:
+        self._ended_with_context = ended_with_context
         self._store = store
         self._fence = fence
         self._superseded = superseded
@@ -78,11 +85,15 @@ class FencedWrites:
     ) -> bool:
         """The final state, and the end of its jobs, in one write: nobody looks after them later. Raises Superseded."""
         reason = jobs_error or error or ErrorInfo("The context ended")
-        return await self._guarded(
+        unfinished = await self.answered(lambda: self._store.unfinished_jobs(self._fence.context_id))
+        ended = await self._guarded(
             lambda: self._store.move_context(
                 self._fence, LIVING, state, at=self.now(), error=error, jobs_error=reason
             )
         )
+        for job in unfinished if ended else ():
+            self._ended_with_context(job.moved(JobState.ERROR, error=reason))
+        return ended
 
     # Its jobs
 

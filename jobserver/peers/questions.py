@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Generic, Protocol, TypeVar
 from ha.coordination import OwnerNode
 from jobserver.model import BinaryRef, DriverRecord, JobRecord, ObjectDeed
 from jobserver.model.errors import OwnerUnavailable
+from jobserver.model.load import ServerLoad
 from jobserver.model.progress import JobProgress
 
 Answer = TypeVar("Answer")
@@ -318,6 +319,16 @@ class HotProgress(Question[dict[str, dict[str, Any]]]):
 
 
 @dataclass(frozen=True, slots=True)
+class ReportLoad(Question[ServerLoad]):
+    """The load of the server and of its contexts. Version 0.1.0 does not support it."""
+
+    method = "GET"
+    path = "/load"
+    answer = "load"
+    needs = 1.0
+
+
+@dataclass(frozen=True, slots=True)
 class Drain(Question[None]):
     """Has the server give all its contexts away and take no more; returns at once. `grace` as in `Move`."""
 
@@ -352,6 +363,7 @@ OVER_HTTP: tuple[type[Question[Any]], ...] = (
     GiveHotDriver,
     GiveWarmDriver,
     HotProgress,
+    ReportLoad,
     Drain,
     Undrain,
 )

@@ -14,6 +14,7 @@ from jobserver.service.endpoints import Endpoints
 from jobserver.service.health import Vitals
 from jobserver.service.jobs import Jobs
 from jobserver.service.loads import Loads
+from jobserver.service.monitoring import Monitoring
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.saved import Saved
@@ -42,6 +43,7 @@ class Service:
     tokens: Tokens
     switchover: Switchover
     vitals: Vitals
+    monitoring: Monitoring
     coordination: Coordination
     """Which servers live, and which of them leads."""
     store: Metadata

@@ -83,6 +83,9 @@ class ServerSettings(Section):
     connect_port: Port | None = None
     """Port for Spark Connect clients, usually 15002. It uses the same address, authentication and TLS settings as `port`. If
     null, Spark Connect is disabled."""
+    thrift_port: Port | None = None
+    """Port for HiveServer2's binary transport, which JDBC clients use by default, usually 10000. It uses the same address,
+    authentication and TLS settings as `port`. If null, only the HTTP transport is available."""
     advertise: str | None = None
     """URL that the other servers use to reach this server. If null, it is `http://<host>:<port>`, with https if TLS is
     required."""
@@ -104,6 +107,13 @@ class ServerSettings(Section):
     processes."""
     log_level: LogLevel = "info"
     """Minimum log level: debug, info, warning or error."""
+    log_format: Literal["text", "json"] = "text"
+    """Format of the server log. With `json`, each line is an object with fields such as `job_id`, `context` and `user`."""
+    access_log: bool = False
+    """Whether to log every client request and every finished job, regardless of `log_level`."""
+    metrics_contexts: Annotated[list[Annotated[str, Field(min_length=1)]], Field(max_length=100)] = []
+    """Names of the contexts that get their own `context` label in `/metrics`, which needs no authentication. All other
+    contexts share the label `_other`."""
     on_stop: Literal["leave", "drain"] = "leave"
     """Shutdown behavior on SIGTERM. With `leave`, other servers adopt the drivers, and running jobs continue. With `drain`,
     contexts first move to new drivers on other servers. Use `drain` in containers, where drivers stop together with their

@@ -19,6 +19,8 @@ from jobserver.cli import main
 from jobserver.daemon.serving import LEAVE_TIMEOUT
 from jobserver.peers.questions import ELECTION_TIMEOUT
 from jobserver.settings import Settings, load
+from jobserver.settings.environment import filled
+from jobserver.settings.loading import settings_of
 from tests.schedulers import ChronosJob, MarathonApp, faults
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
@@ -94,6 +96,9 @@ def manifests() -> Iterator[tuple[str, dict[str, Any]]]:
 def test_kubernetes_knows_every_key_of_the_manifests(release: str) -> None:
     for _, one in manifests():
         kubernetes_validate.validate(one, release, strict=True)
+    kubernetes_validate.validate(
+        yaml.safe_load(of_kind("ConfigMap")["data"]["executor.yaml"]), release, strict=True
+    )
 
 
 def test_a_key_that_kubernetes_does_not_know_is_refused() -> None:
@@ -147,18 +152,54 @@ def test_under_systemd_a_server_is_named_as_its_service_and_leaves_its_drivers(s
     assert (str(server.dir), server.on_stop) == ("/var/lib/jobserver/a1", "leave")
 
 
-def test_each_pod_is_a_server_with_a_name_and_an_address_of_its_own(settings_with: Any) -> None:
-    server = settings_with(variables_in("StatefulSet")).server
+def settings_in(kind: str) -> Settings:
+    """What the ConfigMap means in the container of such an object."""
+    return settings_of(
+        filled(yaml.safe_load(of_kind("ConfigMap")["data"]["cluster.yaml"]), variables_in(kind))
+    )
+
+
+def test_the_service_leads_to_every_port_of_a_server() -> None:
+    server = settings_in("StatefulSet").server
+    [container] = of_kind("StatefulSet")["spec"]["template"]["spec"]["containers"]
+    ports = {one["name"]: one["containerPort"] for one in container["ports"]}
+    served = {one["port"]: ports[one["targetPort"]] for one in of_kind("Service")["spec"]["ports"]}
+    assert served == {port: port for port in (server.port, server.thrift_port, server.connect_port)}
+
+
+def test_a_pod_requires_a_login_and_keeps_the_logs_of_its_drivers() -> None:
+    settings, servers = settings_in("StatefulSet"), of_kind("StatefulSet")["spec"]
+    [container] = servers["template"]["spec"]["containers"]
+    mounts = {one["mountPath"]: one["name"] for one in container["volumeMounts"]}
+    assert mounts[str(settings.access.users_file.parent)] == "settings"
+    assert [mounts[str(settings.server.dir)]] == [
+        one["metadata"]["name"] for one in servers["volumeClaimTemplates"]
+    ]
+
+
+def test_the_servers_have_the_role_and_no_selector_of_theirs_matches_an_executor() -> None:
+    pod, binding = of_kind("StatefulSet")["spec"]["template"], of_kind("RoleBinding")
+    accounts = {pod["spec"]["serviceAccountName"], of_kind("ServiceAccount")["metadata"]["name"]}
+    assert {one["name"] for one in binding["subjects"]} == accounts
+    assert binding["roleRef"]["name"] == of_kind("Role")["metadata"]["name"]
+    executor = yaml.safe_load(of_kind("ConfigMap")["data"]["executor.yaml"])["metadata"]["labels"]
+    assert not executor.items() & pod["metadata"]["labels"].items()
+    [cleanup] = of_kind("CronJob")["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    assert "--selector={}={}".format(*executor.popitem()) in cleanup["args"]
+
+
+def test_each_pod_is_a_server_with_a_name_and_an_address_of_its_own() -> None:
+    server = settings_in("StatefulSet").server
     assert (server.id, server.url) == ("jobserver-0", "http://jobserver-0.jobserver-peers:8090")
 
 
-def test_the_job_that_upgrades_the_schema_can_read_the_same_settings(settings_with: Any) -> None:
-    job, server = settings_with(variables_in("Job")), settings_with(variables_in("StatefulSet"))
+def test_the_job_that_upgrades_the_schema_can_read_the_same_settings() -> None:
+    job, server = settings_in("Job"), settings_in("StatefulSet")
     assert job.database == server.database
 
 
-def test_a_container_has_the_time_to_drain_its_server(settings_with: Any) -> None:
-    server = settings_with(variables_in("StatefulSet")).server
+def test_a_container_has_the_time_to_drain_its_server() -> None:
+    server = settings_in("StatefulSet").server
     pod, app = of_kind("StatefulSet")["spec"]["template"]["spec"], json.loads(MARATHON.read_text())
     assert server.on_stop == app["env"]["ON_STOP"] == "drain"
     needed = server.stop_grace + ELECTION_TIMEOUT + LEAVE_TIMEOUT
@@ -170,6 +211,9 @@ def test_no_server_is_ended_because_the_database_is_away() -> None:
     [container] = of_kind("StatefulSet")["spec"]["template"]["spec"]["containers"]
     [check] = json.loads(MARATHON.read_text())["healthChecks"]
     assert "httpGet" not in container["livenessProbe"]
+    assert {container[probe]["httpGet"]["path"] for probe in ("startupProbe", "readinessProbe")} == {
+        "/readyz"
+    }
     assert check["protocol"] == "MESOS_TCP"
 
 

@@ -289,7 +289,8 @@ SCHEMAS: dict[str, Schema] = {
                 "remain because the drain request specified to keep them. `unreachable` lists the servers and "
                 "drivers that the server cannot connect to, each with `kind`, `name`, `address`, `why`, `via` "
                 "and a summary in `text`. `warm_for` lists the contexts with their own Spark settings for which "
-                "the server has a warm driver.",
+                "the server has a warm driver. `load` has `cpus`, `load_average`, `memory_limit`, and the `memory_used`, "
+                "`jobs_running` and `jobs_waiting` of its contexts; it is null if the server did not report it.",
             },
             "leader": nullable(TEXT),
             "gone": {

@@ -51,11 +51,19 @@ def task(
     SERVER_ID is `$HOST`, ADVERTISE is `http://$HOST:$PORT0`, and DATA_DIR
     is `$MESOS_SANDBOX/data`.
     """
-    from jobserver.cli.serve import log_to_stderr
+    from jobserver.cli.server_log import log_to_stderr
     from jobserver.daemon import task
 
     log_to_stderr("info")
     sys.exit(task.run(config))
+
+
+@app.command()
+def executor() -> None:
+    """Run a Spark executor in a Kubernetes pod that a driver has created."""
+    from jobserver.cli import executor
+
+    executor.run()
 
 
 @app.command()

@@ -86,7 +86,20 @@ class Calls:
         self, method: Method, headers: Mapping[str, str], requests: AsyncIterator[bytes], send: Send
     ) -> None:
         """Answers a call. The names of `headers` are in title case. Raises GRPCError and our own errors."""
-        caller = await self._principals.admit(headers, "jobs:start")
+        name = method.path.rpartition("/")[2]
+        with self._service.monitoring.activity.rpc("connect", name) as reported:
+            caller = await self._principals.admit(headers, "jobs:start")
+            reported.user = caller.name
+            await self._serve(caller, method, headers, requests, send)
+
+    async def _serve(
+        self,
+        caller: Caller,
+        method: Method,
+        headers: Mapping[str, str],
+        requests: AsyncIterator[bytes],
+        send: Send,
+    ) -> None:
         request = Message(await anext(requests, b""))
         client_id = checked_id(request.text(messages.SESSION_ID), "session")
         if method is messages.RELEASE and ReleaseExecuteRequest.RELEASE_ALL not in request:

@@ -83,7 +83,8 @@ async def post_call(call: Call) -> Answer:
     if message.name not in ("OpenSession", "CloseSession", *_CALLS):
         return Answer(200, thrift.unknown_method(message), THRIFT)
     try:
-        answer = {tcli.RESPONSE_STATUS: {tcli.TStatus.CODE: _SUCCESS}, **await _answer(call, message)}
+        with call.service.monitoring.activity.rpc("jdbc", message.name, call.principal):
+            answer = {tcli.RESPONSE_STATUS: {tcli.TStatus.CODE: _SUCCESS}, **await _answer(call, message)}
     except JobServerError as error:
         status = {
             tcli.TStatus.CODE: _ERROR,
