@@ -7,7 +7,7 @@ PYTEST := $(BIN)/python -m pytest -rs
 # For suites in which a single test takes many minutes.
 LONG_PYTEST := $(PYTEST) --timeout=3600
 
-.PHONY: setup demo drill fences quick test release-check scala parity differential accelerator spark35 lake bench-lake sim reuse deployment hosts hadoop s3 login spark-ui clients check format bench package lock settings pictures clean
+.PHONY: setup demo drill fences quick test release-check scala parity differential accelerator spark35 lake bench-lake sim reuse deployment hosts hadoop s3 login spark-ui monitoring clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -77,6 +77,7 @@ release-check:
 	$(MAKE) s3
 	$(MAKE) login
 	$(MAKE) spark-ui
+	$(MAKE) monitoring
 	$(MAKE) drill
 	$(MAKE) differential
 
@@ -125,6 +126,10 @@ login: setup
 # The Spark UI and driver logs with real Spark and Chromium. On Spark 3.5: VENV=.venv-spark35 SPARK=3.5.9
 spark-ui: setup
 	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/spark_ui $(PART)
+
+# deploy/monitoring with a real Prometheus, which scrapes drills on a local cluster.
+monitoring: setup
+	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/monitoring $(PART)
 
 # The cluster of docs/machines.md with Spark and HDFS, on hosts made of namespaces. It needs root.
 hosts: setup

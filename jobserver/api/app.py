@@ -36,6 +36,7 @@ from jobserver.api import (
     sharing,
     tokens,
 )
+from jobserver.api.access_log import USER, logged_path
 from jobserver.api.access_rules import FOR_DASHBOARDS, enforced
 from jobserver.api.diagnostics import logs, spark_ui
 from jobserver.api.envelopes import Answer, Streamed, internal_error, text_answer
@@ -82,7 +83,7 @@ def make_app(
     app[ROUTER] = router
     if isinstance(principals, UsersFile):
         app[login.COMPANY_LOGIN] = principals.company
-    app[COUNTERS] = Metrics(service.vitals, (endpoint.route for endpoint in router.endpoints))
+    app[COUNTERS] = Metrics(service.vitals, service.monitoring, (one.route for one in router.endpoints))
     api = _Api(router, service, bounds, app[COUNTERS], principals or Everybody())
     app.on_shutdown.append(api.end_lasting)
     for path in ("/jobs", "/{path:(?s:.*)}"):  # the busiest path is found without a pattern
@@ -163,6 +164,7 @@ class _Api:
                 if fallback is None or (other := await fallback(nobody)) is None:
                     raise
                 return other, route
+            request[USER] = who.name
             query = _query(request, endpoint, reads=method == "GET")
             if "redacted" in request.rel_url.raw_query_string:
                 check_unmasked(query, self._limits.redaction)
@@ -176,7 +178,8 @@ class _Api:
             return route.on_error(error) if route else self._router.on_unmatched(raw_path, error), route
         except Exception:  # a client must not see the details of a bug
             self._metrics.unforeseen()
-            log.exception("unexpected error while handling %s %s", request.method, raw_path)
+            path, fields = logged_path(raw_path), {"user": request.get(USER)}
+            log.exception("unexpected error while handling %s %s", request.method, path, extra=fields)
             return internal_error(), route
 
 
