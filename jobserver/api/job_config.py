@@ -1,0 +1,60 @@
+"""Merges a posted job configuration with the saved configuration, the saved query and the server's job defaults.
+
+It also records which values the submitter did not write, so that running a job does not reveal another user's secrets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from jobserver.api.requests.calls import Call
+from jobserver.api.requests.statements import QUERY
+from jobserver.api.requests.submissions import CONFIG
+from jobserver.api.saved import laid_under_query
+from jobserver.model.saved import SavedQuery
+from jobserver.service.saved import laid_under
+
+KeyPath = tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class JobConfig:
+    """The configuration of a job.
+
+    * `merged`: what the job gets. `requested`: only the posted and the saved configuration.
+    * `inherited`: the paths of the values that come from the job defaults, or from what another user saved.
+    """
+
+    merged: dict[str, Any]
+    requested: dict[str, Any]
+    query: SavedQuery | None
+    inherited: tuple[KeyPath, ...]
+
+
+async def job_config(call: Call, posted: dict[str, Any]) -> JobConfig:
+    """Returns the configuration of the job that this call submits. Raises NotFound."""
+    requested, query, inherited = posted, None, list[KeyPath]()
+    if (name := CONFIG.read(call.query)) is not None:
+        saved = await call.service.saved.config(name)
+        requested = laid_under(saved.body, posted)
+        if saved.principal != call.principal:
+            inherited += _not_overridden(saved.body, posted)
+    merged = laid_under(call.limits.job_defaults, requested)
+    inherited += _not_overridden(call.limits.job_defaults, requested)
+    if (name := QUERY.read(call.query)) is not None:
+        query = await call.service.saved.query(name)
+        if query.principal != call.principal:
+            inherited += [("sql",), *_not_overridden({"args": query.defaults}, merged)]
+        merged = laid_under_query(query, merged)
+    return JobConfig(merged, requested, query, tuple(inherited))
+
+
+def _not_overridden(below: Mapping[str, Any], above: Mapping[str, Any]) -> Iterator[KeyPath]:
+    """Yields the shortest paths of the values that `laid_under` takes from `below`."""
+    for key, value in below.items():
+        if key not in above:
+            yield (key,)
+        elif isinstance(value, Mapping) and isinstance(above[key], Mapping):
+            yield from ((key, *path) for path in _not_overridden(value, above[key]))
