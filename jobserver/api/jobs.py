@@ -12,6 +12,7 @@ from jobserver.api.access_rules import Rule, may_kill
 from jobserver.api.envelopes import JSON, Answer, Streamed, encoded, json_answer
 from jobserver.api.headers import applied, preferred_wait, submitted_format, tagged
 from jobserver.api.job_access import check_saved, check_submission
+from jobserver.api.job_config import job_config
 from jobserver.api.job_views import filled, valued
 from jobserver.api.masking import job_config_for
 from jobserver.api.openapi.responses import COLUMNAR, NOT_MODIFIED, Response
@@ -21,9 +22,8 @@ from jobserver.api.requests.bodies import configuration
 from jobserver.api.requests.calls import Call, next_page, of_context, told_of
 from jobserver.api.requests.names import check_key
 from jobserver.api.requests.parameters import Moment, Span, Whole, Word
-from jobserver.api.requests.statements import QUERY, check_posted
+from jobserver.api.requests.statements import check_posted
 from jobserver.api.requests.submissions import (
-    CONFIG,
     PARAMETERS,
     Asker,
     for_user,
@@ -32,13 +32,11 @@ from jobserver.api.requests.submissions import (
     waiting,
 )
 from jobserver.api.routing import Route
-from jobserver.api.saved import laid_under_query
 from jobserver.model import JobRecord, JobState
 from jobserver.model.errors import BadRequest
 from jobserver.model.listing import JobQuery, Place, place_of
 from jobserver.model.ownership import Kind, Level, is_exempt
 from jobserver.service.jobs import Submitted
-from jobserver.service.saved import laid_under
 
 LIMIT = Whole("limit", "Maximum number of jobs to return.", lowest=0)
 WAIT = Span("wait", "Maximum time to wait for the job to end, in seconds or with a unit (ms, s, m, h).")
@@ -193,16 +191,15 @@ async def post_job(call: Call) -> Answer | Streamed:
     body = await call.body()
     config = await configuration(body, call.charset, call.limits, call.content_type)
     check_posted(call.query, config)
-    if (saved := CONFIG.read(call.query)) is not None:
-        config = laid_under((await call.service.saved.config(saved)).body, config)
-    own, config, context, query = config, laid_under(call.limits.job_defaults, config), None, None
-    if (name := QUERY.read(call.query)) is not None:
-        query = await call.service.saved.query(name)
-        config, context = laid_under_query(query, config), query.context
+    parts = await job_config(call, config)
+    own, config, query = parts.requested, parts.merged, parts.query
+    context = None if query is None else query.context
     digest = None if key is None else request_digest("POST", "/jobs", call.query_text, body)
     form = submitted_format(call.request.headers.get("Accept"))
     asker = Asker(call.principal, key, digest, form, call.caller.team)
     asked = submission(call.query, config, wait, asker, call.limits, own)
+    if parts.inherited:
+        asked = replace(asked, inherited=parts.inherited)
     if asked.sql is not None and isinstance(named := config.get("context"), str):
         context = named  # no code would read it
     if context is not None and asked.context is None:

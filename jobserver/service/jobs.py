@@ -104,6 +104,7 @@ class Submission:
     """The ID of a new job in a named context, if the caller has chosen it."""
     team: str | None = None
     saved_query: str | None = None
+    inherited: tuple[tuple[str, ...], ...] = ()
 
     @property
     def own_settings(self) -> dict[str, Any]:
@@ -450,6 +451,7 @@ def _spec(submission: Submission, binaries: tuple[BinaryRef, ...]) -> JobSpec:
         result_format=submission.result_format,
         reuse=submission.reuse,
         accelerate=submission.accelerate,
+        inherited=submission.inherited,
     )
 
 

@@ -294,6 +294,7 @@ def spec_of(text: str, priority: int) -> JobSpec:
         else ResultFormat.JSON,
         reuse=fields.get("reuse", True),
         accelerate=fields.get("accelerate", True),
+        inherited=tuple(map(tuple, fields.get("inherited", ()))),
     )
 
 
@@ -317,6 +318,8 @@ def _spec_text(spec: JobSpec) -> str:
         fields["reuse"] = False
     if not spec.accelerate:
         fields["accelerate"] = False
+    if spec.inherited:
+        fields["inherited"] = spec.inherited
     return _dumps(fields)
 
 
