@@ -46,6 +46,7 @@ from jobserver.store.tables import (
     contexts,
     fences,
     job_history,
+    job_profiles,
     jobs,
     session_entries,
     sessions,
@@ -318,7 +319,7 @@ class OldRows:
         return await self._database.read(run)
 
     async def delete_jobs(self, ids: Collection[str]) -> int:
-        """Deletes ended jobs with their history, callbacks and keys. Returns how many there were."""
+        """Deletes ended jobs with their history, profiles, callbacks and keys. Returns how many there were."""
         return await self._database.write(_delete_jobs(ids))
 
     async def drop_results(self, ids: Collection[str]) -> int:
@@ -422,6 +423,7 @@ def _delete_jobs(ids: Collection[str]) -> Work[int]:
         if not found:
             return 0
         connection.execute(delete(job_history).where(job_history.c.job_id.in_(found)))
+        connection.execute(delete(job_profiles).where(job_profiles.c.job_id.in_(found)))
         connection.execute(delete(callbacks).where(callbacks.c.job_id.in_(found)))
         return connection.execute(delete(jobs).where(jobs.c.id.in_(found))).rowcount
 

@@ -138,6 +138,21 @@ job_history = Table(
     sqlite_with_rowid=False,
 )
 
+# The newest profile of each attempt, in the form that `model/profiles.py` describes. Result cache hits have none.
+job_profiles = Table(
+    "job_profiles",
+    metadata,
+    Column(
+        "job_id",
+        exact(36),
+        ForeignKey("jobs.id", name="fk_job_profiles_job", ondelete="CASCADE"),
+        primary_key=True,
+    ),
+    Column("attempt", Integer, primary_key=True, autoincrement=False),
+    Column("revision", BigInteger, nullable=False),
+    Column("document", document(), nullable=False),
+)
+
 # Bytes in the checkpoint store. They are removed only by way of their row here.
 binary_files = Table(
     "binary_files",

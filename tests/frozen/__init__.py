@@ -7,7 +7,7 @@ code of today: `tests/unit/test_frozen_samples.py` and `tests/integration/test_f
 |---------------|---------|----------|--------|----------------------------------------------------------------------------------|
 | 190e955       | 0.1.0   | 3        | 0003   | `questions_190e955.txt`                                                          |
 | b4d756d       | 0.1.0   | 3        | 0004   | `token_1`, `scorecard_1.json`, `cells_1.tar.xz`, `cells_1_plan.xz`               |
-| v0.2.0        | 0.2.0   | 3        | 0006   | `jvm_objects_1_*`, `source_origin_1.json`, and the newer forms of saved sessions |
+| v0.2.0        | 0.2.0   | 3        | 0007   | `jvm_objects_1_*`, `source_origin_1.json`, and the newer forms of saved sessions |
 
 After a change to the manifest format, or a schema change that older servers cannot use, run
 `python -m tests.frozen.sample <release>` and add the release to `SAMPLES`. Regenerate that sample if the format changes again
@@ -24,6 +24,7 @@ Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`test
 The configuration of a load job is in `load_job_1.json`.
 `job_warnings_1.json` shows how development builds before 0.2.0 stored warnings in the column `error`.
 A schema that only adds tables or nullable columns has an export with such rows: `export_<revision>.jsonl`.
+That of 0007 has the documents of job profiles, and `collect_profile_1.txt` has the RPC that stores one.
 """
 
 from __future__ import annotations

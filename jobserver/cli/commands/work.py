@@ -348,3 +348,19 @@ def logs(
     from jobserver.cli.credentials import client
 
     output.follow(client(url), job, follow=follow, as_json=as_json)
+
+
+@app.command()
+def profile(
+    job: Annotated[str, typer.Argument(help="ID of the job.")],
+    attempt: Annotated[
+        int | None, typer.Option(min=1, help="Show this attempt instead of the latest.")
+    ] = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print the whole profile as JSON.")] = False,
+    url: UrlsOption = DEFAULT_URLS,
+) -> None:
+    """Show where a job spent its time, its stages, and the plans that it executed."""
+    from jobserver.cli import profiles
+    from jobserver.cli.credentials import client
+
+    profiles.show(client(url).profile(job, attempt), as_json=as_json)

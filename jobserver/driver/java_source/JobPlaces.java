@@ -36,6 +36,7 @@ public final class JobPlaces {
     private final SparkSession root;
     private final boolean isolates;
     private final Map shared = new ConcurrentHashMap();
+    private volatile Object profiles;
 
     /** `isolates`: whether sessions of this Spark have jars and files of their own unless they are told not to. */
     public JobPlaces(Object context, Object root, Object isolates) {
@@ -67,6 +68,11 @@ public final class JobPlaces {
             ((Dataset) found).queryExecution().analyzed().setTagValue(new TreeNodeTag("jobserver.named"), "");
         }
         return found;
+    }
+
+    /** The listener that records the profiles of jobs, or null. */
+    public void setProfiles(Object profiles) {
+        this.profiles = profiles;
     }
 
     public Object taken(String key) {
@@ -211,6 +217,10 @@ public final class JobPlaces {
 
         public Object shared(String key) {
             return this.places.shared(key);
+        }
+
+        public Object profiles() {
+            return this.places.profiles;
         }
 
         /** Gives an object to the driver, which takes it by the key. Its functions may read broadcasts of this process later. */

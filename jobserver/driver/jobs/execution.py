@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
 from typing import Protocol
 
 from jobserver.driver.jobs.attempts import Attempts
 from jobserver.driver.jobs.orders import JobFailed, RunnableJob, RunOrder
+from jobserver.driver.jobs.profile_document import OTHER, QUERY
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.driver.threads.killing import Killer
@@ -14,6 +16,7 @@ from jobserver.job_process.frames import Produced
 from jobserver.job_process.loading import LoadRefused, error_info
 from jobserver.job_process.results import UnusableResult
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind
+from jobserver.model.operations import ENDPOINTS
 
 
 class Workplace(Protocol):
@@ -66,7 +69,9 @@ class Runner:
         """Begin an attempt and return at once. Raises AttemptRefused."""
         self._attempts.begin(order.ref)
         group = f"{self._prefix}-{order.ref.job_id}-{order.ref.attempt}"
-        attempt = RunningAttempt(order.ref, group, order.pool.value)
+        attempt = RunningAttempt(
+            order.ref, group, order.pool.value, names=[group], marks=[("start", time.time())]
+        )
         attempt.secrets = SECRETS.begin(order.config, order.sql)
         self._place.begun(attempt)
         self._running[order.ref] = attempt
@@ -130,11 +135,19 @@ class Runner:
     def _run(self, attempt: RunningAttempt, order: RunOrder) -> AttemptOutcome:
         ref = order.ref
         job = self._place.job(attempt, order)
+        is_query = order.sql is not None or order.main_class in ENDPOINTS
+        if is_query:
+            attempt.marks.append((QUERY, time.time()))
         if problems := job.validate():
             error = ErrorInfo("; ".join(problems), "ValidationProblem")
             return AttemptOutcome(ref.job_id, ref.attempt, OutcomeKind.INVALID, error=error)
         self._place.accepted(ref, awaited=order.awaited)
-        result = self._place.keep_result(ref, job.run())
+        if not is_query:
+            attempt.marks.append((OTHER, time.time()))
+        produced = job.run()
+        if not is_query:
+            attempt.marks.append(("result", time.time()))
+        result = self._place.keep_result(ref, produced)
         return AttemptOutcome(
             ref.job_id, ref.attempt, OutcomeKind.FINISHED, result=result, reused=attempt.reused
         )

@@ -177,6 +177,8 @@ class JobProcesses:
         """Whether the template has ended, and with it all processes. Then this driver ends, too, and its jobs run again."""
         self.gone: Callable[[], None] = lambda: None
         """Called when that happens."""
+        self.profiles: Any = None
+        """The JVM's JobProfiles object, for the processes. Set it before the first one starts."""
         self._begun = threading.Lock()
         self._places: Any = None
         self._has_write_guard = False
@@ -268,6 +270,7 @@ class JobProcesses:
             context, places, handles.java_context(context), handles.java_session(self._spark.root), MAJOR >= 4
         )
         self._places.share(CONFIGURATIONS, self._spark.isolation.configurations)
+        self._places.setProfiles(self.profiles)
 
     def _start_template(self) -> None:
         if self._orders is None or _has_ended(self._orders):

@@ -1,0 +1,91 @@
+"""Builds the stored document of a profile from the driver's own times and the JVM's record (`JobProfiles.java`). Pure.
+
+The driver's times are seconds since 1970, and the JVM's are milliseconds on the same clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import pairwise
+from typing import Any
+
+from jobserver.model.profiles import PHASES
+
+Mark = tuple[str, float]
+"""A phase and the time at which it begins: one of `PHASES`, `OTHER` or `QUERY`."""
+Record = Mapping[str, Any]
+Mask = Callable[[str], str]
+
+OTHER = "other"
+QUERY = "query"
+"""The phase of a job that is only a query. It counts as planning until Spark executes something, and as result afterwards."""
+SPANS_OMITTED = "The job ran too many queries to time them all. The time of the later ones counts as other."
+
+
+def document(marks: Sequence[Mark], end: float, record: Record | None, mask: Mask) -> dict[str, Any]:
+    """The times, queries and stages of an attempt up to `end`. `record` is None if the attempt has not used Spark."""
+    begin = marks[0][1]
+    times = {"duration": round(end - begin, 6), "seconds": split_time(marks, end, record or {})}
+    if record is None:
+        return times
+    return {
+        **times,
+        **{key: record[key] for key in ("counts", "queryCount", "stageCount", "metrics")},
+        "queries": [_query(query, begin, mask) for query in record["queries"]],
+        "stages": [_stage(stage, begin, mask) for stage in record["stages"]],
+        "notes": [SPANS_OMITTED] if record["spansOmitted"] else [],
+    }
+
+
+def split_time(marks: Sequence[Mark], end: float, record: Record) -> dict[str, float]:
+    """Assigns each moment to one phase: Spark's planning, else Spark's execution, else the driver's phase at that time."""
+    begin = marks[0][1]
+    changes = [(at, phase, 0) for phase, at in marks]
+    for kind in ("planning", "execution"):
+        for start, stop in record.get(kind, ()):
+            if stop / 1000 >= begin - 0.001:  # an earlier job may have analyzed the DataFrame
+                changes += [(max(start / 1000, begin), kind, 1), (max(stop / 1000, begin), kind, -1)]
+    changes.sort(key=lambda change: change[0])
+    seconds, depth = dict.fromkeys((*PHASES, OTHER), 0.0), {"planning": 0, "execution": 0}
+    own, executed = marks[0][0], False
+    for (at, name, step), (until, _, _) in pairwise([*changes, (end, "", 0)]):
+        if step:
+            depth[name] += step
+            executed = executed or name == "execution"
+        else:
+            own, executed = name, False
+        phase = ("result" if executed else "planning") if own == QUERY else own
+        phase = "planning" if depth["planning"] else "execution" if depth["execution"] else phase
+        seconds[phase] += max(min(until, end) - at, 0.0)
+    return {phase: round(seconds[phase], 6) for phase in PHASES}
+
+
+def _query(query: Record, begin: float, mask: Mask) -> dict[str, Any]:
+    planning = sum(max(stop / 1000 - max(start / 1000, begin), 0.0) for start, stop in query["planning"])
+    fields = _with_times(query, begin, mask, ("description", "plan", "error"))
+    del fields["planning"]
+    return {**fields, "planningSeconds": round(planning, 3)}
+
+
+def _stage(stage: Record, begin: float, mask: Mask) -> dict[str, Any]:
+    fields = _with_times(stage, begin, mask, ("name", "error"))
+    millis, rows = fields.pop("taskMillis", None), fields.pop("taskRows", None)
+    return {**fields, "skew": None if millis is None else _skew(millis, rows)}
+
+
+def _skew(millis: Sequence[int], rows: Sequence[int]) -> dict[str, float]:
+    """Each argument is a median and a maximum. Spark measures whole milliseconds, so 0 counts as 1 in the ratio."""
+    return {
+        "medianTaskSeconds": millis[0] / 1000,
+        "maxTaskSeconds": millis[1] / 1000,
+        "medianTaskRows": rows[0],
+        "maxTaskRows": rows[1],
+        "ratio": round(max(millis[1], 1) / max(millis[0], 1), 1),
+    }
+
+
+def _with_times(work: Record, begin: float, mask: Mask, texts: Iterable[str]) -> dict[str, Any]:
+    """The fields of a query or stage with times relative to the attempt, and with its `texts` masked."""
+    fields = {**work, **{key: mask(work[key]) for key in texts if work[key]}}
+    start, end = fields.pop("start") / 1000, fields.pop("end") / 1000
+    return {**fields, "startSeconds": round(max(start - begin, 0.0), 3), "seconds": round(end - start, 3)}

@@ -1,0 +1,57 @@
+"""The stored form of an attempt's profile. Pure.
+
+The driver writes a JSON document (`driver/jobs/profile_document.py`), and `profile_report.py` turns it into the response.
+A long document is compressed. `tests/frozen/export_0007.jsonl` has a sample of each form.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import zlib
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+Document = Mapping[str, Any]
+
+PHASES: Final = ("start", "planning", "execution", "result")
+"""The parts of an attempt's time that the driver measures."""
+METRICS: Final = (
+    *("taskSeconds", "cpuSeconds", "gcSeconds", "inputRows", "inputBytes", "outputRows", "outputBytes"),
+    *("shuffleReadRows", "shuffleReadBytes", "shuffleWriteRows", "shuffleWriteBytes"),
+    *("memorySpillBytes", "diskSpillBytes"),
+)
+"""The sums over tasks that each stage has, as in `JobProfiles.java`."""
+TASK_COUNTS: Final = ("total", "done", "active", "failed", "killed")
+"""The meaning of the numbers in a list of counts."""
+
+_COMPRESSED = "zlib:"
+_COMPRESS_FROM = 2000
+_to_json = json.JSONEncoder(separators=(",", ":")).encode
+
+
+class StoredProfile(NamedTuple):
+    """One version of a profile. A higher `revision` is newer. `replaces`: an older version may be stored."""
+
+    job_id: str
+    attempt: int
+    revision: int
+    document: str
+    replaces: bool = False
+
+
+def encode(document: Document) -> str:
+    """Returns the stored form, which is ASCII."""
+    text = _to_json(document)
+    if len(text) < _COMPRESS_FROM:
+        return text
+    return _COMPRESSED + base64.b64encode(zlib.compress(text.encode(), 1)).decode()
+
+
+def decode(stored: str) -> Document:
+    """The inverse of `encode`."""
+    compressed = stored.startswith(_COMPRESSED)
+    document: Document = json.loads(
+        zlib.decompress(base64.b64decode(stored.removeprefix(_COMPRESSED))) if compressed else stored
+    )
+    return document

@@ -1,0 +1,90 @@
+"""Moves job profiles from a driver to the database, in batches and apart from the jobs' own writes.
+
+The driver keeps each profile until it is acknowledged, so the next owner stores what this one could not. The writes need no
+fence: only one driver runs an attempt, and a higher revision always wins.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any
+
+from jobserver.model.errors import JobServerError, TooLarge
+from jobserver.model.profiles import StoredProfile
+from jobserver.model.protocol import Request
+from jobserver.peers.questions import PROFILES_TIMEOUT
+from jobserver.standby.link import DriverLink
+from jobserver.store.metadata import Metadata
+
+log = logging.getLogger(__name__)
+
+ROWS_PER_WRITE = 100
+"""The writes of jobs wait for at most so many profiles."""
+
+
+class ProfileCollector:
+    """One for each epoch. Belongs to the event loop."""
+
+    def __init__(self, context_id: str, store: Metadata) -> None:
+        self._context_id = context_id
+        self._store = store
+        self._link: DriverLink | None = None  # None for a driver of version 0.1.0, and until the first ping
+        self._pinged = False
+        self._turn = asyncio.Lock()
+        self._task: asyncio.Task[bool] | None = None
+        self._failure = ""
+
+    def pinged(self, link: DriverLink, news: bool | None) -> None:
+        """Takes the field `profiles` of the reply to a ping."""
+        self._link, self._pinged = None if news is None else link, True
+        if news:
+            self.collect_soon()
+
+    def collect_soon(self) -> None:
+        """Starts to store the profiles that are due, unless that is under way."""
+        if self._link is not None and (self._task is None or self._task.done()):
+            self._task = asyncio.create_task(self._collect(self._link), name="collect-profiles")
+
+    async def collect(self, job_id: str, attempt: int) -> bool:
+        """Stores the current profile of a job. Returns whether the driver may deliver a newer one of this attempt."""
+        if self._link is None:
+            return not self._pinged
+        return await self._collect(self._link, job_id=job_id, attempt=attempt)
+
+    async def flush(self) -> None:
+        """Stores the profiles of all attempts, including running ones, because the driver is about to stop."""
+        if self._link is not None and not self._link.closed:
+            await self._collect(self._link, everything=True)
+
+    def close(self) -> None:
+        """Leaves the remaining profiles to the next owner."""
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _collect(self, link: DriverLink, **wanted: Any) -> bool:
+        """Returns whether the wanted profile is pending. After a failure, the next ping causes a retry."""
+        try:
+            async with asyncio.timeout(PROFILES_TIMEOUT), self._turn:
+                reply = await link.request(Request.PROFILES, timeout=PROFILES_TIMEOUT, **wanted)
+                pending = bool(reply["pending"])
+                while profiles := [StoredProfile(*fields) for fields in reply["profiles"]]:
+                    await self._write(profiles)
+                    reply = await link.request(
+                        Request.PROFILES, timeout=PROFILES_TIMEOUT, stored=profiles[-1].revision
+                    )
+        except (JobServerError, TimeoutError) as error:
+            if (failure := str(error) or "timed out") != self._failure:
+                log.warning("context %s: failed to store job profiles: %s", self._context_id, failure)
+            self._failure = failure
+            return True
+        self._failure = ""
+        return pending
+
+    async def _write(self, profiles: list[StoredProfile]) -> None:
+        for start in range(0, len(profiles), ROWS_PER_WRITE):
+            batch = profiles[start : start + ROWS_PER_WRITE]
+            try:
+                await self._store.profiles.put(batch)
+            except TooLarge as error:  # a retry would fail again, and block all later profiles
+                log.warning("context %s: discarded %d job profiles: %s", self._context_id, len(batch), error)

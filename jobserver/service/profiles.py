@@ -1,0 +1,64 @@
+"""Reads job profiles on any server. If the final profile is not stored yet, the owner is asked to store what its driver has."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from jobserver.model import JobRecord
+from jobserver.model.errors import NotFound, OwnerUnavailable, Superseded
+from jobserver.model.profile_report import Recorded, last_progress, report
+from jobserver.model.profiles import Document, decode
+from jobserver.model.progress import JobProgress
+from jobserver.peers.questions import CollectProfile, NotUnderstood
+from jobserver.service.owners import Owners
+from jobserver.store.metadata import Metadata
+
+
+class Profiles:
+    """The profiles of all jobs."""
+
+    def __init__(self, store: Metadata, owners: Owners) -> None:
+        self._store = store
+        self._owners = owners
+
+    async def profile(self, job: JobRecord, attempt: int | None = None) -> dict[str, Any]:
+        """The profile of an attempt, by default the latest. Raises NotFound."""
+        if attempt is not None and attempt > job.attempt:
+            raise NotFound(f"job {job.id} has no attempt {attempt}; its number of attempts is {job.attempt}")
+        number = job.attempt if attempt is None else attempt
+        recorded = await self._recorded(job, number)
+        return report(job, number, await self._store.job_history(job.id), recorded, self._store.now())
+
+    async def last_progress(self, job: JobRecord) -> JobProgress:
+        """The progress at which a job has ended."""
+        return last_progress(job, (await self._recorded(job, job.attempt)).document or {})
+
+    async def _recorded(self, job: JobRecord, attempt: int) -> Recorded:
+        if attempt == 0 or (job.reused and attempt == job.attempt):
+            return Recorded(None)
+        document = await self._stored(job, attempt)
+        if _is_final(document):
+            return Recorded(document)
+        pending = await self._collect(job, attempt)
+        document = await self._stored(job, attempt)
+        return Recorded(document, pending and not _is_final(document))
+
+    async def _stored(self, job: JobRecord, attempt: int) -> Document | None:
+        stored = await self._store.profiles.document(job.id, attempt)
+        return None if stored is None else decode(stored)
+
+    async def _collect(self, job: JobRecord, attempt: int) -> bool:
+        """Returns whether a newer profile may still be stored. It never wakes a sleeping context."""
+        context = await self._store.context(job.context_id)
+        if context is None or context.state.final or context.asleep:
+            return False
+        try:
+            return await self._owners.ask(CollectProfile(job.context_id, job.id, attempt))
+        except NotUnderstood:  # the owner runs version 0.1.0
+            return False
+        except (OwnerUnavailable, Superseded):  # the next owner may adopt the driver
+            return True
+
+
+def _is_final(document: Document | None) -> bool:
+    return document is not None and bool(document["final"])

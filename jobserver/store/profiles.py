@@ -1,0 +1,56 @@
+"""The profiles of attempts. They are deleted with their job."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from sqlalchemy import bindparam, select, update
+
+from jobserver.model.profiles import StoredProfile
+from jobserver.store.engine.change import Change, Step, insertion_where
+from jobserver.store.engine.database import Database
+from jobserver.store.engine.statement import Statement
+from jobserver.store.tables import job_profiles, jobs
+
+_ADD = insertion_where(
+    job_profiles,
+    [column.name for column in job_profiles.c],
+    select(jobs.c.id).where(jobs.c.id == bindparam("job_id")).exists(),
+)
+_REPLACE = Statement(
+    update(job_profiles)
+    .where(
+        job_profiles.c.job_id == bindparam("job"),
+        job_profiles.c.attempt == bindparam("this_attempt"),
+        job_profiles.c.revision < bindparam("new_revision"),
+    )
+    .values(revision=bindparam("new_revision"), document=bindparam("new_document"))
+)
+
+
+class ProfileRows:
+    """One server's access to the profiles."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    async def put(self, profiles: Sequence[StoredProfile]) -> None:
+        """Stores the profiles in one write, except outdated ones and those of deleted jobs. Repeat it after OutcomeUnknown."""
+        steps = tuple(step for profile in profiles for step in _steps(profile))
+        await self._database.write(Change(steps, sum))
+
+    async def document(self, job_id: str, attempt: int) -> str | None:
+        """The stored form of an attempt's newest profile."""
+        query = select(job_profiles.c.document).where(
+            job_profiles.c.job_id == job_id, job_profiles.c.attempt == attempt
+        )
+        found: str | None = await self._database.read(lambda connection: connection.scalar(query))
+        return found
+
+
+def _steps(profile: StoredProfile) -> Iterator[Step]:
+    job_id, attempt, revision, document, replaces = profile
+    yield Step(_ADD, {"job_id": job_id, "attempt": attempt, "revision": revision, "document": document})
+    if replaces:
+        values = {"job": job_id, "this_attempt": attempt, "new_revision": revision, "new_document": document}
+        yield Step(_REPLACE, values)
