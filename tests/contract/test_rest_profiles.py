@@ -7,7 +7,7 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from jobserver.api.profiles import PROFILE
-from jobserver.client import AsyncJobClient
+from jobserver.client.aio import AsyncJobClient
 from jobserver.model import profile_report
 from jobserver.model.errors import StoreUnavailable
 from jobserver.model.profiles import StoredProfile, decode, encode
