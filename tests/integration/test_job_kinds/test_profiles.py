@@ -106,7 +106,7 @@ def test_plans_and_stages_are_those_of_sparks_status_api(live, context, code, tm
     job_id = live.submit(code, "profiled:skewed", context, {"folder": f"{tmp_path}/rows"}).json["jobId"]
     profile = live.get(f"/jobs/{job_id}/profile")
     assert (profile["complete"], profile["pending"]) == (True, False), "the last stage must be there at once"
-    assert [live.get(f"/jobs/{job_id}/profile", server) for server in live.ids] == [profile] * 2
+    assert [live.get(f"/jobs/{job_id}/profile", server) for server in live.ids] == [profile] * len(live.ids)
     stages, queries = profile["stages"], profile["queries"]
     fields = [*STATUS_FIELDS.values(), "numTasks", "numCompleteTasks", "executorRunTime"]
     wanted = {
@@ -215,7 +215,7 @@ async def test_a_jdbc_statement_has_a_profile(live, context):
 
 @pytest.mark.skipif(version("pyspark").startswith("3."), reason="Spark Connect needs pyspark 4")
 async def test_a_spark_connect_query_has_a_profile(live, context):
-    client = Client(min(live.cluster.connect_ports.values()), context=context)
+    client = Client(live.cluster.connect_ports[live.ids[0]], context=context)
     await client.run(QUERY)
     job_id = newest(live, context)[0]
     await client.call(messages.CLOSE, b"")
