@@ -29,6 +29,7 @@ from jobserver.local.java import find_java
 NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "api_overhead": ("api_overhead", {}),
     "teams_overhead": ("teams_overhead", {}),
+    "profiles": ("profiles", {}),
     "sync_jobs": ("sync_jobs", {}),
     "scala_jobs": ("scala_jobs", {}),
     "queries": ("queries", {}),

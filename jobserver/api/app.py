@@ -32,6 +32,7 @@ from jobserver.api import (
     objects,
     pages,
     passes,
+    profiles,
     saved,
     sharing,
     tokens,
@@ -54,7 +55,7 @@ from jobserver.service.service import Service
 log = logging.getLogger(__name__)
 
 REST_MODULES = (
-    *(binaries, contexts, objects, loads, jobs, job_views, history, clients, tokens, saved),
+    *(binaries, contexts, objects, loads, jobs, job_views, profiles, history, clients, tokens, saved),
     *(cluster, current_user, login, sharing, metrics, drills, pages),
 )
 """The modules that declare the routes of the REST API."""

@@ -144,6 +144,10 @@ class AsyncJobClient:
         """Returns the output of a job, starting at the byte position `offset`."""
         return await self._carry_out(self._talk.log(job_id, offset))
 
+    async def profile(self, job_id: str, attempt: int | None = None) -> Any:
+        """Returns where a job spent its time, its executed plans and its stages."""
+        return await self._carry_out(self._talk.profile(job_id, attempt))
+
     async def create_context(self, name: str, settings: Mapping[str, Any] | None = None) -> None:
         """Creates a context and waits until it is running."""
         await self._carry_out(self._talk.create_context(name, settings or {}))

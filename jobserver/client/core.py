@@ -492,6 +492,11 @@ class Conversations:
         response = yield from self.request("GET", f"/jobs/{_quoted(job_id)}/log?offset={offset}")
         return response.body
 
+    def profile(self, job_id: str, attempt: int | None) -> Conversation[Any]:
+        """The profile of an attempt of a job; None: of its latest."""
+        query = "" if attempt is None else f"?attempt={attempt}"
+        return (yield from self.request("GET", f"/jobs/{_quoted(job_id)}/profile{query}")).json()
+
 
 def laid_over(text: str, values: Mapping[str, str]) -> str:
     """A configuration in HOCON or JSON with more keys, which win. Keys and values are HOCON."""

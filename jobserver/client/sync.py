@@ -169,6 +169,13 @@ class JobClient:
         """Returns the output of a job, starting at the byte position `offset`."""
         return self._carry_out(self._talk.log(job_id, offset))
 
+    def profile(self, job_id: str, attempt: int | None = None) -> Any:
+        """Returns where a job spent its time, its executed plans and its stages, from `GET /jobs/<id>/profile`.
+
+        `attempt` selects an earlier attempt instead of the latest.
+        """
+        return self._carry_out(self._talk.profile(job_id, attempt))
+
     def create_context(self, name: str, settings: Mapping[str, Any] | None = None) -> None:
         """Creates a context and waits until it is running.
 

@@ -180,6 +180,7 @@ def run(
     driver = Driver(config, spark, Lifetime(config.orphan_timeout, config.unbound_timeout, now, now))
     driver.names.install()
     driver.accelerator.install()
+    driver.install_profiler()
     driver.connect_store()
     if template is not None:
         driver.processes.use_template(template)

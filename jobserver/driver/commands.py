@@ -29,7 +29,7 @@ Answer = dict[str, Any] | None
 
 _SLOW = frozenset(
     {Request.ACTIVATE, Request.WARM, Request.BIND, Request.FILL, Request.OBJECT, Request.FLUSH, Request.REST}
-    | {Request.ENDPOINT, Request.AWAIT_OPERATION}
+    | {Request.ENDPOINT, Request.AWAIT_OPERATION, Request.PROFILES}
 )
 """Requests that are handled in a thread of their own."""
 
@@ -60,6 +60,7 @@ class Commands:
             Request.OBJECTS: self._objects,
             Request.LOOK: self._look,
             Request.TAILS: self._tails,
+            Request.PROFILES: self._profiles,
             Request.OBJECT: self._object,
             Request.FLUSH: self._flush,
             Request.REST: self._rest,
@@ -218,6 +219,14 @@ class Commands:
             ]
         }
 
+    def _profiles(self, connection: Connection, message: Message) -> Answer:
+        self._owner_only(connection)
+        profiler, job_id = self._driver.profiler, message.get("job_id")
+        if "stored" not in message:
+            profiler.prepare(job_id, everything=message.get("everything", False))
+        pending = job_id is not None and message["attempt"] in profiler.traced(job_id)
+        return {"pending": pending, "profiles": profiler.take(message.get("stored", 0))}
+
     def _objects(self, connection: Connection, message: Message) -> Answer:
         self._owner_only(connection)
         return {"objects": self._driver.objects()}
@@ -270,6 +279,7 @@ class Commands:
             "running": len(self._driver.runner.running),
             "abandoned": self._driver.killer.abandoned,
             "standby": self._driver.standby_progress(),
+            "profiles": self._driver.profiler.has_news(),
             "no_executors": self._driver.spark.executors.missed(),
             "store_trouble": self._driver.store_trouble.plain(),
             "storage_trouble": self._driver.storage_trouble(),

@@ -31,6 +31,7 @@ from jobserver.driver.jobs.execution import Runner
 from jobserver.driver.jobs.job_log import JobLogs
 from jobserver.driver.jobs.orders import RunnableJob, RunOrder
 from jobserver.driver.jobs.processes import Kills
+from jobserver.driver.jobs.profiler import Profiler
 from jobserver.driver.jobs.progress_board import ProgressBoard
 from jobserver.driver.jobs.result_store import keep_result
 from jobserver.driver.lifetime import Lifetime
@@ -56,7 +57,7 @@ from jobserver.model.cells import SAVED
 from jobserver.model.progress import progress_fields
 from jobserver.model.protocol import Event, Message, Refused, outcome_message
 from jobserver.model.stored_results import INLINE_LIMIT
-from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat import executions, handles
 
 log = logging.getLogger(__name__)
 
@@ -103,6 +104,13 @@ class Driver:
         self.accelerator = self._jobs.accelerator
         self.killer = Killer(Kills(spark, self.processes), config.kill_grace)
         self.runner = Runner(self.attempts, self.killer, self, config.driver_id)
+        self.profiler = Profiler()
+
+    def install_profiler(self) -> None:
+        """Start to record progress and profiles. Call it before the first job process starts."""
+        self.profiler.install(self.spark, self.config.driver_id)
+        self.processes.profiles = self.profiler.java
+        executions.report_to(lambda: self.profiler.java)
 
     def connect_store(self) -> None:
         """Connect to an S3 checkpoint store in the background. Raises BrokenConfig if Spark has no connector for it."""
@@ -331,11 +339,14 @@ class Driver:
         """See `execution.Workplace`."""
         attempt.log = self.logs.begin(attempt.ref, attempt.secrets)
         attempt.board = ProgressBoard(attempt.ref.attempt)
+        self.profiler.begin(attempt)
 
     def look(self, ref: AttemptRef) -> dict[str, Any] | None:
         """The progress of an attempt; None if it does not run. Waits for the JVM."""
         attempt = self.runner.attempt(ref)
-        return None if attempt is None else progress_fields(attempt.board.look(self.spark, attempt))
+        return (
+            None if attempt is None else progress_fields(attempt.board.look(self.profiler.progress(attempt)))
+        )
 
     def _log_files(self) -> FileStore | None:
         if self._log_store is None:
@@ -347,6 +358,7 @@ class Driver:
 
     def job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         """See `execution.Workplace`. Raises LoadRefused."""
+        self.profiler.note_retry(attempt)
         if not order.accelerate:
             self.accelerator.exclude(attempt)
         return self._jobs.job(attempt, order)
@@ -382,6 +394,7 @@ class Driver:
     def left(self, attempt: RunningAttempt) -> None:
         """See `execution.Workplace`. Frees what only this attempt used."""
         attempt.left = True
+        self.profiler.end(attempt)
         if attempt.log is not None:  # a rebuild has no output of its own
             self.logs.end(attempt.log)
         for free in attempt.leaving:

@@ -22,7 +22,7 @@ from jobserver.job_process.partitions import all_rows
 from jobserver.job_process.results import UnusableResult, rows_to_json, to_json
 from jobserver.job_process.text_conversion import Limit, fetchable, first_rows, limited
 from jobserver.model import ResultFormat
-from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat import executions
 
 CHUNK = 10_000
 """Rows in one piece of JSON text. With a limit up to this, as queries have by default, Spark stops as soon as it has the rows."""
@@ -128,7 +128,7 @@ def _batches(frame: Any, schema: Any) -> Iterator[Any]:
     """The rows as Arrow record batches from Spark's JVM, one partition after the other."""
     import pyarrow
 
-    messages = handles.java_frame(frame).toArrowBatchRdd().toLocalIterator()
+    messages = executions.arrow_batches(frame).toLocalIterator()
     while messages.hasNext():
         message = pyarrow.ipc.read_message(pyarrow.py_buffer(messages.next()))
         yield pyarrow.ipc.read_record_batch(message, schema)

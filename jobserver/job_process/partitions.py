@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat import executions, handles
 from jobserver.pyspark_compat.rdds import fetch_partitions
 
 BYTES_AT_ONCE = 64 * 1024 * 1024
@@ -24,11 +24,11 @@ def at_once(partitions: int, estimated_bytes: int, cores: int) -> int:
 def all_rows(frame: Any) -> Iterator[Any]:
     """The rows in their order. Partitions are computed when the rows before them have been taken."""
     plan = handles.java_frame(frame).queryExecution().executedPlan()
-    if plan.nodeName() == "Accelerated" and plan.prefetch():  # see AcceleratedExec.scala
+    if plan.nodeName() == "Accelerated" and executions.prefetch(plan):  # see AcceleratedExec.scala
         yield from frame.collect()
         return
     # not DataFrame.toLocalIterator: if it is left early, Spark 4.3 keeps the rest of its query for ever
-    rdd = frame.rdd
+    rdd = executions.rdd(frame)
     context, count, step = rdd.context, rdd.getNumPartitions(), 1
     if count > 1:
         # joins multiply estimates: after many, Python refuses to read so many digits

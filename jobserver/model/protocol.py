@@ -44,6 +44,10 @@ ack        ``job_id``, ``attempt``, ``ended``: the outcome is stored, so the dri
            absent, as older owners do not send it), also what the job has saved. There is no reply
 look       ``job_id``, ``attempt``. Answer: ``progress``: fields of `progress.JobProgress`, null if the job does not run
 tails      ``job_id``. Answer: ``tails``: list of ``{"attempt","offset","data"}`` (base64): output that is not in the store yet
+profiles   ``stored``: acknowledges the profiles up to this revision. Without it, the driver prepares those that are due, and
+           that of ``job_id``, or with ``everything`` all. Answer: ``profiles``: the next unacknowledged ones, as lists of the
+           fields of `profiles.StoredProfile`; ``pending``: whether a newer profile of ``attempt`` will follow. Send it only
+           to a driver whose answer to ping has ``profiles``, which says whether any are due
 objects    nothing. Answer: ``objects``: list of ``{"name","kind","version",...}``
 object     ``name``, ``do`` (a value of `ObjectDeed`), ``seconds`` (longest wait for a refresh), ``version`` (to go back
            to). Answer: ``object``, or null if it was destroyed. Refused: ``no-object``, ``cannot``
@@ -123,6 +127,7 @@ class Request(StrEnum):
     OBJECTS = "objects"
     LOOK = "look"
     TAILS = "tails"
+    PROFILES = "profiles"
     OBJECT = "object"
     FLUSH = "flush"
     REST = "rest"

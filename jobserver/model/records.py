@@ -308,6 +308,8 @@ class JobSpec:
     reuse: bool = _added(True)
     accelerate: bool = _added(True)
     """Whether the job's queries may run on the accelerator."""
+    inherited: tuple[tuple[str, ...], ...] = _added(())
+    """The paths of the values in `config` that the submitter did not write. Their secrets are masked for everybody."""
 
 
 @dataclass(frozen=True)

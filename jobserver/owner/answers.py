@@ -20,6 +20,7 @@ from jobserver.peers.questions import (
     KEPT_AWAKE_BY,
     Accepted,
     Claim,
+    CollectProfile,
     Drain,
     Follow,
     GiveHotDriver,
@@ -92,6 +93,8 @@ class Answers:
                 return await self._look_at(question)
             case UnstoredOutput():
                 return await self._unstored_output(question)
+            case CollectProfile(context_id=context_id, job_id=job_id, attempt=attempt):
+                return await self._registry.owned_keeper(context_id).collect_profile(job_id, attempt)
             case ListObjects(context_id=context_id):
                 keeper = await self._awake(context_id, question.needs)
                 return (await keeper.ask_driver(Request.OBJECTS, question.patience))["objects"]

@@ -59,6 +59,7 @@ class DriverWatch:
                 f"Spark cannot access the checkpoint store in context {takeover.context.name}; updates of "
                 f"named DataFrames fail ({cause})"
             )
+            takeover.profiles.pinged(takeover.link, answer.get("profiles"))
             stuck = int(answer.get("abandoned", 0))
             self.data = answer.get("data")
             why = answer.get("no_executors")

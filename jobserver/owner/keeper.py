@@ -46,7 +46,7 @@ from ha.events import (
 )
 from ha.ownership import step
 from ha.phases import HOLDING, TAKING_OVER, Ownership, Phase
-from jobserver.model import ContextState, DriverRecord, ErrorInfo, JobRecord
+from jobserver.model import ContextState, DriverRecord, ErrorInfo, JobRecord, JobState
 from jobserver.model.errors import ContextInitFailed, MoveRefused, OwnerUnavailable
 from jobserver.model.errors import Superseded as SupersededError
 from jobserver.model.protocol import ASLEEP, MOVED, Message, Request
@@ -222,6 +222,10 @@ class ContextKeeper:
         except LinkBroken as broken:
             raise OwnerUnavailable(f"the context's driver is unavailable: {broken.message}") from broken
 
+    async def collect_profile(self, job_id: str, attempt: int) -> bool:
+        """See `ProfileCollector.collect`. During a takeover, the profile is pending."""
+        return self._takeover is None or await self._takeover.profiles.collect(job_id, attempt)
+
     async def sweep(self) -> None:
         """Looks for what no event told: a higher epoch, jobs, a request to stop, an ad-hoc context without a job."""
         jobs, takeover = self.jobs, self._takeover
@@ -360,6 +364,8 @@ class ContextKeeper:
             self._parts.takeover.pool.refill(AFTER_ANSWER)
         self._parts.queries.add(job.engine)
         self.ending.job_ended(takeover, job)
+        if job.state is JobState.ERROR:  # the cause of its failure may also end the driver
+            takeover.profiles.collect_soon()
 
     def _set_deadline(self, seconds: float) -> None:
         self._deadline = asyncio.get_running_loop().call_later(seconds, self._deadline_passed)

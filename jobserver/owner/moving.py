@@ -103,6 +103,7 @@ class Mover:
 
     async def _end_driver(self) -> Event:
         """Ends the old driver of an owner that stays: nothing runs in it, all data is sealed, and the next driver is ready."""
+        await self.takeover.profiles.flush()
         await self.takeover.link.request(Request.SHUTDOWN, timeout=END_TIMEOUT, reason=MOVED)
         return DriverLost("it was shut down because its host is being drained")
 

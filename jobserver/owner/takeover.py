@@ -54,6 +54,7 @@ from jobserver.owner.jobs.recovery_plan import Held
 from jobserver.owner.jobs.waiters import JobWaiters
 from jobserver.owner.memory_wait import POLL
 from jobserver.owner.parts import TakeoverParts
+from jobserver.owner.profiles import ProfileCollector
 from jobserver.owner.writes import FencedWrites, answered
 from jobserver.standby.link import DriverLink, LastWord
 from jobserver.standby.memory_plan import Use
@@ -101,6 +102,7 @@ class Takeover:
         self._killing = asyncio.Lock()
         self._writes: FencedWrites | None = None
         self.jobs: ContextJobs | None = None
+        self.profiles = ProfileCollector(context_id, parts.store)
         self.how = "adopted"
         self.is_failover = False
         self.damage: tuple[str, ...] = ()
@@ -343,6 +345,7 @@ class Takeover:
 
     async def shut_down(self, timeout: float, reason: str = "the context was stopped") -> None:
         """Asks the driver to end, and kills it when it has not ended within the time."""
+        await self.profiles.flush()
         try:
             await self.link.request(Request.SHUTDOWN, timeout=timeout, reason=reason)
             await self.link.until_closed(timeout)
@@ -355,6 +358,7 @@ class Takeover:
         """Lets the context's driver run on for its next owner, and kills a driver that was started and not activated."""
         if self.jobs is not None:
             self.jobs.close()
+        self.profiles.close()
         if self._link is not None:
             await self._link.close()
         self._acquisition.drop()

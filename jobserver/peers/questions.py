@@ -158,6 +158,21 @@ class UnstoredOutput(OwnerQuestion[list[dict[str, Any]]]):
     job_id: str
 
 
+PROFILES_TIMEOUT = 3.0
+"""Seconds for moving profiles from a driver to the database."""
+
+
+@dataclass(frozen=True, slots=True)
+class CollectProfile(OwnerQuestion[bool]):
+    """Has the owner store the current profile of an attempt; whether a newer one may follow."""
+
+    path = "/contexts/{context_id}/jobs/{job_id}/profile"
+    answer = "pending"
+    needs = PROFILES_TIMEOUT + 1.0
+    job_id: str
+    attempt: int
+
+
 # About named objects
 
 
@@ -340,6 +355,7 @@ OVER_HTTP: tuple[type[Question[Any]], ...] = (
     Kill,
     LookAt,
     UnstoredOutput,
+    CollectProfile,
     ListObjects,
     SumUpObjects,
     HandleObject,

@@ -22,7 +22,7 @@ from pyspark.sql import DataFrame, SparkSession, SQLContext
 from pyspark.sql import session as pyspark_session
 from pyspark.sql import udf as pyspark_udf
 
-from jobserver.pyspark_compat import java_lookups, spark_jobs
+from jobserver.pyspark_compat import executions, java_lookups, spark_jobs
 from jobserver.pyspark_compat.application import Application
 from sparkjobserver import tasks
 
@@ -88,6 +88,7 @@ class SparkObjects:
         gateway = _connected(first["port"], first["token"])
         self._client = gateway._gateway_client
         self.place = gateway.entry_point
+        executions.report_to(lambda: self.place.profiles())
         self._conf = KnownConf(self.place.context().sc().getConf(), first["settings"])
         self._configurations = self.place.shared(CONFIGURATIONS)
         _prepare_threads(self)

@@ -24,6 +24,7 @@ from jobserver.model.job_events import EventId, JobEvent, events_after
 from jobserver.model.stored_results import StoredResult, stored_result
 from jobserver.peers.questions import Look, LookAt, UnstoredOutput
 from jobserver.service.owners import Owners
+from jobserver.service.profiles import Profiles
 from jobserver.store.metadata import Metadata
 
 LOOK_AGAIN = 0.25
@@ -48,18 +49,18 @@ class JobWatch:
         self._store = store
         self._files = files
         self._owners = owners
+        self.profiles = Profiles(store, owners)
 
     async def progress(self, job_id: str) -> Look:
-        """The job, with its progress while it runs. Raises NotFound."""
-        job = await self._job(job_id)
+        """The job with its progress: the current one while it runs, and the last one afterwards. Raises NotFound."""
+        seen = Look(job := await self._job(job_id))
         if not job.state.final:
             try:
-                return await self._owners.ask(LookAt(job.context_id, job_id, 0.0)) or Look(
-                    await self._job(job_id)
-                )
+                found = await self._owners.ask(LookAt(job.context_id, job_id, 0.0))
             except (OwnerUnavailable, Superseded):
-                return Look(job)
-        return Look(job)
+                return seen
+            seen = found or Look(await self._job(job_id))
+        return Look(seen.job, await self.profiles.last_progress(seen.job)) if seen.job.state.final else seen
 
     async def events(self, job_id: str, last: EventId | None) -> AsyncGenerator[JobEvent | None, None]:
         """The events after `last`, until the job has ended; None when nothing has happened for a while. Raises NotFound."""

@@ -420,8 +420,8 @@ class RetentionSettings(Section):
     """Interval between cleanup runs. The leader deletes the cluster's records, and each server deletes the directories of its
     stopped drivers. Safe range: 1m to 1d."""
     jobs_age: Annotated[Duration, Positive] | None = 30 * 86_400.0
-    """Retention period for jobs that have ended, including their results, histories and idempotency keys. Reusing a deleted
-    key creates a new job. Safe range: 1d to `null`."""
+    """Retention period for jobs that have ended, including their results, histories, profiles and idempotency keys. Reusing a
+    deleted key creates a new job. Safe range: 1d to `null`."""
     jobs_count: Annotated[int, Positive] | None = 1_000_000
     """Maximum number of jobs to retain. Above this limit, the oldest jobs that have ended are deleted."""
     results_age: Annotated[Duration, Positive] | None = None

@@ -60,6 +60,7 @@ from jobserver.store.engine.database import Database
 from jobserver.store.old_rows import OldRows
 from jobserver.store.ownership import OwnershipRows
 from jobserver.store.probe import probe
+from jobserver.store.profiles import ProfileRows
 from jobserver.store.rows import storable
 from jobserver.store.saved import SavedItems
 from jobserver.store.sessions import SessionRows
@@ -80,6 +81,7 @@ class Metadata:
         self.tokens = TokenRows(database)
         self.ownership = OwnershipRows(database)
         self.callbacks = Callbacks(database)
+        self.profiles = ProfileRows(database)
         self.audit = AuditLog(database, server)
         self.old_rows = OldRows(database)
         self.transfer = Transfer(database)

@@ -27,6 +27,7 @@ from jobserver.model.lifecycle import ACCEPTING_CONTEXT_STATES, LISTED_CONTEXT_S
 from jobserver.model.team_limits import Amounts, Limit, requested_heap
 from jobserver.store.acceptance import check_storable
 from jobserver.store.ownership import OwnershipRows
+from jobserver.store.profiles import ProfileRows
 from jobserver.store.sessions import SessionRows
 from jobserver.store.tokens import TokenRows
 from tests.fakes.database import FakeStore, Link
@@ -44,6 +45,7 @@ class FakeMetadata(FakeJobs):
         self.sessions = SessionRows(SessionDatabase(store, self._call), self.limits)
         self.tokens = TokenRows(SessionDatabase(store, self._call))
         self.ownership = OwnershipRows(SessionDatabase(store, self._call))
+        self.profiles = ProfileRows(SessionDatabase(store, self._call))
         self.callbacks = FakeCallbacks(store.saved, store.jobs, self._call)
         self.audit = FakeAuditLog(store.saved, server, self._call)
 

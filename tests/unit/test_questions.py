@@ -41,6 +41,7 @@ from jobserver.peers.questions import (
     OVER_HTTP,
     Accepted,
     Claim,
+    CollectProfile,
     Drain,
     Follow,
     GiveHotDriver,
@@ -108,6 +109,7 @@ SAID = {
     "LookAt": (LookAt("c1", "j1", 10.0, "1.2.3"), Look(RUNNING, PROGRESS)),
     "LookAt: the owner knows it no more": (LookAt("c1", "j1", 0.0), None),
     "UnstoredOutput": (UnstoredOutput("c1", "j1"), [{"attempt": 1, "at": 0, "text": "aGk="}]),
+    "CollectProfile": (CollectProfile("c1", "j1", 2), True),
     "Stop": (Stop("c1", 9.5, force=True), False),
     "Stop: without force": (Stop("c1", 9.5, force=False), True),
     "GiveHotDriver": (GiveHotDriver("c1"), DRIVER),
@@ -157,7 +159,9 @@ class Exchange:
 
 
 def exchanges():
-    for part in FROZEN.read_text().split("\n# ")[1:]:
+    for part in (FROZEN.read_text() + FROZEN.with_name("collect_profile_1.txt").read_text()).split("\n# ")[
+        1:
+    ]:
         title, request, reply = part.strip().split("\n")
         yield Exchange(title, request.removeprefix("> "), reply.removeprefix("< "))
 

@@ -32,6 +32,7 @@ from jobserver.model import (
 from jobserver.model.errors import BadRequest, WrongSchema
 from jobserver.model.history import Operation
 from jobserver.model.ownership import Kind, Level, Ownership
+from jobserver.model.profiles import StoredProfile
 from jobserver.model.saved import SavedConfig, SavedQuery
 from jobserver.model.sessions import Clocks, Dialect, Ending, Entry, Session
 from jobserver.model.tokens import TokenRecord
@@ -99,6 +100,7 @@ async def live_through(store: Metadata, past: dict[str, Any]) -> None:
         job = JobRecord(job_id, "c1", past["name"], spec, JobState.QUEUED, at, idempotency_key=key)
         await store.insert_job(job, queue_limit=100, callback_url="http://x")
         await store.start_attempt(fence, job_id, 1, at)
+        await store.profiles.put([StoredProfile(job_id, 1, 1, "{}")])
         if number % 2:
             error = ErrorInfo(past["error"], "E", past["error"])
             await store.restart_job(fence, job_id, 1, died=True, error=error, at=at)

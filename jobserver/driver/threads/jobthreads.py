@@ -41,6 +41,7 @@ class RunningAttempt:
     * `uses_catalog`: it has used tables, schemas, functions or global views, and so may have changed them.
     * `streams`: it runs a streaming query with its state in the checkpoint.
     * `warnings`, `engine`: for the record of its job.
+    * `names`: its group and then its aliases. `marks`: when its phases began (`profile_document.Mark`).
     """
 
     ref: AttemptRef
@@ -63,6 +64,8 @@ class RunningAttempt:
     streams: bool = False
     warnings: list[str] = field(default_factory=list)
     engine: EngineUse | None = None
+    names: list[str] = field(default_factory=list)
+    marks: list[tuple[str, float]] = field(default_factory=list)
     _fate: dict[str, str] = field(default_factory=dict)
 
     def warn(self, text: str) -> None:
@@ -102,6 +105,7 @@ def attempt_in(groups: Iterable[str]) -> RunningAttempt | None:
 def add_alias(attempt: RunningAttempt, alias: str) -> None:
     """Let `attempt_in` also find the attempt by a name that Spark gives its work."""
     _by_group[alias] = attempt
+    attempt.names.append(alias)
 
 
 def running_attempts() -> list[RunningAttempt]:
