@@ -14,6 +14,7 @@ from pathlib import Path
 import yaml
 
 from benchmarks.cluster import BenchCluster, Refused, cluster, job_request, job_result
+from benchmarks.connection import Connection
 from benchmarks.measure import Against, Effort, Goal, Section, Series
 from jobserver.model.users import PasswordHash
 
@@ -82,26 +83,35 @@ def _during_flood(bench: BenchCluster, effort: Effort) -> list[Series]:
     waited = Series("flood: from submission to start", goals=(Goal(0.95, 1.05),))
     delay = Series("flood: from the first free slot to start", goals=(Goal(0.95, 0.05),))
     with closing(bench.connect("s1")) as connection:
-        for _ in range(FLOOD):
-            if (answer := connection.ask(_request("ann", "one_second", sync=False)))[0] != 202:
-                raise Refused(f"a job of the flood was rejected: {answer!r}")
         for _ in range(effort.times(15, 3)):
+            _refill_flood(bench, connection)
             time.sleep(random.random())  # arrives at any point of the one-second jobs
             job_result(connection.ask(_request("bob", "answer")))
-    if not bench.ask("GET", "/jobs?user=ann&status=QUEUED"):
-        raise Refused("the flood ended before the measurement did")
+    if failed := bench.ask("GET", "/jobs?user=ann&status=ERROR&limit=1"):
+        raise Refused(f"a job of the flood failed: {failed[0]}")
     bench.ask("DELETE", "/jobs?user=ann")
-    ends = [times["FINISHED"] for times in _histories(bench, "user=ann&class=bench_jobs:one_second")]
+    flood = list(_histories(bench, "user=ann&class=bench_jobs:one_second"))
     for times in _histories(bench, "user=bob"):
-        submitted = times.get("QUEUED", times["RUNNING"])
-        freed = min((end for end in ends if submitted <= end <= times["RUNNING"]), default=submitted)
-        waited.values.append(times["RUNNING"] - submitted)
-        delay.values.append(times["RUNNING"] - freed)
+        submitted, started = times.get("QUEUED", times["RUNNING"]), times["RUNNING"]
+        # each slot may have been given away just before the job's row was committed
+        if (passed := sum(submitted < one["RUNNING"] < started for one in flood)) > SLOTS:
+            raise Refused(f"{passed} jobs of the flood started while the other user's job was waiting")
+        ends = (one["FINISHED"] for one in flood if submitted <= one["FINISHED"] <= started)
+        waited.values.append(started - submitted)
+        delay.values.append(started - min(ends, default=submitted))
     return [waited, delay]
+
+
+def _refill_flood(bench: BenchCluster, connection: Connection) -> None:
+    """The flood drains in real time, also while a slow machine is still submitting it."""
+    queued = bench.ask("GET", f"/jobs?user=ann&status=QUEUED&limit={FLOOD}")
+    for _ in range(FLOOD - len(queued)):
+        if (answer := connection.ask(_request("ann", "one_second", sync=False)))[0] != 202:
+            raise Refused(f"a job of the flood was rejected: {answer!r}")
 
 
 def _histories(bench: BenchCluster, filters: str) -> Iterator[dict[str, float]]:
     """Yields the time of each state, in seconds, for every finished job that matches."""
-    for job in bench.ask("GET", f"/jobs?{filters}&status=FINISHED&limit={FLOOD}"):
+    for job in bench.ask("GET", f"/jobs?{filters}&status=FINISHED&limit={10 * FLOOD}"):
         moves = bench.ask("GET", f"/jobs/{job['jobId']}/history")
         yield {move["state"]: datetime.fromisoformat(move["at"]).timestamp() for move in moves}
