@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
+from jobserver.model.accelerator import ACCELERATOR_MEMORY, accelerator_memory
 from jobserver.model.errors import LimitReached
 from jobserver.model.launch_spec import flatten, heap_bytes
 from jobserver.model.units import SIZE_FORM, bytes_of, size_text
@@ -57,9 +58,24 @@ class TeamLimits:
         """Returns the limits that are set. Work without a team has none."""
         return {} if team is None else self.source(team)
 
-    def needs_of_context(self, heap: int | None) -> Amounts:
-        """Returns what one context adds to its team's usage."""
-        return {Limit.CONTEXTS: 1, Limit.DRIVER_MEMORY: self.default_heap if heap is None else heap}
+    def needs_of_context(self, memory: int | None) -> Amounts:
+        """Returns what one context adds to its team's usage, given the result of `memory_of`."""
+        return {Limit.CONTEXTS: 1, Limit.DRIVER_MEMORY: self.default_heap if memory is None else memory}
+
+    def memory_of(self, settings: Mapping[str, Any]) -> int | None:
+        """Returns the bytes of heap and accelerator memory in valid context settings, or None if they specify neither.
+
+        As in a server's memory budget, the accelerator's memory is reserved only if the context sets it.
+        """
+        heap, flat = requested_heap(settings), dict(flatten(settings))
+        if ACCELERATOR_MEMORY not in flat:
+            return heap
+        return min((self.default_heap if heap is None else heap) + accelerator_memory(flat), _LARGEST_SIZE)
+
+    def memory_of_session(self, settings: Mapping[str, Any], document: Mapping[str, Any]) -> int | None:
+        """The same for a session's own context. A Livy batch with a jar starts its own driver, whose heap counts instead."""
+        heap = dict(flatten((document.get("application") or {}).get("settings", {}))).get(HEAP)
+        return self.memory_of(settings if heap is None else {**settings, HEAP: heap})
 
 
 def requested_heap(settings: Mapping[str, Any]) -> int | None:
@@ -69,11 +85,6 @@ def requested_heap(settings: Mapping[str, Any]) -> int | None:
         return None if text is None else min(heap_bytes(text), _LARGEST_SIZE)
     except ValueError:  # no driver starts with this value
         return None
-
-
-def session_heap(settings: Mapping[str, Any], document: Mapping[str, Any]) -> int | None:
-    """The same for a session's own context. A Livy batch with a jar starts its own driver, whose heap counts instead."""
-    return requested_heap({**settings, **(document.get("application") or {}).get("settings", {})})
 
 
 def parsed_limits(team: str, written: Mapping[str, Any], faults: list[str]) -> Amounts:
