@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from datetime import timedelta
 from enum import StrEnum
 from typing import Any
 
@@ -14,6 +15,8 @@ from jobserver.model.units import SIZE_FORM, bytes_of, size_text
 
 HEAP = "launcher.spark.driver.memory"
 """The context setting for the driver's heap size."""
+CLAIM_LIFETIME = timedelta(seconds=1)
+"""How long a queued job's claim to its team's next free slot lasts. The owner renews it with each rejected start."""
 _LARGEST_COUNT = 2**31 - 1
 _LARGEST_SIZE = 2**53
 

@@ -149,7 +149,7 @@ INSERT_LIMITED = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES, _MAY_WAIT)
 INSERT_LIMITED_COUNTED = _insert(
     _INSERTED, ACCEPTING_CONTEXT_STATES, quotas.counted(Limit.QUEUED_JOBS, _MAY_WAIT), counted=True
 )
-_MAY_RUN = quotas.room_to_run()
+_MAY_RUN = quotas.room_to_run("changed_at")
 INSERT_STARTED_LIMITED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contexts.c.id), _MAY_RUN)
 INSERT_STARTED_LIMITED_COUNTED = _insert(
     _STARTED,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection
+from datetime import timedelta
 from typing import Any, Final
 
 from sqlalchemy import (
@@ -30,7 +31,7 @@ from sqlalchemy import (
 
 from jobserver.model import JobState
 from jobserver.model.lifecycle import LIVING_CONTEXT_STATES
-from jobserver.model.team_limits import Amounts, Limit, TeamLimits
+from jobserver.model.team_limits import CLAIM_LIFETIME, Amounts, Limit, TeamLimits
 from jobserver.store.engine.change import Lock
 from jobserver.store.engine.statement import Statement
 from jobserver.store.engine.transaction import Work
@@ -81,12 +82,16 @@ def room(*limits: Limit) -> ColumnElement[bool]:
     return and_(*(_amount(_USAGE[one], one.value) <= bindparam(f"most_{one}") for one in limits))
 
 
-def room_to_run() -> ColumnElement[bool]:
-    """True if the team may start a job.
+def room_to_run(now: str = "at") -> ColumnElement[bool]:
+    """True if the team may start a job. `now` is the name of the parameter with the current time.
 
-    Its last free slot is left to jobs that wait in other contexts, unless the parameter `retry` is set.
+    The team's last free slot is left to jobs in other contexts that have claimed it, unless the parameter `retry` is set.
     """
-    elsewhere = _jobs_in({JobState.QUEUED}).where(jobs.c.context_id != bindparam("this_context"))
+    elsewhere = _jobs_in({JobState.QUEUED}).where(
+        jobs.c.context_id != bindparam("this_context"),
+        jobs.c.changed_at > jobs.c.submitted_at,
+        jobs.c.changed_at + literal_column(str(CLAIM_LIFETIME // timedelta(microseconds=1))) > bindparam(now),
+    )
     spare = _amount(_USAGE[Limit.RUNNING_JOBS], "running") < bindparam("most_running_jobs")
     uncontested = or_(bindparam("retry") == literal_column("1"), spare, _amount(elsewhere, "elsewhere") == 0)
     return and_(room(Limit.RUNNING_JOBS), uncontested)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import partial
 from random import Random
 from typing import Any, TypeVar
@@ -165,6 +165,10 @@ class SimMetadata(FakeMetadata):
         self._way = (process.place, PLACE)
         self._random = random
         self._trouble = trouble
+
+    def now(self) -> datetime:
+        """The database's clock runs in virtual time, too."""
+        return datetime.fromtimestamp(1.7e9 + self._network.loop.time(), UTC)
 
     async def _call(self, operation: str, action: Callable[[], T]) -> T:
         network = self._network

@@ -2,6 +2,7 @@
 
 import pytest
 
+from jobserver.owner.jobs.team_slots import RETRY_INTERVAL
 from tests.sim.metadata import SimStore
 from tests.sim.scenario import Fault, Request, Scenario, What, scenario_of
 from tests.sim.simulation import run
@@ -61,6 +62,15 @@ def test_a_long_queue_in_one_context_does_not_starve_the_team_in_another(max_job
     flood = [job(number / 100, "ann") for number in range(10)]
     scenario = quiet([*flood, job(0.5, "amy", "c2")], ("c1", "c2"), max_jobs, running_jobs=1)
     assert start_order(scenario).index("amy") == 1
+
+
+def test_a_job_that_waits_for_its_context_does_not_delay_its_team_elsewhere():
+    blocked = [job(0.0, "bob", "c2", "sleep 6"), job(0.2, "amy", "c2")]
+    short = [job(1.0 + number / 2, "ann", main="sleep 0.1") for number in range(6)]
+    report = run(quiet([*blocked, *short], ("c1", "c2"), 1, running_jobs=1))
+    waits = [one.started_at - one.submitted_at for one in report.jobs if one.principal == "ann"]
+    assert (report.broken, len(waits)) == ((), 6)
+    assert max(waits).total_seconds() < RETRY_INTERVAL / 2
 
 
 @pytest.mark.parametrize("what", [What.SQL_LATE, What.SQL_LOSES])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from datetime import UTC, datetime
 
 import pytest
 
@@ -62,7 +61,6 @@ def simulate(story, memory, *, servers=3, one_host=True, warm=0):
     async def begin():
         for server in SERVERS[:servers]:
             world.start_server(server)
-            world.server(server).store.now = lambda: datetime.fromtimestamp(1.7e9 + loop.time(), UTC)
         await asyncio.sleep(3.0)
         results.append(await story(Machines(world)))
 

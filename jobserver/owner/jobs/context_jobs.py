@@ -351,6 +351,7 @@ class ContextJobs:
         if job.team is not None:
             row = await self._writes.job(job.id)
             if row is not None and row.state in WAITING_JOB_STATES and row.attempt == job.attempt:
+                await self._writes.claim_slot(job.id)
                 self.table.hold(job.id, job.team)
                 return False
             if row is not None and row.state is JobState.RUNNING and row.attempt == job.attempt + 1:

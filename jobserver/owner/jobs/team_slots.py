@@ -1,8 +1,9 @@
 """Paces the job starts of teams that have a limit on running jobs.
 
 The database enforces the limit, and it does not announce when a job ends in another context. After a rejected start, the team
-therefore gets no additional slot in this context until a timer allows one more try. Only that try may take the team's last
-free slot while the team has waiting jobs in other contexts, so a context with a long queue cannot keep all slots to itself.
+therefore gets no additional slot in this context until a timer allows one more try, and the rejected job claims the team's next
+slot in the database. Only that try may take the team's last free slot while a job in another context has a claim, so a context
+with a long queue cannot keep all slots to itself. Jobs that wait for anything else make no claim and delay nobody.
 """
 
 from __future__ import annotations
