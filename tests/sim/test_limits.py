@@ -73,6 +73,18 @@ def test_a_job_that_waits_for_its_context_does_not_delay_its_team_elsewhere():
     assert max(waits).total_seconds() < RETRY_INTERVAL / 2
 
 
+@pytest.mark.parametrize(
+    "fault",
+    [Fault(2.0, What.KILL_DRIVER, "c1", 0.0), Fault(2.0, What.SWITCHOVER, "c1", 0.0)],
+    ids=lambda one: one.what,
+)
+def test_jobs_that_pile_up_during_a_failover_or_move_are_not_rejected(fault):
+    requests = [Request(1.0 + n / 20, "s1", "c1", "sleep 0.01", True, 30.0, user="ann") for n in range(120)]
+    report = run(quiet(requests, max_jobs=8, faults=(fault,), queued_jobs=1))
+    assert (report.broken, report.limited, report.failed_requests, report.moves) == ((), (), (), 1)
+    assert [one.state for one in report.jobs] == ["FINISHED"] * 120
+
+
 @pytest.mark.parametrize("what", [What.SQL_LATE, What.SQL_LOSES])
 def test_a_start_with_an_unknown_outcome_leaks_no_slot_of_the_team(what):
     requests = [job(n / 4, "ann", ("c1", "c2")[n % 2], "sleep 0.3") for n in range(16)]

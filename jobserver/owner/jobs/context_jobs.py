@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from ha.clock import now
 from jobserver.model import ContextRecord, ErrorInfo, JobRecord, JobState
 from jobserver.model.cells import is_cell
 from jobserver.model.errors import JobServerError, OutcomeUnknown, OwnerUnavailable, Superseded
@@ -36,6 +37,8 @@ from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
 
+SETTLING = 0.5
+"""Seconds after the gate opens in which the jobs that queued up meanwhile get their slots."""
 _LOST = "this server has lost ownership of the context or the connection to its driver"
 
 
@@ -76,6 +79,7 @@ class ContextJobs:
         self._delivery = Delivery(link, self._outcomes, waiters, binary_path)
         self._recovery = JobRecovery(self.table, self._writes, self._outcomes, self._limits, waiters, link)
         self._open = False
+        self._opened_at = 0.0
         self._closed = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._starting: dict[str, asyncio.Task[None]] = {}
@@ -101,7 +105,7 @@ class ContextJobs:
         """Jobs may start, unless the context is being stopped."""
         if self._closed:
             return
-        self._open = True
+        self._open, self._opened_at = True, now()
         for job in self._recovery.take_undelivered():
             if self.table.rows.get(job.id) is job:
                 self._begin(job.id, self._deliver_again(job))
@@ -112,6 +116,11 @@ class ContextJobs:
     def pause(self) -> None:
         """No further job starts; what arrives waits in the queue. `open_gate` ends it."""
         self._open = False
+
+    @property
+    def steady(self) -> bool:
+        """Whether jobs start normally, so that the length of the queue is not the result of a takeover or a move."""
+        return self._open and now() - self._opened_at >= SETTLING
 
     @property
     def running(self) -> frozenset[str]:

@@ -1,0 +1,50 @@
+"""Holds a submission back while its team's queue is full only because the context cannot start jobs.
+
+During a move, failover or wake-up, every new job is queued, also one that would otherwise start at once. The limit `queued_jobs`
+stays exact: the requests that exceed it wait on the receiving server and are rejected only once the context runs normally.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from ha.clock import now, seconds_left
+from jobserver.model.errors import LimitReached, OwnerUnavailable, Superseded
+from jobserver.peers.questions import IsSteady
+from jobserver.service.owners import Owners
+
+T = TypeVar("T")
+
+DEFAULT_TIMEOUT = 10.0
+"""Seconds to wait if the request has no timeout of its own."""
+RETRY_INTERVAL = 0.1
+
+
+async def with_queue_room(
+    owners: Owners, context_id: str, attempt: Callable[[], Awaitable[T]], timeout: float = 0.0
+) -> T:
+    """Returns the result of `attempt`, which is retried after LimitReached unless the context runs normally.
+
+    Raises OwnerUnavailable if the context still does not run normally after `timeout` seconds.
+    """
+    deadline = now() + (timeout or DEFAULT_TIMEOUT)
+    while True:
+        try:
+            return await attempt()
+        except LimitReached as full:
+            if await _is_steady(owners, context_id):
+                raise
+            if seconds_left(deadline) <= 0:
+                raise OwnerUnavailable(
+                    "The context is starting, moving or failing over, and the team's queue is full until it can start "
+                    "jobs again. The job was not accepted; retry the request."
+                ) from full
+        await owners.change(min(RETRY_INTERVAL, seconds_left(deadline)))
+
+
+async def _is_steady(owners: Owners, context_id: str) -> bool:
+    try:
+        return await owners.ask(IsSteady(context_id))
+    except (OwnerUnavailable, Superseded):
+        return False
