@@ -16,8 +16,11 @@ from jobserver.model.errors import (
     NotFound,
     TimedOut,
 )
+from jobserver.model.sessions import Dialect
+from jobserver.model.users import Caller
 from jobserver.service.jobs import Submission
-from tests.sim.scenario import LOOK, SERVERS, TEAM, TEAMS, Request
+from jobserver.service.sessions import Opening
+from tests.sim.scenario import LOOK, SERVERS, SESSION, TEAM, TEAMS, Request
 from tests.sim.server import SimServer
 from tests.sim.world import CLIENT, World
 
@@ -74,6 +77,9 @@ class Clients:
         if request.main == LOOK:
             await self.look(request.context or "none")
             return
+        if request.main == SESSION:
+            await self._use_session(number, request)
+            return
         submission = _submission(number, request)
         job_id = await self._submit(number, request, submission)
         if job_id is not None and request.kill_after:
@@ -81,6 +87,19 @@ class Clients:
             await self._kill(job_id)
         if job_id is not None:
             await self._follow(job_id)
+
+    async def _use_session(self, number: int, request: Request) -> None:
+        """Opens a session and closes it again, with one try each. A session whose reply is lost stays open."""
+        caller = Caller(request.user, team=TEAMS.get(request.user))
+        opening = Opening(Dialect.LIVY, request.context or "none")
+        try:
+            session = await self._ask(15.0, lambda server: server.core.service.sessions.open(caller, opening))
+            await asyncio.sleep(request.wait)
+            await self._ask(15.0, lambda server: server.core.service.sessions.end(caller, session))
+        except JobServerError as error:
+            self._world.say(CLIENT, f"session of request {number}: {error.message}")
+            if isinstance(error, LimitReached):
+                self.limited.append(error.limit)
 
     async def _submit(self, number: int, request: Request, submission: Submission) -> str | None:
         """The id of the accepted job; None when it was refused, or nobody knows."""

@@ -10,9 +10,12 @@ from functools import partial
 from random import Random
 from typing import Any, TypeVar
 
+from sqlalchemy import select
+
 from jobserver.model import ContextRecord, Fence, FenceRow, JobRecord, JobState
 from jobserver.model.errors import JobServerError, OutcomeUnknown, StoreUnavailable
 from jobserver.model.lifecycle import CONTEXT_MOVES, JOB_MOVES
+from jobserver.store.tables import sessions
 from tests.fakes.database import FakeStore
 from tests.fakes.metadata import FakeMetadata
 from tests.sim.loop import NOBODY, Process
@@ -118,6 +121,13 @@ class SimStore(FakeStore):
         self._broken = broken
         self.committed: Callable[[], None] = lambda: None
         """Called after each whole write."""
+
+    def session_users(self) -> list[str]:
+        """The user of each open session."""
+        if self.sessions is None:
+            return []
+        with self.sessions.connect() as connection:
+            return list(connection.scalars(select(sessions.c.principal).where(sessions.c.state == "LIVING")))
 
     def change_context(self, fence: Fence, **changes: Any) -> bool:
         done = super().change_context(fence, **changes)

@@ -139,7 +139,11 @@ class Oracle:
             self.breach(f"epoch {binding.epoch} of {context} was taken by {before} and by {driver}")
 
     def check_limits(
-        self, limits: Mapping[str, int], jobs: Iterable[JobRecord], living: Iterable[ContextRecord]
+        self,
+        limits: Mapping[str, int],
+        jobs: Iterable[JobRecord],
+        living: Iterable[ContextRecord],
+        session_users: Iterable[str],
     ) -> None:
         """At no moment does the team use more than its limits. Every simulated driver has the default heap of 1 GiB."""
         states = Counter(job.state for job in jobs if TEAMS.get(job.principal) == TEAM)
@@ -147,6 +151,7 @@ class Oracle:
         used = {
             "running_jobs": states[JobState.RUNNING] + states[JobState.RESTARTING],
             "queued_jobs": states[JobState.QUEUED],
+            "sessions": sum(TEAMS.get(user) == TEAM for user in session_users),
         }
         used |= {"contexts": contexts, "driver_memory": contexts * 2**30}
         for limit, most in limits.items():

@@ -203,6 +203,8 @@ class Scenario:
 
 LOOK = "look"
 """In place of a request's main class: no job, but a look at the named objects."""
+SESSION = "session"
+"""In place of a request's main class: no job, but a session that stays open for the request's `wait`."""
 FALLING_ASLEEP = (Point.IDLE, Point.ASLEEP)
 _FAULTS, _HARMS = tuple(What), (Harm.END_SERVER, *Harm)
 _POINTS = tuple(point for point in Point if point not in FALLING_ASLEEP)
@@ -246,7 +248,12 @@ def _with_limits(scenario: Scenario) -> Scenario:
     contexts = len(scenario.contexts) + 1
     limits = {"running_jobs": random.choice((1, 1, 2)), "queued_jobs": random.choice((1, 2, 5))}
     limits |= random.choice(({"contexts": contexts}, {"driver_memory": contexts * 2**30}))
-    return replace(scenario, requests=tuple(requests), limits=limits)
+    requests += [
+        Request(one.at, one.server, one.context, SESSION, False, random.choice((0.5, 3.0)), user="amy")
+        for one in burst
+        if one.context is not None
+    ]
+    return replace(scenario, requests=tuple(requests), limits=limits | {"sessions": random.choice((1, 2))})
 
 
 def _with_dashboard(random: Random, scenario: Scenario) -> Scenario:

@@ -8,7 +8,7 @@ from tests.sim.scenario import Fault, Request, Scenario, What, scenario_of
 from tests.sim.simulation import run
 from tests.sim.world import World
 
-LIMITS = {"running_jobs", "queued_jobs", "contexts", "driver_memory"}
+LIMITS = {"running_jobs", "queued_jobs", "sessions", "contexts", "driver_memory"}
 
 
 def limited_scenarios():

@@ -116,7 +116,10 @@ class World:
 
     def _check_limits(self) -> None:
         if self.scenario.limits:
-            self.oracle.check_limits(self.scenario.limits, self.store.jobs.values(), self.store.living())
+            store = self.store
+            self.oracle.check_limits(
+                self.scenario.limits, store.jobs.values(), store.living(), store.session_users()
+            )
 
     def _job_changed(self, job: JobRecord) -> None:
         if self.story is not None:
