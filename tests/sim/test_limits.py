@@ -85,6 +85,14 @@ def test_jobs_that_pile_up_during_a_failover_or_move_are_not_rejected(fault):
     assert [one.state for one in report.jobs] == ["FINISHED"] * 120
 
 
+def test_a_job_that_must_run_alone_holds_another_team_back_only_for_the_isolation_timeout():
+    kills = tuple(Fault(at, What.KILL_DRIVER, "c1", 0.0) for at in (1.0, 10.0))
+    report = run(quiet([job(0.0, "ann", main="sleep 90"), job(15.0, "bob")], faults=kills))
+    ann, bob = report.jobs
+    assert (report.broken, ann.attempt) == ((), 3)
+    assert 20 < (bob.started_at - bob.submitted_at).total_seconds() < 30
+
+
 @pytest.mark.parametrize("what", [What.SQL_LATE, What.SQL_LOSES])
 def test_a_start_with_an_unknown_outcome_leaks_no_slot_of_the_team(what):
     requests = [job(n / 4, "ann", ("c1", "c2")[n % 2], "sleep 0.3") for n in range(16)]

@@ -51,16 +51,27 @@ def test_a_job_killed_in_the_queue_never_starts():
     assert taken(admission) == ["c"]
 
 
-def test_a_job_that_took_two_drivers_with_it_runs_alone():
+def test_suspects_run_first_and_alone():
     admission = Admission(max_jobs=4)
-    admission.arrive("quiet")
-    admission.arrive("deadly", deaths=2)
-    admission.arrive("later")
-    assert taken(admission) == ["quiet"]
-    admission.release("quiet")
-    assert taken(admission) == ["deadly"]
-    admission.release("deadly")
-    assert taken(admission) == ["later"]
+    for job in ("quiet", "first suspect", "second suspect", "later"):
+        admission.arrive(job)
+    admission.isolate(["second suspect", "ended", "first suspect"])
+    assert not admission.admit("new")
+    assert taken(admission) == ["second suspect"]
+    admission.release("second suspect")
+    assert taken(admission) == ["first suspect"]
+    admission.release("first suspect")
+    assert (admission.isolating, taken(admission)) == (False, ["quiet", "later"])
+
+
+def test_all_slots_are_used_again_when_the_isolation_ends():
+    admission = Admission(max_jobs=4)
+    for job in "abc":
+        admission.arrive(job)
+    admission.isolate("bc")
+    assert taken(admission) == ["b"]
+    admission.isolate(())
+    assert taken(admission) == ["a", "c"]
 
 
 @given(st.lists(st.tuples(st.sampled_from(["arrive", "release", "take"]), st.integers(0, 6)), max_size=60))
@@ -69,7 +80,8 @@ def test_slots_are_never_exceeded_and_never_leak(steps):
     for action, number in steps:
         job = f"j{number}"
         if action == "arrive":
-            admission.arrive(job, deaths=number // 3)
+            admission.arrive(job)
+            admission.isolate(f"j{one}" for one in range(4, number + 1))
         elif action == "release":
             admission.release(job)
         else:
@@ -87,7 +99,8 @@ def test_slots_are_never_exceeded_and_never_leak(steps):
 
 def test_a_job_that_runs_alone_in_an_adopted_driver_still_does():
     admission = Admission(max_jobs=4)
-    admission.attach("deadly", deaths=2)
+    admission.attach("deadly")
+    admission.isolate(["deadly"])
     admission.arrive("later")
     assert taken(admission) == []
     admission.release("deadly")
@@ -150,7 +163,8 @@ def test_every_job_of_every_user_starts_exactly_once(steps):
     for action, number in steps:
         job, by = f"j{number}", (ANN, BOB, CAT)[number % 3]
         if action in "ax":
-            (admission.arrive if action == "a" else admission.attach)(job, by=by, deaths=number // 4)
+            (admission.arrive if action == "a" else admission.attach)(job, by=by)
+            admission.isolate(f"j{one}" for one in range(6, number + 1))
             known.add(job)
         elif action == "r":
             admission.release(job)

@@ -2,20 +2,17 @@
 
 At most `max_jobs` run, and users take turns: a free slot goes to the user with the fewest running jobs, and among those to the
 one who has waited longest. Priority, and then arrival, orders the jobs of one user. Jobs whose team is at its limit are skipped.
-A job whose driver died in two of its attempts runs alone, so that a third death ends no other job.
+During an isolation, the suspects run first and one at a time, so that another death of the driver ends no other job.
 """
 
 from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from itertools import count
 from typing import NamedTuple
-
-ALONE_AFTER_DEATHS = 2
-"""Deaths of the driver after which a job no longer shares it."""
 
 TeamHasRoom = Callable[[str, int], bool]
 """Whether a team that runs this many jobs in the context may start another."""
@@ -38,7 +35,6 @@ class _Entry:
     rank: tuple[int, int]
     job_id: str = field(compare=False)
     by: Submitter = field(compare=False)
-    alone: bool = field(compare=False)
 
 
 class Admission:
@@ -56,17 +52,17 @@ class Admission:
         self._jobs_of_user: Counter[str] = Counter()
         self._waiting_since: dict[str, int] = {}
         self._ticks = count()
-        self._alone: str | None = None
+        self._suspects: list[str] = []
 
-    def arrive(self, job_id: str, *, priority: int = 0, deaths: int = 0, by: Submitter = _NOBODY) -> None:
+    def arrive(self, job_id: str, *, priority: int = 0, by: Submitter = _NOBODY) -> None:
         """Puts a job into the queue, unless it is known."""
         if job_id not in self._entries:
-            heapq.heappush(self._queues.setdefault(by, []), self._add(job_id, priority, deaths, by))
+            heapq.heappush(self._queues.setdefault(by, []), self._add(job_id, priority, by))
 
-    def attach(self, job_id: str, *, deaths: int = 0, by: Submitter = _NOBODY) -> None:
+    def attach(self, job_id: str, *, by: Submitter = _NOBODY) -> None:
         """Gives a slot to a job whose attempt has already begun."""
         if job_id not in self.running:
-            self._occupy(self._entries.get(job_id) or self._add(job_id, 0, deaths, by))
+            self._occupy(self._entries.get(job_id) or self._add(job_id, 0, by))
 
     def admit(self, job_id: str, by: Submitter = _NOBODY) -> bool:
         """Gives a new job a slot if one is free and no waiting job can use it; whether it did."""
@@ -77,11 +73,23 @@ class Admission:
 
     def next(self) -> str | None:
         """The job that gets a slot now, or None. The slot is taken until `release` or `requeue`."""
-        chosen = self._first() if self._free() else None
-        if chosen is None or (chosen.alone and self.running):
+        if self._suspects:
+            chosen = None if self.running else self._entries[self._suspects[0]]
+        else:
+            chosen = self._first() if self._free() else None
+        if chosen is None:
             return None
         self._occupy(chosen)
         return chosen.job_id
+
+    def isolate(self, suspects: Iterable[str]) -> None:
+        """Runs these jobs alone and in this order, before all others. An empty list ends the isolation."""
+        self._suspects = [job_id for job_id in suspects if job_id in self._entries]
+
+    @property
+    def isolating(self) -> bool:
+        """Whether a suspect that has not ended holds the other jobs back."""
+        return bool(self._suspects)
 
     def requeue(self, job_id: str) -> None:
         """Returns a job that got a slot but could not start to its place in the queue."""
@@ -95,6 +103,8 @@ class Admission:
         entry = self._entries.pop(job_id, None)
         if entry is None:
             return
+        if job_id in self._suspects:
+            self._suspects.remove(job_id)
         user = entry.by.user
         if job_id in self.running:
             self._vacate(entry)
@@ -117,9 +127,9 @@ class Admission:
         """Whether a job of the team is in the queue."""
         return any(by.team == team for by in self._queues)
 
-    def _add(self, job_id: str, priority: int, deaths: int, by: Submitter) -> _Entry:
+    def _add(self, job_id: str, priority: int, by: Submitter) -> _Entry:
         tick = next(self._ticks)
-        entry = self._entries[job_id] = _Entry((-priority, tick), job_id, by, deaths >= ALONE_AFTER_DEATHS)
+        entry = self._entries[job_id] = _Entry((-priority, tick), job_id, by)
         self._jobs_of_user[by.user] += 1
         self._waiting_since.setdefault(by.user, tick)
         return entry
@@ -135,22 +145,18 @@ class Admission:
         return by.team is None or self._team_has_room(by.team, self._slots_of_team[by.team])
 
     def _free(self) -> bool:
-        return self._alone is None and len(self.running) < self.max_jobs
+        return not self._suspects and len(self.running) < self.max_jobs
 
     def _occupy(self, entry: _Entry) -> None:
         self.running.add(entry.job_id)
         self._slots_of_user[entry.by.user] += 1
         self._slots_of_team[entry.by.team] += 1
-        if entry.alone:
-            self._alone = entry.job_id
         self._drop_obsolete(entry.by)
 
     def _vacate(self, entry: _Entry) -> None:
         self.running.remove(entry.job_id)
         self._slots_of_user[entry.by.user] -= 1
         self._slots_of_team[entry.by.team] -= 1
-        if self._alone == entry.job_id:
-            self._alone = None
 
     def _drop_obsolete(self, by: Submitter) -> None:
         queue = self._queues.get(by, [])

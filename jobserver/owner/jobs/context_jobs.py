@@ -44,9 +44,10 @@ _LOST = "this server has lost ownership of the context or the connection to its 
 
 @dataclass(frozen=True, slots=True)
 class JobsSettings:
-    """`max_jobs`: how many jobs of a context may run at once."""
+    """`max_jobs`: how many jobs of a context may run at once. `isolation_timeout`: see `contexts.isolation_timeout`."""
 
     max_jobs: int
+    isolation_timeout: float = 30.0
 
 
 class ContextJobs:
@@ -66,6 +67,7 @@ class ContextJobs:
         job_ended: JobEnded,
     ) -> None:
         self.context = context
+        self._settings = settings
         self._link = link
         self._store = store
         self._writes = writes
@@ -97,6 +99,8 @@ class ContextJobs:
         """
         unfinished = await self._store.unfinished_jobs(self.context.id)
         await self._recovery.decide_all(unfinished, held, saved or {}, why)
+        suspects = [job.id for job in self.table.rows.values() if job.deaths >= 2]
+        self.table.isolation.begin(suspects, self._settings.isolation_timeout)
         came, self._recovering = self._recovering or [], None
         for event, message in came:
             self._on_event(event, message)
@@ -149,6 +153,7 @@ class ContextJobs:
         self._closed = True
         self._limits.end_all()
         self.table.teams.close()
+        self.table.isolation.close()
         for task in list(self._tasks):
             task.cancel()
 

@@ -13,6 +13,7 @@ from jobserver.model import AttemptRef, JobRecord, JobState, OnFailover
 from jobserver.model.cells import cell_of, is_cell
 from jobserver.model.team_limits import TeamLimits
 from jobserver.owner.jobs.admission import Submitter
+from jobserver.owner.jobs.isolation import Isolation
 from jobserver.owner.jobs.team_slots import TeamSlots
 from jobserver.owner.jobs.turns import Turns
 
@@ -25,6 +26,7 @@ class JobTable:
         self.accepted: set[str] = set()
         self.teams = TeamSlots(max_jobs, limits, freed)
         self.admission = self.teams.admission
+        self.isolation = Isolation(self.admission, freed)
         self.turns = Turns()
         self._freed = freed
         self._released = asyncio.Event()
@@ -36,7 +38,7 @@ class JobTable:
             cell = cell_of(job.spec.config)
             self.turns.arrive(job.id, cell.session, cell.number)
         else:
-            self.admission.arrive(job.id, priority=job.spec.priority, deaths=job.deaths, by=_by(job))
+            self.admission.arrive(job.id, priority=job.spec.priority, by=_by(job))
 
     def admit(self, job: JobRecord) -> bool:
         """Gives a new job a slot if it need not wait; whether it did."""
@@ -44,7 +46,7 @@ class JobTable:
 
     def attach(self, job: JobRecord) -> None:
         """Gives a slot to a job whose attempt an earlier owner has begun."""
-        self.admission.attach(job.id, deaths=job.deaths, by=_by(job))
+        self.admission.attach(job.id, by=_by(job))
         if is_cell(job.spec):
             self.turns.attach(job.id, cell_of(job.spec.config).session)
 
