@@ -119,6 +119,10 @@ class Admission:
         """Jobs in the queue."""
         return len(self._entries) - len(self.running)
 
+    def is_waiting(self, job_id: str) -> bool:
+        """Whether the job is in the queue."""
+        return job_id in self._entries and job_id not in self.running
+
     def slots_of(self, team: str) -> int:
         """The number of slots that the team's jobs hold."""
         return self._slots_of_team[team]

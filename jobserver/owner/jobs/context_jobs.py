@@ -226,8 +226,12 @@ class ContextJobs:
     def _is_unnoticed(self, job: JobRecord) -> bool:
         """Whether the database has a running attempt that this owner does not know."""
         known = self.table.rows.get(job.id)
+        # a client that retries with its key can bring such an attempt into the queue, where it would never start
+        queued = (
+            known is not None and known.state is JobState.RUNNING and self.table.admission.is_waiting(job.id)
+        )
         unknown = job.id not in self.table.admission.running and (
-            known is None or known.attempt < job.attempt
+            known is None or known.attempt < job.attempt or queued
         )
         return self._open and job.state is JobState.RUNNING and unknown
 
