@@ -248,6 +248,7 @@ def _with_limits(scenario: Scenario) -> Scenario:
     contexts = len(scenario.contexts) + 1
     limits = {"running_jobs": random.choice((1, 1, 2)), "queued_jobs": random.choice((1, 2, 5))}
     limits |= random.choice(({"contexts": contexts}, {"driver_memory": contexts * 2**30}))
+    requests += [Request(0.0, server, None, "sleep 0.5", False, 1.0, user="ann") for server in SERVERS[:2]]
     requests += [
         Request(one.at, one.server, one.context, SESSION, False, random.choice((0.5, 3.0)), user="amy")
         for one in burst
