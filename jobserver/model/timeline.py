@@ -5,14 +5,15 @@ Its entries are operations that nobody ordered. They are kept and removed togeth
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from enum import StrEnum
+from typing import Any
 
 from ha.coordination import ServerInfo
 from ha.events import DriverLost, Event, OwnerDead, OwnerSeen, OwnerVanished, TakeOverAsked
-from jobserver.model import Failover
+from jobserver.model import Failover, JobRecord
 from jobserver.model.history import NOBODY, Operation
 
 
@@ -27,6 +28,7 @@ class Kind(StrEnum):
 
 
 OF_SERVERS = (Kind.JOINED, Kind.STOPPED, Kind.LOST)
+_JOBS = "jobs"
 _DIED = "the owner's process exited"
 _VANISHED = "the owner stopped, released the context, or lost its ZooKeeper session"
 
@@ -59,6 +61,28 @@ def of_context(name: str, failover: Failover, source: str | None, cause: str | N
         "damage": list(failover.damage),
     }
     return Operation(failover.at, NOBODY, kind.value, name, detail)
+
+
+def with_suspects(entry: Operation, running: Sequence[JobRecord], culprit: JobRecord | None) -> Operation:
+    """Adds the jobs that a dead driver was running, and the proven culprit. Read such an entry through `detail_for`."""
+    if not running:
+        return entry
+    jobs = [{"id": job.id, "team": job.team} for job in running]
+    return replace(
+        entry, detail={**entry.detail, _JOBS: jobs, **({"culprit": culprit.id} if culprit else {})}
+    )
+
+
+def detail_for(entry: Operation, may_read: Callable[[str | None], bool]) -> dict[str, Any]:
+    """Returns an entry's detail for a reader. Jobs of teams that `may_read` rejects are only counted."""
+    detail = dict(entry.detail)
+    if jobs := detail.pop(_JOBS, None):
+        detail["suspects"] = visible = [job["id"] for job in jobs if may_read(job["team"])]
+        if hidden := len(jobs) - len(visible):
+            detail["hiddenSuspects"] = hidden
+        if "culprit" in detail and detail["culprit"] not in visible:
+            detail["culprit"] = None
+    return detail
 
 
 def with_drain(entry: Operation, living: Mapping[str, ServerInfo]) -> Operation:

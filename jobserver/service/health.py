@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import time
 import uuid
 from collections import Counter
@@ -97,7 +98,7 @@ class Vitals:
         """Down without SQL. Degraded without ZooKeeper or the checkpoint store, or when SQL or that store can only be read.
 
         Degraded also while something cannot be reached between machines, or a context of this server has no executors or
-        its Spark cannot access the checkpoint store.
+        its Spark cannot access the checkpoint store, or holds jobs back to isolate suspects.
         """
         down, files = await asyncio.gather(self._without_sql(), self._without_files())
         unwritten = None if down is not None else await self._store.write_trouble()
@@ -113,7 +114,19 @@ class Vitals:
         parts = [reason for reason in (zookeeper, unwritten, files) if reason is not None] + self._warnings()
         if files is None:  # otherwise every context would repeat the same problem
             parts += [text for keeper in self._registry.owned() if (text := keeper.watch.storage_trouble)]
-        return Health(down, (*parts, *concerning(self._me, self._coordination.servers), *self._starved()))
+        return Health(
+            down,
+            (*parts, *concerning(self._me, self._coordination.servers), *self._starved(), *self._blocked()),
+        )
+
+    def _blocked(self) -> list[str]:
+        """One sentence for each context whose jobs wait for an isolation to end."""
+        return [
+            f"context {jobs.context.name} is blocked for at most {math.ceil(jobs.table.isolation.seconds_left)} s more: "
+            f"its driver died repeatedly, and the jobs that may have caused this run alone (waiting jobs: {jobs.counts[1]})"
+            for keeper in self._registry.owned()
+            if (jobs := keeper.jobs) is not None and jobs.table.admission.isolating and jobs.counts[1]
+        ]
 
     def _starved(self) -> list[str]:
         me = self._coordination.servers.get(self._me)

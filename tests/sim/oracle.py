@@ -6,12 +6,14 @@ Knows no server or driver.
 from __future__ import annotations
 
 import json
+import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from jobserver.driver.binding import Binding
 from jobserver.model import AttemptRef, ContextRecord, JobRecord, JobState, OnFailover
+from jobserver.model.history import JobMove
 from tests.sim.scenario import TEAM, TEAMS
 
 Values = tuple[str, ...]
@@ -190,15 +192,37 @@ class Oracle:
             if job.state is JobState.KILLED and job.id not in self.kills:
                 self.breach(f"job {job.id} was KILLED, and nobody asked for it")
 
+    def check_returns(self, jobs: Iterable[JobRecord], history: Mapping[str, Sequence[JobMove]]) -> None:
+        """An attempt is returned only to a job that may be retried, and only if another job shared the driver with it."""
+        jobs = list(jobs)
+        for job in jobs:
+            for attempt in job.spec.returned_attempts:
+                began, ended = _epochs(history[job.id], attempt)
+                spans = [
+                    _epochs(history[other.id], number)
+                    for other in jobs
+                    if other.id != job.id and other.context_id == job.context_id
+                    for number in range(1, other.attempt + 1)
+                ]
+                shared = any(start < ended and began < end for start, end in spans)
+                if not shared or job.spec.max_attempts == 1:
+                    self.breach(f"attempt {attempt} of job {job.id} was returned without a reason")
+
     def _check_attempts(self, job: JobRecord) -> None:
-        if self.executions(job.id) > job.spec.max_attempts:
-            self.breach(
-                f"job {job.id} ran {self.executions(job.id)} times; max_attempts is {job.spec.max_attempts}"
-            )
-        if job.attempt > job.spec.max_attempts:
-            self.breach(f"job {job.id} is in attempt {job.attempt}; max_attempts is {job.spec.max_attempts}")
+        returned = job.spec.returned_attempts
+        limit = f"max_attempts is {job.spec.max_attempts}, and {len(returned)} were returned"
+        if self.executions(job.id) > job.spec.max_attempts + len(returned):
+            self.breach(f"job {job.id} ran {self.executions(job.id)} times; {limit}")
+        if job.attempt > job.spec.max_attempts + len(returned):
+            self.breach(f"job {job.id} is in attempt {job.attempt}; {limit}")
         if self.executions(job.id) > 1 and job.spec.on_failover is OnFailover.FAIL:
             self.breach(f"job {job.id} ran {self.executions(job.id)} times; its on_failover is fail")
+
+
+def _epochs(moves: Sequence[JobMove], attempt: int) -> tuple[float, float]:
+    """The epochs in which an attempt began and ended. One that ended with its context has no last epoch."""
+    epochs = [move.epoch or math.inf for move in moves if move.attempt == attempt]
+    return epochs[0], epochs[1] if len(epochs) > 1 else math.inf
 
 
 def _shown(job: JobRecord) -> str:

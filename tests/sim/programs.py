@@ -1,7 +1,7 @@
 """The main classes of simulated jobs: small programs on one named value.
 
 "add <name>", "work <name>" (several in a row), "once <name> [<steps>]" (saves steps, then seals an update with its progress),
-"late <name>" (`durability: async`: sealed a second later), "read <name>", "sleep <seconds>", "fail", "die",
+"late <name>" (`durability: async`: sealed a second later), "read <name>", "sleep <seconds>", "fail", "die [<seconds>]",
 "hold <seconds>" (ends at once, and leaves something in the driver for so long that is in no checkpoint),
 "select <name>" (a query: as "read", and its answer is reused until the value changes).
 """
@@ -59,6 +59,8 @@ class Programs:
                 self.unsaved.append(f"data of job {ref.job_id}")
                 asyncio.get_running_loop().call_later(float(argument), self.unsaved.pop, 0)
                 return asyncio.sleep(0, "held")
+            case "die" if argument:
+                return self._die_later(float(argument))
             case "die":
                 self._die("its job ended it")
         return self._fail()
@@ -72,6 +74,10 @@ class Programs:
 
     async def _read(self, name: str) -> Any:
         return self._named.read(name)
+
+    async def _die_later(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+        self._die("its job ended it")
 
     async def _fail(self) -> None:
         raise RuntimeError("this job fails")

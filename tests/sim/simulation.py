@@ -168,6 +168,7 @@ class _Run:
         self.owned_after = world.loop.time() - healed
         await self._until(self._not_at_rest, AT_REST_WITHIN)
         world.oracle.check_jobs(world.store.jobs)
+        world.oracle.check_returns(world.store.jobs.values(), world.store.history)
         await asyncio.sleep(QUIET)
         await self._until(self._not_owned, OWNED_WITHIN)
         if world.scenario.hot:

@@ -21,12 +21,14 @@ from jobserver.model.errors import JobServerError, OutcomeUnknown, OwnerUnavaila
 from jobserver.model.job_events import EventId
 from jobserver.model.lifecycle import WAITING_JOB_STATES
 from jobserver.model.protocol import Event, Message, Request, outcome_of
+from jobserver.model.waiting import FOR_MOVE
 from jobserver.owner.jobs.delivery import BinaryPath, Delivery
 from jobserver.owner.jobs.looks import look
 from jobserver.owner.jobs.outcomes import JobEnded, Outcomes, kill_error
 from jobserver.owner.jobs.recall import Recall
 from jobserver.owner.jobs.recovery import JobRecovery
 from jobserver.owner.jobs.recovery_plan import Held, after_loss
+from jobserver.owner.jobs.suspects import Death
 from jobserver.owner.jobs.table import JobTable, limited_team
 from jobserver.owner.jobs.time_limits import TimeLimits
 from jobserver.owner.jobs.waiters import JobWaiters
@@ -99,11 +101,15 @@ class ContextJobs:
         """
         unfinished = await self._store.unfinished_jobs(self.context.id)
         await self._recovery.decide_all(unfinished, held, saved or {}, why)
-        suspects = [job.id for job in self.table.rows.values() if job.deaths >= 2]
-        self.table.isolation.begin(suspects, self._settings.isolation_timeout)
+        await self._recovery.isolate_suspects(self._settings.isolation_timeout)
         came, self._recovering = self._recovering or [], None
         for event, message in came:
             self._on_event(event, message)
+
+    @property
+    def death(self) -> Death:
+        """The jobs that the replaced driver was running, as `recover` found them."""
+        return self._recovery.death
 
     def open_gate(self) -> None:
         """Jobs may start, unless the context is being stopped."""
@@ -278,7 +284,13 @@ class ContextJobs:
 
     async def look(self, job_id: str, after: EventId | None, seconds: float) -> Look | None:
         """See `looks.look`."""
-        return await look(lambda: self.table.rows.get(job_id), self._link, self._waiters, after, seconds)
+        return await look(partial(self._with_waiting, job_id), self._link, self._waiters, after, seconds)
+
+    def _with_waiting(self, job_id: str) -> JobRecord | None:
+        job = self.table.rows.get(job_id)
+        if job is None or job.state not in WAITING_JOB_STATES:
+            return job
+        return job.moved(job.state, waiting=self.table.waiting_for(job) if self._open else FOR_MOVE)
 
     @property
     def counts(self) -> tuple[int, int]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
+from ha.clock import seconds_left
 from jobserver.owner.jobs.admission import Admission
 
 
@@ -22,6 +23,11 @@ class Isolation:
             self.close()
             self._admission.isolate(suspects)
             self._timer = asyncio.get_running_loop().call_later(seconds, self._expire)
+
+    @property
+    def seconds_left(self) -> float:
+        """The time until the isolation ends at the latest."""
+        return 0.0 if self._timer is None else seconds_left(self._timer.when())
 
     def close(self) -> None:
         """Cancels the timer."""

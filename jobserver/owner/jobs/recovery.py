@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from jobserver.model import AttemptRef, ErrorInfo, JobRecord, JobState
@@ -10,6 +10,7 @@ from jobserver.model.cells import SAVED
 from jobserver.model.protocol import Request
 from jobserver.owner.jobs.outcomes import Outcomes
 from jobserver.owner.jobs.recovery_plan import Accept, Attached, Deliver, Fail, Held, Plan, Queue, Rerun, plan
+from jobserver.owner.jobs.suspects import SUSPECT_AFTER, Death, Evidence, examine, isolation, refunds
 from jobserver.owner.jobs.table import JobTable
 from jobserver.owner.jobs.time_limits import TimeLimits
 from jobserver.owner.jobs.waiters import JobWaiters
@@ -36,12 +37,16 @@ class JobRecovery:
         self._waiters = waiters
         self._link = link
         self._undelivered: list[JobRecord] = []
+        self.death = Death()
+        """The jobs that the replaced driver was running."""
 
     async def decide_all(
         self, unfinished: list[JobRecord], held: Held | None, saved: Mapping[str, int], why: str | None
     ) -> None:
         """Decides every unfinished job. `saved`: attempts by job whose progress the base holds. Raises Superseded."""
-        for decision in plan(unfinished, held, why):
+        if held is None:
+            unfinished = await self._examine_death(unfinished)
+        for decision in plan(unfinished, held, why, self.death):
             await self.carry_out(decision)
         known = {job.id for job in unfinished}
         if held is not None:
@@ -51,6 +56,25 @@ class JobRecovery:
             if job_id not in known and not job_id.startswith(SAVED):
                 # it has ended, and its driver died before it was told so
                 self._outcomes.tell_ended(job_id, attempt)
+
+    async def _examine_death(self, unfinished: list[JobRecord]) -> list[JobRecord]:
+        """Returns the jobs after giving attempts back. That is written first, because the culprit's end removes the proof."""
+        evidence = await self._evidence(job for job in unfinished if job.deaths)
+        self.death = examine(unfinished, evidence)
+        refunded = {
+            job.id: job
+            for job in refunds(unfinished, self.death, evidence)
+            if await self._writes.return_attempts(job)
+        }
+        return [refunded.get(job.id, job) for job in unfinished]
+
+    async def isolate_suspects(self, timeout: float) -> None:
+        """Lets the jobs that may have killed earlier drivers run alone. Call it after `decide_all`."""
+        jobs = [job for job in self._table.rows.values() if job.deaths >= SUSPECT_AFTER]
+        self._table.isolation.begin(*isolation(jobs, await self._evidence(jobs), timeout))
+
+    async def _evidence(self, jobs: Iterable[JobRecord]) -> Evidence:
+        return Evidence({job.id: await self._writes.history(job.id) for job in jobs}, self._writes.now())
 
     def take_undelivered(self) -> list[JobRecord]:
         """Recorded attempts that the adopted driver never got: they are delivered once the gate is open."""

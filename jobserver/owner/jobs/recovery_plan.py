@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, JobRecord, JobState, OnFailover
 from jobserver.model.sql_effects import Effect, effect_of
+from jobserver.owner.jobs.suspects import DIED, ERROR_CLASS, Death
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,16 +68,21 @@ Held = Mapping[AttemptRef, AttemptOutcome | None]
 """What an adopted driver holds: running attempts (None) and outcomes nobody has acknowledged."""
 
 
-def plan(unfinished: Iterable[JobRecord], held: Held | None, why: str | None = None) -> list[Plan]:
-    """A decision for each job, in the given order. `held` is None for a new driver; `why`: what the old one said of its end."""
-    return [_decide(job, held, why) for job in unfinished]
+def plan(
+    unfinished: Iterable[JobRecord], held: Held | None, why: str | None = None, death: Death | None = None
+) -> list[Plan]:
+    """A decision for each job, in the given order.
+
+    `held` is None for a new driver. Then `why` is what the old one said of its end, and `death` says which jobs it was running.
+    """
+    return [_decide(job, held, why, death or Death()) for job in unfinished]
 
 
-def _decide(job: JobRecord, held: Held | None, why: str | None) -> Plan:
+def _decide(job: JobRecord, held: Held | None, why: str | None, death: Death) -> Plan:
     if job.state in (JobState.QUEUED, JobState.RESTARTING):
         return Queue(job)
     if held is None:
-        return _after_death(job, "" if why is None else f" ({why})")
+        return _after_death(job, "" if why is None else f" ({why})", death)
     attempt = AttemptRef(job.id, job.attempt)
     if attempt not in held:
         return Deliver(job)
@@ -87,12 +93,15 @@ def _decide(job: JobRecord, held: Held | None, why: str | None) -> Plan:
 def after_loss(job: JobRecord) -> Rerun | Fail:
     """The driver has had the attempt before and holds nothing of it: the attempt counts, but not as a death."""
     error = ErrorInfo(f"The driver received attempt {job.attempt} but has no outcome for it")
-    if job.spec.on_failover is OnFailover.FAIL or job.attempt >= job.spec.max_attempts:
+    if job.spec.on_failover is OnFailover.FAIL or job.attempt >= job.spec.last_attempt:
         return Fail(job, error)
     return Rerun(job, died=False, error=error)
 
 
-def _after_death(job: JobRecord, why: str) -> Rerun | Fail:
+def _after_death(job: JobRecord, why: str, death: Death) -> Rerun | Fail:
+    def error(message: str) -> ErrorInfo:
+        return ErrorInfo(message + death.explanation(job), ERROR_CLASS)
+
     if job.spec.on_failover is OnFailover.FAIL:
         message = (
             f"The driver of context {job.context_name} died while the job was "
@@ -100,19 +109,16 @@ def _after_death(job: JobRecord, why: str) -> Rerun | Fail:
         )
         if job.spec.sql is not None and effect_of(job.spec.sql.text) is Effect.WRITE:
             message += ". The statement may have written data; check its target before you submit it again"
-        return Fail(job, _death(message))
-    if job.attempt >= job.spec.max_attempts:
+        return Fail(job, error(message))
+    # a culprit cannot use attempts that it was given back as the apparent victim of another job
+    if job.attempt >= (job.spec.max_attempts if death.is_culprit(job) else job.spec.last_attempt):
         deaths = job.deaths + 1
         each = "each" if deaths == job.attempt else f"{deaths}"
         return Fail(
             job,
-            _death(
+            error(
                 f"The driver of context {job.context_name} died in {each} of the {job.attempt} attempts of this job{why}; "
                 f"max_attempts is {job.spec.max_attempts}"
             ),
         )
-    return Rerun(job, died=True, error=_death(f"The driver died during attempt {job.attempt}{why}"))
-
-
-def _death(message: str) -> ErrorInfo:
-    return ErrorInfo(message, "jobserver.DriverDied")
+    return Rerun(job, died=True, error=error(f"{DIED} {job.attempt}{why}"))

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 
-from jobserver.model import AttemptRef, JobRecord, JobState, OnFailover
+from jobserver.model import AttemptRef, JobRecord, JobState, OnFailover, waiting
 from jobserver.model.cells import cell_of, is_cell
 from jobserver.model.team_limits import TeamLimits
 from jobserver.owner.jobs.admission import Submitter
@@ -73,6 +73,19 @@ class JobTable:
         self.accepted.discard(job_id)
         self._freed()
 
+    def waiting_for(self, job: JobRecord) -> waiting.Waiting | None:
+        """Returns why a waiting job does not start although the gate is open, or None if it is starting now."""
+        admission, team = self.admission, limited_team(job)
+        if job.id in admission.running:
+            return waiting.for_team(team) if team is not None and self.teams.throttles(team) else None
+        if self.turns.holds_back(job.id):
+            return waiting.FOR_SESSION
+        if admission.isolating:
+            return waiting.for_isolation(self.isolation.seconds_left)
+        if team is not None and len(admission.running) < admission.max_jobs:
+            return waiting.for_team(team)
+        return waiting.for_slot(admission.max_jobs)
+
     def is_current(self, attempt: AttemptRef) -> bool:
         """Whether it is the job's latest attempt, and the job was not put back since. Outcomes of others do not count."""
         job = self.rows.get(attempt.job_id)
@@ -87,7 +100,7 @@ class JobTable:
             job
             for job in jobs
             if job.spec.on_failover is OnFailover.FAIL
-            or job.attempt + (job.state is not JobState.RUNNING) >= job.spec.max_attempts
+            or job.attempt + (job.state is not JobState.RUNNING) >= job.spec.last_attempt
         ]
 
     async def ended(self, job_ids: AbstractSet[str], seconds: float) -> bool:

@@ -53,6 +53,10 @@ class TeamSlots:
             timer.cancel()
         self._timers[team] = asyncio.get_running_loop().call_later(RETRY_INTERVAL, self._retry, team)
 
+    def throttles(self, team: str) -> bool:
+        """Whether the database has rejected a start of the team, and its queue has not emptied since."""
+        return team in self._ceilings
+
     def close(self) -> None:
         """Cancels the timers."""
         while self._timers:

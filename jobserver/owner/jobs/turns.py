@@ -43,6 +43,10 @@ class Turns:
         elif session is not None:
             self._leave(job_id, session)
 
+    def holds_back(self, job_id: str) -> bool:
+        """Whether this is a cell whose turn has not come."""
+        return job_id in self._waiting.get(self._session_of.get(job_id, ""), {})
+
     @property
     def waiting(self) -> int:
         """Cells whose turn has not come."""

@@ -1,0 +1,41 @@
+"""The reasons for which a queued or restarting job does not run yet, as clients see them. Pure."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """`reason` is a keyword for programs, and `message` a sentence for people. Neither names another job."""
+
+    reason: str
+    message: str
+
+
+FOR_SESSION = Waiting("session", "An earlier statement of the same session has not ended.")
+FOR_MOVE = Waiting("context", "The context is moving to another server or driver.")
+FOR_DRIVER = Waiting(
+    "context", "The context is starting or waking up, and is waiting for a driver or for free memory."
+)
+FOR_OWNER = Waiting("context", "The context is failing over, or its owner cannot be reached.")
+
+
+def for_slot(max_jobs: int) -> Waiting:
+    """The context is full."""
+    return Waiting("slot", f"All slots of the context are in use (max-jobs is {max_jobs}).")
+
+
+def for_team(team: str) -> Waiting:
+    """The team runs as many jobs as it may."""
+    return Waiting("team_limit", f"The job's team has reached the limit teams.{team}.limits.running_jobs.")
+
+
+def for_isolation(seconds: float) -> Waiting:
+    """Suspects run alone for at most so many more seconds."""
+    return Waiting(
+        "isolation",
+        "The driver has died repeatedly, so the jobs that may have caused this run one at a time, "
+        f"for at most {max(1, math.ceil(seconds))} s more.",
+    )

@@ -1,0 +1,30 @@
+"""Finds out why a job does not run yet, on any server."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import replace
+
+from jobserver.model import ContextState, JobRecord, waiting
+from jobserver.model.errors import JobServerError
+from jobserver.model.lifecycle import WAITING_JOB_STATES
+from jobserver.peers.questions import LookAt
+from jobserver.service.owners import Owners
+from jobserver.store.metadata import Metadata
+
+OWNER_TIMEOUT = 0.5
+"""Seconds for the owner's response. A frozen owner must not delay a request that the database can answer."""
+
+
+async def with_waiting(job: JobRecord, owners: Owners, store: Metadata) -> JobRecord:
+    """Returns the job with `waiting` set, unless it runs, has ended, or its owner gives no reason. Raises StoreUnavailable."""
+    if job.state not in WAITING_JOB_STATES:
+        return job
+    with contextlib.suppress(JobServerError, TimeoutError):
+        async with asyncio.timeout(OWNER_TIMEOUT):
+            seen = await owners.ask(LookAt(job.context_id, job.id, 0.0))
+        return replace(job, waiting=seen.job.waiting if seen else None)
+    context = await store.context(job.context_id)
+    starting = context is not None and (context.state is ContextState.STARTED or context.asleep)
+    return replace(job, waiting=waiting.FOR_DRIVER if starting else waiting.FOR_OWNER)

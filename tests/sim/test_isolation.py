@@ -1,0 +1,76 @@
+"""Jobs that kill their driver, and the jobs that share it with them, in the simulated cluster."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.sim.scenario import Fault, Request, Scenario, What, scenario_of
+from tests.sim.simulation import run
+
+
+def job(at, main, **more):
+    return Request(at, "s1", "c1", main, False, 5.0, **more)
+
+
+def ended(*requests, faults=()):
+    """Returns the jobs in the order of their submission."""
+    scenario = Scenario(1, ("c1",), False, 1, 8, 0.0, faults, requests)
+    report = run(scenario)
+    assert not report.broken, run(scenario, tell=True).text
+    return report.jobs
+
+
+def summary(jobs):
+    return [(one.state, one.attempt, one.spec.returned_attempts) for one in jobs]
+
+
+def test_the_culprit_is_named_and_its_victims_get_their_attempts_back():
+    *_, once, bad = jobs = ended(
+        job(0.0, "sleep 20"),
+        job(0.1, "sleep 20", max_attempts=2),
+        job(0.2, "sleep 20", on_failover="fail"),
+        job(1.0, "die 1"),
+    )
+    assert summary(jobs) == [
+        ("FINISHED", 3, (1, 2)),
+        ("FINISHED", 3, (1, 2)),
+        ("ERROR", 1, ()),
+        ("ERROR", 3, ()),
+    ]
+    assert f"job {bad.id}" in once.error.message
+    assert "This job is the culprit" in bad.error.message
+
+
+def test_returned_attempts_carry_a_victim_through_later_failures():
+    kills = tuple(Fault(at, What.KILL_DRIVER, "c1", 0.0) for at in (75.0, 90.0))
+    victim, _ = ended(job(0.0, "sleep 85"), job(1.0, "die 1"), faults=kills)
+    assert summary([victim]) == [("FINISHED", 5, (1, 2))]
+
+
+def test_a_culprit_is_found_even_if_a_long_job_uses_up_the_first_isolation():
+    bad, victim = ended(job(0.0, "die 1"), job(0.5, "sleep 50"))
+    assert summary([bad, victim]) == [("ERROR", 4, (3,)), ("FINISHED", 4, (1, 2, 3))]
+    assert "This job is the culprit" in bad.error.message
+
+
+def test_each_further_culprit_costs_only_one_more_driver():
+    jobs = ended(*(job(number / 10, "die 1") for number in range(3)))
+    assert [(one.attempt, "is the culprit" in one.error.message) for one in jobs] == [(3, True)] * 3
+
+
+def test_a_new_owner_continues_the_isolation_without_extending_it():
+    faults = (
+        *(Fault(at, What.KILL_DRIVER, "c1", 0.0) for at in (1.0, 10.0)),
+        Fault(25.0, What.SWITCHOVER_KEEPING, "c1", 0.0),
+    )
+    _, waiting = ended(job(0.0, "sleep 90"), job(15.0, "sleep 1"), faults=faults)
+    assert 20 < (waiting.started_at - waiting.submitted_at).total_seconds() < 30
+
+
+@pytest.mark.parametrize("seed", range(1, 13))
+def test_every_promise_holds_while_a_job_kills_drivers_during_other_faults(seed):
+    scenario = scenario_of(seed)
+    at = scenario.faults[0].at if scenario.faults else 0.0
+    added = (job(at, "sleep 4", max_attempts=2), job(at, "sleep 6"), job(at + 0.2, "die 0.5"))
+    scenario = replace(scenario, max_jobs=8, requests=scenario.requests + added)
+    assert not run(scenario).broken, run(scenario, tell=True).text
