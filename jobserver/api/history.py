@@ -17,8 +17,8 @@ from jobserver.api.requests.parameters import Moment, Whole
 from jobserver.api.routing import Route
 from jobserver.model import ownership
 from jobserver.model.history import Operation
-from jobserver.model.ownership import is_exempt
-from jobserver.model.timeline import OF_SERVERS, Kind
+from jobserver.model.ownership import Level, Ownership, allows, is_exempt
+from jobserver.model.timeline import OF_SERVERS, Kind, detail_for
 
 LIMIT = Whole("limit", "Maximum number of entries to return.", lowest=0)
 SINCE = Moment("since", "Return only events at or after this time. Defaults to the last 30 days.")
@@ -126,12 +126,13 @@ async def timeline(call: Call) -> Answer:
         call.caller, ownership.Kind.CONTEXT, {entry.target for entry in entries}
     )
     return json_answer(
-        [_entry(entry) for entry in entries if entry.action in OF_SERVERS or entry.target in visible]
+        [_entry(call, entry) for entry in entries if entry.action in OF_SERVERS or entry.target in visible]
     )
 
 
-def _entry(entry: Operation) -> dict[str, Any]:
+def _entry(call: Call, entry: Operation) -> dict[str, Any]:
     head = {"at": instant(entry.at), "kind": entry.action}
     if entry.action in OF_SERVERS:
         return {**head, "server": entry.target}
-    return {**head, "server": entry.server, "context": entry.target, **entry.detail}
+    detail = detail_for(entry, lambda team: allows(call.caller, Level.READ, Ownership(team)))
+    return {**head, "server": entry.server, "context": entry.target, **detail}

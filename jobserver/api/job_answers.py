@@ -5,7 +5,7 @@ A result is JSON text from the driver. It goes into the body as it is, and is ne
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 from datetime import tzinfo
 
 from jobserver.api.envelopes import (
@@ -33,7 +33,14 @@ _WITH_ERROR = (JobState.ERROR, JobState.KILLED, JobState.RESTARTING)
 
 def report(job: JobRecord, zone: tzinfo | None = None) -> dict[str, object]:
     """A job without its result. Existing clients know this order of keys."""
-    return in_list(listed(job), zone) | _engine(job) | _warnings(job)
+    return in_list(listed(job), zone) | _engine(job) | _warnings(job) | _scheduling(job)
+
+
+def _scheduling(job: JobRecord) -> dict[str, object]:
+    shown: dict[str, object] = {"waitingFor": asdict(job.waiting)} if job.waiting else {}
+    if job.spec.returned_attempts:
+        shown["returnedAttempts"] = list(job.spec.returned_attempts)
+    return shown
 
 
 def _engine(job: JobRecord) -> dict[str, object]:

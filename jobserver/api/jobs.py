@@ -125,11 +125,11 @@ async def get_job(call: Call) -> Answer | Streamed:
     seconds = preferred if asked is None else asked
     if not seconds:
         job = await find_open(call)
-        return await filled(call, _single(call, job), job)
+        return await filled(call, _single(call, await call.service.watch.with_waiting(job)), job)
     await check_open(call)
     seconds = min(seconds, call.limits.max_wait)
     job = await call.service.jobs.wait_for_end(call.name, seconds)
-    answer = _single(call, job)
+    answer = _single(call, await call.service.watch.with_waiting(job))
     return await filled(call, answer if asked is not None else applied(answer, seconds), job)
 
 

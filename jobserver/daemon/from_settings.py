@@ -245,10 +245,11 @@ def max_jobs(settings: Settings, chosen: Mapping[str, Any]) -> int:
 
 def jobs_settings(settings: Settings, context: ContextRecord) -> JobsSettings:
     """An ad-hoc context runs one job; the number of others is their `max-jobs`, or the server's limit."""
+    isolation = settings.contexts.isolation_timeout
     try:
-        return JobsSettings(1 if context.adhoc else max_jobs(settings, context.settings))
+        return JobsSettings(1 if context.adhoc else max_jobs(settings, context.settings), isolation)
     except BadRequest:  # an older release accepted this value: the server's limit applies
-        return JobsSettings(settings.contexts.max_jobs)
+        return JobsSettings(settings.contexts.max_jobs, isolation)
 
 
 def sleep_of(settings: Settings, context: ContextRecord) -> SleepSettings:

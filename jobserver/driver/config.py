@@ -130,6 +130,7 @@ def spark_settings(config: DriverConfig, pools_file: Path) -> dict[str, str]:
       (`root.ISOLATED`).
     * `files.overwrite`: a file replaces another one of the same name. Otherwise it would fail every later task. `added_files.py`
       refuses such files where it can.
+    * `maxResultSize`: a quarter of the heap, up to Spark's default of 1 GiB, which is the whole default heap.
     * `stopSparkContextByDefault`: a job that stops its streams must not stop the context.
     * `killTimeout`: Spark looks for cancelled Python tasks every 2 seconds, and would leave them their cores for 2 more.
     * `maxThreadThreshold`: otherwise each shuffle query would add threads to the JVM that stay for ever.
@@ -144,6 +145,7 @@ def spark_settings(config: DriverConfig, pools_file: Path) -> dict[str, str]:
         "spark.driver.host": config.reached_at,
         "spark.driver.bindAddress": config.bind_host,
         "spark.kubernetes.executor.useDriverPodIP": "false",
+        "spark.driver.maxResultSize": f"{min(memory_bytes(config.driver_memory) // 4, 2**30) >> 10}k",
         "spark.ui.enabled": "false",
         "spark.ui.showConsoleProgress": "false",
         "spark.ui.retainedJobs": "200",

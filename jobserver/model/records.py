@@ -12,6 +12,7 @@ from enum import StrEnum
 from typing import Any
 
 from jobserver.model.accelerator import EngineUse
+from jobserver.model.waiting import Waiting
 
 
 def _added(default: object) -> Any:
@@ -308,6 +309,13 @@ class JobSpec:
     reuse: bool = _added(True)
     accelerate: bool = _added(True)
     """Whether the job's queries may run on the accelerator."""
+    returned_attempts: tuple[int, ...] = _added(())
+    """The numbers of attempts that do not count against `max_attempts`, because another job may have killed the driver."""
+
+    @property
+    def last_attempt(self) -> int:
+        """The number of the last attempt that may start."""
+        return self.max_attempts + len(self.returned_attempts)
 
 
 @dataclass(frozen=True)
@@ -315,8 +323,9 @@ class JobRecord:
     """A job as SQL holds it.
 
     `attempt` counts the executions (0 before the first), `deaths` those in which the driver died. `changed_at`: when the job
-    came to its state; None if the record was not read from SQL. `result`: JSON text, or a reference (see `stored_results`);
-    it is read only when a single job is asked for. `reused`: Spark did not run for this job, as its answer was known.
+    came to its state or claimed a slot of its team; None if the record was not read from SQL. `result`: JSON text, or a reference
+    (see `stored_results`); it is read only when a single job is asked for.
+    `reused`: Spark did not run for this job, as its answer was known.
     `warnings`: those of the attempt that ended the job, such as settings that had no effect. `kind`: None if the record was not
     read from SQL, or if version 0.1.0 wrote it; use `job_kinds.kind_of`. Servers do not send it to each other.
     """
@@ -347,6 +356,8 @@ class JobRecord:
     """The owning team. None if teams were not configured at its submission."""
     saved_query: str | None = _added(None)
     """The name of the saved query that it runs."""
+    waiting: Waiting | None = _added(None)  # noqa: RUF009 - `_added` returns a field
+    """Why the job does not run yet. It is never stored; see `JobWatch.with_waiting`."""
 
     def moved(self, state: JobState, **changes: Any) -> JobRecord:
         """The job in another state. `dataclasses.replace` would be a tenth of all that a server does for a job."""

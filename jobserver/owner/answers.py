@@ -27,6 +27,7 @@ from jobserver.peers.questions import (
     HandleObject,
     HotProgress,
     Incarnation,
+    IsSteady,
     Kill,
     ListObjects,
     Look,
@@ -86,6 +87,8 @@ class Answers:
                 return await self._submit(question)
             case Follow():
                 return await self._follow(question)
+            case IsSteady(context_id=context_id):
+                return _open(self._registry.owned_keeper(context_id)).steady
             case Kill():
                 return await self._kill(question)
             case LookAt():

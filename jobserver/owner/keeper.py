@@ -50,7 +50,7 @@ from jobserver.model import ContextState, DriverRecord, ErrorInfo, JobRecord
 from jobserver.model.errors import ContextInitFailed, MoveRefused, OwnerUnavailable
 from jobserver.model.errors import Superseded as SupersededError
 from jobserver.model.protocol import ASLEEP, MOVED, Message, Request
-from jobserver.model.timeline import cause_after, of_context
+from jobserver.model.timeline import cause_after, of_context, with_suspects
 from jobserver.owner.candidacy import Candidacy
 from jobserver.owner.driver_watch import DriverWatch
 from jobserver.owner.ending import ContextEnd
@@ -399,7 +399,10 @@ class ContextKeeper:
         failover = takeover.failover(self._moves.told(takeover.how), steps)
         await takeover.publish(failover)
         if failover is not None:
-            self._parts.to_timeline(of_context(takeover.context.name, failover, takeover.source, cause))
+            entry = of_context(takeover.context.name, failover, takeover.source, cause)
+            if takeover.jobs is not None:
+                entry = with_suspects(entry, takeover.jobs.death.running, takeover.jobs.death.culprit)
+            self._parts.to_timeline(entry)
         self._reached(Point.PUBLISHED)
         if takeover.context.state is ContextState.STOPPING:
             await self.ending.stop()

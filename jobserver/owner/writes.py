@@ -23,6 +23,7 @@ from jobserver.model import (
     JobState,
 )
 from jobserver.model.errors import JobServerError, OutcomeUnknown, StoreUnavailable, Superseded
+from jobserver.model.history import JobMove
 from jobserver.peers.questions import NewJob
 from jobserver.store.metadata import Metadata
 
@@ -112,6 +113,18 @@ class FencedWrites:
             lambda: self._store.start_attempt(self._fence, job_id, attempt, at, team=team, retry=retry),
             lambda: self._is(job_id, JobState.RUNNING, attempt),
         )
+
+    async def claim_slot(self, job_id: str) -> bool:
+        """See `Metadata.claim_slot`. Raises Superseded."""
+        return await self._guarded(lambda: self._store.claim_slot(self._fence, job_id, self.now()))
+
+    async def return_attempts(self, job: JobRecord) -> bool:
+        """See `Metadata.return_attempts`. Raises Superseded."""
+        return await self._guarded(lambda: self._store.return_attempts(self._fence, job))
+
+    async def history(self, job_id: str) -> list[JobMove]:
+        """See `Metadata.job_history`."""
+        return await self.answered(lambda: self._store.job_history(job_id))
 
     async def restart(self, job: JobRecord, died: bool, error: ErrorInfo) -> bool:
         """The attempt ends, and the job waits for the next. Raises Superseded."""

@@ -114,6 +114,16 @@ class Follow(OwnerQuestion[JobRecord | None]):
 
 
 @dataclass(frozen=True, slots=True)
+class IsSteady(OwnerQuestion[bool]):
+    """Whether the context starts jobs normally; see `ContextJobs.steady`. Version 0.1.0 does not know this question."""
+
+    method = "GET"
+    path = "/contexts/{context_id}/steady"
+    answer = "steady"
+    needs = 1.0
+
+
+@dataclass(frozen=True, slots=True)
 class Kill(OwnerQuestion[bool]):
     """Kills the job; False when it had ended. `by` is the user who requested it, which version 0.1.0 ignores."""
 
@@ -337,6 +347,7 @@ class Undrain(Question[None]):
 
 OVER_HTTP: tuple[type[Question[Any]], ...] = (
     Follow,
+    IsSteady,
     Kill,
     LookAt,
     UnstoredOutput,

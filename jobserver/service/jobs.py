@@ -11,6 +11,7 @@ import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from ha.clock import now, seconds_left
@@ -28,6 +29,7 @@ from jobserver.model import (
     ResultFormat,
     SqlQuery,
 )
+from jobserver.model.cells import is_cell
 from jobserver.model.errors import (
     CallerError,
     ContextStopping,
@@ -54,6 +56,7 @@ from jobserver.peers.ways import NoWay
 from jobserver.service.binaries import Binaries
 from jobserver.service.known_names import KnownNames
 from jobserver.service.owners import Owners
+from jobserver.service.queue_room import with_queue_room
 from jobserver.store.acceptance import check_same_digest
 from jobserver.store.metadata import Metadata
 
@@ -187,7 +190,12 @@ class Jobs:
 
         Not `limited`: also if the user's queue is full; the team's limits still apply. Raises as `Metadata.insert_job`.
         """
-        job = await self._store.insert_job(record, queue_limit=self._queue_limit if limited else NO_LIMIT)
+        insert = partial(
+            self._store.insert_job, record, queue_limit=self._queue_limit if limited else NO_LIMIT
+        )
+        job = await (
+            with_queue_room(self._owners, record.context_id, insert) if is_cell(record.spec) else insert()
+        )
         await self.tell_owner(job)
         return job
 
@@ -207,9 +215,11 @@ class Jobs:
         if sum(job.principal == user for job in unfinished) >= self._queue_limit:
             raise QueueFull(f"Too many running jobs ({self._queue_limit}) for job context '{name}'")
 
-    async def check_team_room(self, team: str | None) -> None:
+    async def check_team_room(self, team: str | None, context_id: str | None = None) -> None:
         """Raises LimitReached if the team could not queue a job now. The insertion of the job checks this again."""
-        if team is not None and Limit.QUEUED_JOBS in (limits := self._store.limits.of(team)):
+        if context_id is not None:
+            await with_queue_room(self._owners, context_id, partial(self.check_team_room, team))
+        elif team is not None and Limit.QUEUED_JOBS in (limits := self._store.limits.of(team)):
             used = await self._store.team_usage(team, TO_WAIT)
             if exceeds(limits, used, TO_WAIT):
                 raise rejection(team, limits, used, TO_WAIT)
@@ -274,6 +284,10 @@ class Jobs:
         return NewJob(record, self._queue_limit, submission.callback_url, latest)
 
     async def _by_owner(self, new: NewJob, until: Until, deadline: float) -> Accepted:
+        once = partial(self._by_owner_once, new, until, deadline)
+        return await with_queue_room(self._owners, new.record.context_id, once, seconds_left(deadline))
+
+    async def _by_owner_once(self, new: NewJob, until: Until, deadline: float) -> Accepted:
         """Has the owner accept the job, as it can start it in the same write. If no owner answers, this server accepts it.
 
         If both insert the job, the second finds it by its id, so it is there once.

@@ -24,6 +24,7 @@ from jobserver.model.job_events import EventId, JobEvent, events_after
 from jobserver.model.stored_results import StoredResult, stored_result
 from jobserver.peers.questions import Look, LookAt, UnstoredOutput
 from jobserver.service.owners import Owners
+from jobserver.service.wait_reasons import with_waiting
 from jobserver.store.metadata import Metadata
 
 LOOK_AGAIN = 0.25
@@ -60,6 +61,10 @@ class JobWatch:
             except (OwnerUnavailable, Superseded):
                 return Look(job)
         return Look(job)
+
+    async def with_waiting(self, job: JobRecord) -> JobRecord:
+        """The job with the reason for which it does not run yet."""
+        return await with_waiting(job, self._owners, self._store)
 
     async def events(self, job_id: str, last: EventId | None) -> AsyncGenerator[JobEvent | None, None]:
         """The events after `last`, until the job has ended; None when nothing has happened for a while. Raises NotFound."""

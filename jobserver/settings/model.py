@@ -276,6 +276,9 @@ class ContextsSettings(Section):
     """Maximum number of concurrent jobs per context. The context setting `max-jobs` overrides it."""
     queue_limit: Annotated[int, Field(ge=0)] = 256
     """Maximum number of queued jobs per user in each context. Further submissions are rejected with 503."""
+    isolation_timeout: Annotated[Duration, Field(ge=0)] = 30.0
+    """Maximum time for which a context holds its other jobs back after repeated driver failures, so that the jobs that may
+    have caused them can run alone. `0s` disables this. Safe range: 0s to 5m."""
     idle_timeout: Annotated[Duration, Field(ge=1)] | None = None
     """Idle time after which a context sleeps, which stops its driver until the context is needed again. If null, contexts
     sleep only when `memory.budget` is used up. The context setting `idle-timeout` overrides it. Safe range: 1m to `null`."""

@@ -69,28 +69,31 @@ DRIVER = Statement(update(contexts).where(*_OWN).values(driver=bindparam("text")
 FAILOVER = Statement(update(contexts).where(*_OWN).values(last_failover=bindparam("text")))
 
 
-def create(record: ContextRecord, restored_from: str | None = None) -> Change[bool]:
+def create(record: ContextRecord, memory: int | None, restored_from: str | None = None) -> Change[bool]:
     """Creates the context with its fence at epoch 0. False when its id is taken, or its name by a living context.
 
     A context that starts from another's checkpoint needs the bytes that the other needs, as the classes of its objects are in
     them.
     """
-    steps = [Step(_CREATE, context_values(record)), Step(_CREATE_FENCE, {"context_id": record.id})]
+    values = {**context_values(record), "driver_memory": memory}
+    steps = [Step(_CREATE, values), Step(_CREATE_FENCE, {"context_id": record.id})]
     if restored_from is not None:
         steps.append(Step(COPY_NEEDS, {"context": record.id, "source": restored_from}))
     return Change(tuple(steps), lambda counts: counts[0] == 1, never)
 
 
-def create_limited(record: ContextRecord, restored_from: str | None, lock: Lock) -> Change[bool | None]:
+def create_limited(
+    record: ContextRecord, memory: int | None, restored_from: str | None, lock: Lock
+) -> Change[bool | None]:
     """Like `create`, for a team with limits. The result is None if the team has no room."""
-    first = Step(_CREATE_LIMITED, {**context_values(record), **lock.values})
-    steps = (first, _fence_if_created(record), *create(record, restored_from).steps[2:])
+    first = Step(_CREATE_LIMITED, {**context_values(record), "driver_memory": memory, **lock.values})
+    steps = (first, _fence_if_created(record), *create(record, memory, restored_from).steps[2:])
     return Change(steps, lambda counts: counts[0] == 1 or None, never, lock)
 
 
-def create_with_session(record: ContextRecord, session_id: str, heap: int | None) -> tuple[Step, ...]:
+def create_with_session(record: ContextRecord, session_id: str, memory: int | None) -> tuple[Step, ...]:
     """Creates the context if the preceding step has inserted its session."""
-    values = {**context_values(record), "session": session_id, "driver_memory": heap}
+    values = {**context_values(record), "session": session_id, "driver_memory": memory}
     return Step(_CREATE_WITH_SESSION, values), _fence_if_created(record)
 
 

@@ -32,8 +32,9 @@ from jobserver.model import (
 from jobserver.model.errors import ContextExists, OutcomeUnknown, QueueFull, StoreUnavailable
 from jobserver.model.history import JobMove
 from jobserver.model.listing import JobQuery
-from jobserver.model.team_limits import TO_RUN, TO_WAIT, Amounts, Limit, TeamLimits, rejection, requested_heap
+from jobserver.model.team_limits import TO_RUN, TO_WAIT, Amounts, Limit, TeamLimits, rejection
 from jobserver.store import (
+    amendments,
     binaries,
     callbacks,
     contexts,
@@ -182,12 +183,13 @@ class Metadata:
         ContextExists when a living context has the name, LimitReached, BadRequest.
         """
         check_storable("the name of a context", record.name)
-        needed = self.limits.needs_of_context(requested_heap(record.settings))
+        memory = self.limits.memory_of(record.settings)
+        needed = self.limits.needs_of_context(memory)
         lock = quotas.guard(record.team, self.limits, needed)
         created = await self._database.write_repeated(
-            contexts.create_limited(record, restored_from, lock)
+            contexts.create_limited(record, memory, restored_from, lock)
             if lock
-            else contexts.create(record, restored_from)
+            else contexts.create(record, memory, restored_from)
         )
         if created:
             return
@@ -400,12 +402,20 @@ class Metadata:
     ) -> bool:
         """Guarded: a waiting job whose last attempt is `attempt` - 1 becomes RUNNING with `attempt`, if its `team` has room.
 
-        Only a `retry` gets the team's last free slot while the team has waiting jobs in other contexts.
+        Only a `retry` gets the team's last free slot while a job in another context has claimed it.
         """
         lock = quotas.guard(team, self.limits, TO_RUN)
         return await self._database.write(
             jobs.start(fence, job_id, attempt, at, self._server, lock, retry=retry)
         )
+
+    async def claim_slot(self, fence: Fence, job_id: str, at: datetime) -> bool:
+        """Guarded: a queued job claims the next free slot of its team, for `CLAIM_LIFETIME`."""
+        return await self._database.write(amendments.claim_slot(fence, job_id, at))
+
+    async def return_attempts(self, fence: Fence, job: JobRecord) -> bool:
+        """Guarded: stores the job's returned attempts and its error, if it is still in this state and attempt."""
+        return await self._database.write(amendments.return_attempts(fence, job))
 
     async def finish_job(self, fence: Fence, outcome: AttemptOutcome, state: JobState, at: datetime) -> bool:
         """Guarded: the job ends in `state` with this outcome, if that attempt is its latest and it has not ended.

@@ -294,6 +294,7 @@ def spec_of(text: str, priority: int) -> JobSpec:
         else ResultFormat.JSON,
         reuse=fields.get("reuse", True),
         accelerate=fields.get("accelerate", True),
+        returned_attempts=tuple(fields.get("returned_attempts", ())),
     )
 
 
@@ -317,6 +318,8 @@ def _spec_text(spec: JobSpec) -> str:
         fields["reuse"] = False
     if not spec.accelerate:
         fields["accelerate"] = False
+    if spec.returned_attempts:
+        fields["returned_attempts"] = spec.returned_attempts
     return _dumps(fields)
 
 

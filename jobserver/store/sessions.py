@@ -14,7 +14,7 @@ from sqlalchemy import ColumnElement, Row, Select, and_, bindparam, case, func, 
 from jobserver.model import ContextRecord
 from jobserver.model.errors import SessionExists
 from jobserver.model.sessions import Clocks, Dialect, Ending, Session, TimeLimits
-from jobserver.model.team_limits import TO_OPEN, Limit, TeamLimits, rejection, session_heap
+from jobserver.model.team_limits import TO_OPEN, Limit, TeamLimits, rejection
 from jobserver.store import contexts, quotas
 from jobserver.store.engine.change import Change, Step, changed_one, ignoring_duplicates, never, one
 from jobserver.store.engine.database import Database
@@ -116,15 +116,15 @@ class SessionRows:
         Returns it, or the one that has its id or idempotency key. Raises SessionExists, LimitReached, KeyReused, BadRequest.
         """
         numbering = {"session": session.id, "counter": session.dialect.value}
-        heap = None if context is None else session_heap(context.settings, session.document)
-        needed = {**TO_OPEN, **(self._limits.needs_of_context(heap) if context else {})}
+        memory = self._limits.memory_of_session(context.settings, session.document) if context else None
+        needed = {**TO_OPEN, **(self._limits.needs_of_context(memory) if context else {})}
         lock = quotas.guard(session.team, self._limits, needed)
         steps = (
             Step(_INSERT_LIMITED, {**_values(session), **lock.values})
             if lock
             else Step(_INSERT, _values(session)),
             *(Step(statement, numbering) for statement in (_LOCK_COUNTER, _MAKE_COUNTER, _COUNT, _NUMBER)),
-            *(contexts.create_with_session(context, session.id, heap) if context else ()),
+            *(contexts.create_with_session(context, session.id, memory) if context else ()),
         )
         no_room = await self._database.write_repeated(
             Change(steps, lambda counts: not counts[0], never, lock)

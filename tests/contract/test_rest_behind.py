@@ -97,6 +97,9 @@ async def test_a_job_is_shown_to_the_byte_in_every_state(
     start = reply.json["startTime"]
     assert datetime.fromisoformat(start) == AT
     head = f'{{"jobId":"j1","startTime":"{start}","classPath":"m.C","context":"ctx","contextId":"ctx-id",'
+    if record.state in (JobState.QUEUED, JobState.RESTARTING):
+        message = "The context is failing over, or its owner cannot be reached."
+        tail = f'{tail[:-1]},"waitingFor":{{"reason":"context","message":"{message}"}}}}'
     assert reply.text == head + tail
 
 

@@ -20,6 +20,7 @@ from jobserver.daemon.connect_port import connect_port
 from jobserver.local.ports import free_ports
 from jobserver.model import JobState
 from jobserver.model.users import PERMISSIONS
+from jobserver.owner.jobs.context_jobs import ContextJobs
 from jobserver.protocols.connect import listener
 from jobserver.protocols.connect.wire import Message
 from jobserver.settings import settings_of
@@ -262,3 +263,34 @@ async def test_the_rules_for_settings_apply_to_every_way_in(shop):
             await call()
     assert (shop.cluster.store.jobs, len(shop.cluster.store.contexts)) == ({}, 1)
     await shop.owner.contexts.create("fixed", master)
+
+
+async def test_no_protocol_is_rejected_for_jobs_that_are_queued_only_during_a_move(shop, monkeypatch):
+    shop.limit(queued_jobs=1)
+    opened = await shop.ask("amy", "POST", "/sessions", {"kind": "sql", "conf": IN_SHOP})
+    jdbc, [keeper], held = await shop.jdbc("amy"), shop.owner.registry.owned(), []
+
+    def note_request(jobs):
+        held.append(jobs)
+        return steady.fget(jobs)
+
+    steady = ContextJobs.steady
+    monkeypatch.setattr(ContextJobs, "steady", property(note_request))
+    for submit in (
+        lambda: shop.hold("amy"),
+        lambda: shop.ask("amy", "POST", f"{opened.headers['Location']}/statements", {"code": "select 1"}),
+        lambda: jdbc.start("select 1"),
+    ):
+        keeper.jobs.pause()
+        await shop.hold("ann")
+        held.clear()
+        waiting = asyncio.create_task(submit())
+        await until(lambda: held, "the request has found the queue full", 30)
+        keeper.jobs.open_gate()
+        assert getattr(await waiting, "status", 201) == 201
+        await shop.ask("root", "DELETE", "/jobs?context=shop")
+        await until(lambda: not keeper.jobs.running, "the slots are free", 30)
+    keeper.jobs.pause()
+    await shop.hold("ann")
+    late = await shop.ask("ann", "POST", f"{HOLD}&timeout=1")
+    assert (late.status, "was not accepted" in late.text) == (503, True)

@@ -12,13 +12,13 @@ from jobserver.model.history import JobMove
 from jobserver.model.lifecycle import ACCEPTING_CONTEXT_STATES
 from jobserver.model.saved import Callback, CallbackState
 from jobserver.model.team_limits import (
+    CLAIM_LIFETIME,
     TO_WAIT,
     Amounts,
     Limit,
     TeamLimits,
     exceeds,
     rejection,
-    requested_heap,
 )
 from jobserver.store.acceptance import check_same_request, refusal
 from tests.fakes.saved import SavedTables
@@ -45,6 +45,7 @@ class FakeStore:
     fences: dict[str, FenceRow] = field(default_factory=dict)
     jobs: dict[str, JobRecord] = field(default_factory=dict)
     history: dict[str, list[JobMove]] = field(default_factory=dict)
+    claims: dict[str, datetime] = field(default_factory=dict)
     removing: set[str] = field(default_factory=set)
     needs: set[tuple[str, str]] = field(default_factory=set)
     saved: SavedTables = field(default_factory=SavedTables)
@@ -138,7 +139,7 @@ class FakeStore:
         """Without sessions, which `sessions.py` keeps."""
         states = [job.state for job in self.jobs.values() if job.team == team]
         heaps = [
-            requested_heap(one.settings) or limits.default_heap for one in self.living() if one.team == team
+            limits.memory_of(one.settings) or limits.default_heap for one in self.living() if one.team == team
         ]
         return {
             Limit.RUNNING_JOBS: states.count(JobState.RUNNING) + states.count(JobState.RESTARTING),
@@ -151,12 +152,15 @@ class FakeStore:
         if (maxima := limits.of(team)) and exceeds(maxima, used := self.usage(team, limits), needed):
             raise rejection(team or "", maxima, used, needed)
 
-    def may_run(self, team: str | None, limits: TeamLimits, context_id: str, *, retry: bool = False) -> bool:
+    def may_run(
+        self, team: str | None, limits: TeamLimits, context_id: str, at: datetime, *, retry: bool = False
+    ) -> bool:
         if (most := limits.of(team).get(Limit.RUNNING_JOBS)) is None:
             return True
         contested = not retry and any(
             job.team == team and job.state is JobState.QUEUED and job.context_id != context_id
             for job in self.jobs.values()
+            if job.id in self.claims and self.claims[job.id] + CLAIM_LIFETIME > at
         )
         return self.usage(team, limits)[Limit.RUNNING_JOBS] + contested < most
 

@@ -72,7 +72,7 @@ class FakeJobs(Access):
                 and context.state is ContextState.RUNNING
                 and fence.context_id == context.id
                 and self._store.holds(fence)
-                and (kept_answer is not None or self._store.may_run(record.team, self.limits, context.id))
+                and (kept_answer is not None or self._store.may_run(record.team, self.limits, context.id, at))
             )
             limits = None if runs else self.limits
             inserted = self._store.insert_job(record, queue_limit, callback_url, waits, latest, limits)
@@ -130,12 +130,36 @@ class FakeJobs(Access):
         return await self._call(
             "start_attempt",
             lambda: (
-                self._store.may_run(team, self.limits, fence.context_id, retry=retry)
+                self._store.may_run(team, self.limits, fence.context_id, at, retry=retry)
                 and self._store.change_job(
                     fence, job_id, WAITING_JOB_STATES, attempt - 1, started, at=at, server=self._server
                 )
             ),
         )
+
+    async def claim_slot(self, fence: Fence, job_id: str, at: datetime) -> bool:
+        def claim() -> bool:
+            job = self._own_job(fence, job_id)
+            if job is None or job.state is not JobState.QUEUED:
+                return False
+            self._store.claims[job_id] = at
+            return True
+
+        return await self._call("claim_slot", claim)
+
+    async def return_attempts(self, fence: Fence, job: JobRecord) -> bool:
+        def store() -> bool:
+            row = self._own_job(fence, job.id)
+            if row is None or (row.state, row.attempt) != (job.state, job.attempt):
+                return False
+            self._store.jobs[job.id] = replace(row, spec=job.spec, error=job.error)
+            return True
+
+        return await self._call("return_attempts", store)
+
+    def _own_job(self, fence: Fence, job_id: str) -> JobRecord | None:
+        job = self._store.jobs.get(job_id)
+        return job if job and job.context_id == fence.context_id and self._store.holds(fence) else None
 
     async def finish_job(self, fence: Fence, outcome: AttemptOutcome, state: JobState, at: datetime) -> bool:
         sources = job_end_sources(state, ENDABLE_JOB_STATES)

@@ -24,7 +24,7 @@ from jobserver.model import (
 )
 from jobserver.model.errors import ContextExists, StoreUnavailable
 from jobserver.model.lifecycle import ACCEPTING_CONTEXT_STATES, LISTED_CONTEXT_STATES, context_sources
-from jobserver.model.team_limits import Amounts, Limit, requested_heap
+from jobserver.model.team_limits import Amounts, Limit
 from jobserver.store.acceptance import check_storable
 from jobserver.store.ownership import OwnershipRows
 from jobserver.store.sessions import SessionRows
@@ -138,7 +138,7 @@ class FakeMetadata(FakeJobs):
             if existing is not None or any(one.name == record.name for one in self._store.living()):
                 raise ContextExists(f"context {record.name} exists")
             self._store.check_room(
-                record.team, self.limits, self.limits.needs_of_context(requested_heap(record.settings))
+                record.team, self.limits, self.limits.needs_of_context(self.limits.memory_of(record.settings))
             )
             self._store.contexts[record.id] = record
             self._store.fences[record.id] = FenceRow(record.id, 0, "", "", "")

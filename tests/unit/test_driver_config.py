@@ -51,6 +51,21 @@ def test_small_drivers_start_quickly_and_big_ones_optimize():
     assert not is_small(parse({**NEEDED, "driver_memory": "3g"}))
 
 
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ({"driver_memory": "1g"}, "262144k"),
+        ({"driver_memory": "64g"}, "1048576k"),
+        ({"spark_conf": {"spark.driver.maxResultSize": "0"}}, "0"),
+    ],
+)
+def test_results_are_limited_to_a_quarter_of_the_heap_unless_the_user_sets_a_limit(given, expected):
+    assert (
+        spark_settings(parse({**NEEDED, **given}), Path("/tmp/pools.xml"))["spark.driver.maxResultSize"]
+        == expected
+    )
+
+
 def test_given_settings_win_over_ours():
     config = parse({**NEEDED, "spark_conf": {"spark.ui.enabled": True}})
     settings = spark_settings(config, Path("/tmp/pools.xml"))

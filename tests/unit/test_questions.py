@@ -48,6 +48,7 @@ from jobserver.peers.questions import (
     HandleObject,
     HotProgress,
     Incarnation,
+    IsSteady,
     Kill,
     ListObjects,
     Look,
@@ -206,8 +207,8 @@ def answering(one, asked):
     return TestServer(app, host="127.0.0.1")
 
 
-def test_every_question_is_in_the_frozen_text():
-    assert {type(one.question) for one in exchanges()} == {*OVER_HTTP, Submit}
+def test_every_question_of_190e955_is_in_the_frozen_text():
+    assert {type(one.question) for one in exchanges()} == {*OVER_HTTP, Submit} - {IsSteady}
 
 
 @pytest.mark.parametrize("one", BY_CALL, ids=named)

@@ -156,6 +156,11 @@ SCHEMAS: dict[str, Schema] = {
             "description": "The result came from the result cache, and Spark did not run the query.",
         },
         engine=ref("Engine"),
+        waitingFor={
+            **record({"reason": TEXT, "message": TEXT}),
+            "description": "Why a queued or restarting job does not run yet. Lists omit it.",
+        },
+        returnedAttempts={**array(WHOLE), "description": "Attempts that do not count against `maxAttempts`."},
         warnings={
             **array(TEXT),
             "description": "Warnings of a job that has ended, such as Spark settings that had no effect. Lists omit them.",
@@ -262,6 +267,15 @@ SCHEMAS: dict[str, Schema] = {
         seconds=NUMBER,
         steps={"type": "object", "additionalProperties": NUMBER},
         damage=array(TEXT),
+        suspects={
+            **array(TEXT),
+            "description": "The IDs of the jobs that were running when the driver died.",
+        },
+        hiddenSuspects={**WHOLE, "description": "The number of such jobs that belong to other teams."},
+        culprit={
+            **nullable(TEXT),
+            "description": "The job that killed the driver, or null if it is another team's.",
+        },
     ),
     "Submission": record(
         {"principal": TEXT, "pool": TEXT, "onFailover": TEXT},

@@ -103,7 +103,7 @@ class Statements:
             raise SessionDead(reason)
         self._jobs.check_settings({}, posted.code if posted.kind is Language.SQL else "")
         await self._jobs.check_room(session.context_id, session.context_name, posted.user)
-        await self._jobs.check_team_room(session.team)
+        await self._jobs.check_team_room(session.team, session.context_id)
 
     async def poll(self, session: Session, number: int) -> Statement:
         """A statement with its progress. Raises NotFound."""

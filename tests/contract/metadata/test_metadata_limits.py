@@ -127,11 +127,26 @@ async def test_the_last_slot_is_left_to_a_context_that_has_been_waiting(store, o
     limit(running_jobs=2)
     for name, where in (("a", "c0"), ("b", "c0"), ("theirs", "c1")):
         await store.insert_job(job(name, where), queue_limit=9)
+    assert await other.claim_slot(fences[1], "theirs", after(1))
     assert await store.start_attempt(fences[0], "a", 1, after(1), team="sales")
     assert not await store.start_attempt(fences[0], "b", 1, after(1), team="sales")
     new = await store.insert_started_job(fences[0], job("new"), queue_limit=9, at=after(1))
     assert new.state is JobState.QUEUED
     assert await other.start_attempt(fences[1], "theirs", 1, after(1), team="sales", retry=True)
+
+
+async def test_only_a_current_claim_reserves_the_last_slot(store, other, fences, limit):
+    limit(running_jobs=1)
+    await store.insert_job(job("theirs", "c1"), queue_limit=9)
+    assert not await store.claim_slot(fences[0], "theirs", after(1))
+    new = await store.insert_started_job(fences[0], job("unclaimed"), queue_limit=9, at=after(1))
+    assert new.state is JobState.RUNNING
+    assert not await store.claim_slot(fences[0], "unclaimed", after(1))
+    assert await store.finish_job(fences[0], an_outcome("unclaimed"), JobState.FINISHED, after(1))
+    assert await other.claim_slot(fences[1], "theirs", after(2))
+    await store.insert_job(job("ours"), queue_limit=9)
+    assert not await store.start_attempt(fences[0], "ours", 1, after(2), team="sales")
+    assert await store.start_attempt(fences[0], "ours", 1, after(3), team="sales")
 
 
 async def test_a_slot_stays_taken_through_a_failover_and_a_restart(store, other, fences, limit):
@@ -193,6 +208,20 @@ async def test_driver_memory_counts_requested_and_default_heaps(servers, store, 
     with pytest.raises(LimitReached, match=r"of 8GiB \(7GiB in use, 1025MiB requested\)"):
         await store.create_context(context("large", "1025m"))
     await store.create_context(context("fits"))
+
+
+async def test_driver_memory_includes_accelerator_memory_that_a_context_sets(store, limit):
+    def accelerated(name, size, **more):
+        return replace(context(name), settings={"accelerator-memory": size, **more})
+
+    await store.create_context(accelerated("before the limit", "2GiB"))
+    limit(driver_memory=8 * GIB)
+    await store.create_context(accelerated("both", "1GiB", **{HEAP: "2g"}))
+    with pytest.raises(LimitReached, match=r"of 8GiB \(6GiB in use, 3GiB requested\)"):
+        await store.create_context(accelerated("large", "2GiB"))
+    with pytest.raises(LimitReached, match="9GiB requested"):
+        await store.sessions.open(session("s"), accelerated("s", "8GiB"))
+    await store.create_context(accelerated("off", "0", **{HEAP: "2g"}))
 
 
 async def test_sessions_are_limited_across_servers_until_one_ends(servers, store, limit):

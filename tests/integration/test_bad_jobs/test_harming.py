@@ -132,3 +132,8 @@ def test_a_job_that_kills_every_driver_is_given_up_and_spares_the_others(
 ) -> None:
     error = error_of(live.submit(code, "bad:stop_spark", place, {"what": "jvm"}, timeout=200))
     assert "died in each of the 3 attempts" in error["message"]
+    assert "This job is the culprit" in error["message"]
+    culprit = live.get("/jobs?status=ERROR&limit=1")[0]["jobId"]
+    live.eventually(
+        lambda: live.get("/timeline"), lambda seen: culprit in [one.get("culprit") for one in seen]
+    )
