@@ -50,7 +50,7 @@ from jobserver.model import ContextRecord, ContextState, DriverRecord, ErrorInfo
 from jobserver.model.errors import ContextInitFailed, MoveRefused, OwnerUnavailable
 from jobserver.model.errors import Superseded as SupersededError
 from jobserver.model.protocol import ASLEEP, MOVED, Message, Request
-from jobserver.model.timeline import cause_after, of_context
+from jobserver.model.timeline import cause_after, of_context, with_suspects
 from jobserver.owner.candidacy import Candidacy
 from jobserver.owner.driver_watch import DriverWatch
 from jobserver.owner.ending import ContextEnd
@@ -413,7 +413,10 @@ class ContextKeeper:
         await takeover.publish(failover)
         if failover is not None:
             self._parts.takeover.activity.took_over(takeover.context, failover)
-            self._parts.to_timeline(of_context(takeover.context.name, failover, takeover.source, cause))
+            entry = of_context(takeover.context.name, failover, takeover.source, cause)
+            if takeover.jobs is not None:
+                entry = with_suspects(entry, takeover.jobs.death.running, takeover.jobs.death.culprit)
+            self._parts.to_timeline(entry)
         self._reached(Point.PUBLISHED)
         if takeover.context.state is ContextState.STOPPING:
             await self.ending.stop()

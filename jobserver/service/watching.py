@@ -25,6 +25,7 @@ from jobserver.model.stored_results import StoredResult, stored_result
 from jobserver.peers.questions import Look, LookAt, UnstoredOutput
 from jobserver.service.owners import Owners
 from jobserver.service.profiles import Profiles
+from jobserver.service.wait_reasons import with_waiting
 from jobserver.store.metadata import Metadata
 
 LOOK_AGAIN = 0.25
@@ -61,6 +62,10 @@ class JobWatch:
                 return seen
             seen = found or Look(await self._job(job_id))
         return Look(seen.job, await self.profiles.last_progress(seen.job)) if seen.job.state.final else seen
+
+    async def with_waiting(self, job: JobRecord) -> JobRecord:
+        """The job with the reason for which it does not run yet."""
+        return await with_waiting(job, self._owners, self._store)
 
     async def events(self, job_id: str, last: EventId | None) -> AsyncGenerator[JobEvent | None, None]:
         """The events after `last`, until the job has ended; None when nothing has happened for a while. Raises NotFound."""

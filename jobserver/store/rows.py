@@ -295,6 +295,7 @@ def spec_of(text: str, priority: int) -> JobSpec:
         reuse=fields.get("reuse", True),
         accelerate=fields.get("accelerate", True),
         inherited=tuple(map(tuple, fields.get("inherited", ()))),
+        returned_attempts=tuple(fields.get("returned_attempts", ())),
     )
 
 
@@ -320,6 +321,8 @@ def _spec_text(spec: JobSpec) -> str:
         fields["accelerate"] = False
     if spec.inherited:
         fields["inherited"] = spec.inherited
+    if spec.returned_attempts:
+        fields["returned_attempts"] = spec.returned_attempts
     return _dumps(fields)
 
 

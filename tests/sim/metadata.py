@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import partial
 from random import Random
 from typing import Any, TypeVar
 
+from sqlalchemy import select
+
 from jobserver.model import ContextRecord, Fence, FenceRow, JobRecord, JobState
 from jobserver.model.errors import JobServerError, OutcomeUnknown, StoreUnavailable
 from jobserver.model.lifecycle import CONTEXT_MOVES, JOB_MOVES
+from jobserver.store.tables import sessions
 from tests.fakes.database import FakeStore
 from tests.fakes.metadata import FakeMetadata
 from tests.sim.loop import NOBODY, Process
@@ -119,6 +122,13 @@ class SimStore(FakeStore):
         self.committed: Callable[[], None] = lambda: None
         """Called after each whole write."""
 
+    def session_users(self) -> list[str]:
+        """The user of each open session."""
+        if self.sessions is None:
+            return []
+        with self.sessions.connect() as connection:
+            return list(connection.scalars(select(sessions.c.principal).where(sessions.c.state == "LIVING")))
+
     def change_context(self, fence: Fence, **changes: Any) -> bool:
         done = super().change_context(fence, **changes)
         self._check_epoch(done, fence, f"context {', '.join(changes)}")
@@ -165,6 +175,10 @@ class SimMetadata(FakeMetadata):
         self._way = (process.place, PLACE)
         self._random = random
         self._trouble = trouble
+
+    def now(self) -> datetime:
+        """The database's clock runs in virtual time, too."""
+        return datetime.fromtimestamp(1.7e9 + self._network.loop.time(), UTC)
 
     async def _call(self, operation: str, action: Callable[[], T]) -> T:
         network = self._network

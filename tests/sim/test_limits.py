@@ -2,12 +2,13 @@
 
 import pytest
 
+from jobserver.owner.jobs.team_slots import RETRY_INTERVAL
 from tests.sim.metadata import SimStore
 from tests.sim.scenario import Fault, Request, Scenario, What, scenario_of
 from tests.sim.simulation import run
 from tests.sim.world import World
 
-LIMITS = {"running_jobs", "queued_jobs", "contexts", "driver_memory"}
+LIMITS = {"running_jobs", "queued_jobs", "sessions", "contexts", "driver_memory"}
 
 
 def limited_scenarios():
@@ -61,6 +62,35 @@ def test_a_long_queue_in_one_context_does_not_starve_the_team_in_another(max_job
     flood = [job(number / 100, "ann") for number in range(10)]
     scenario = quiet([*flood, job(0.5, "amy", "c2")], ("c1", "c2"), max_jobs, running_jobs=1)
     assert start_order(scenario).index("amy") == 1
+
+
+def test_a_job_that_waits_for_its_context_does_not_delay_its_team_elsewhere():
+    blocked = [job(0.0, "bob", "c2", "sleep 6"), job(0.2, "amy", "c2")]
+    short = [job(1.0 + number / 2, "ann", main="sleep 0.1") for number in range(6)]
+    report = run(quiet([*blocked, *short], ("c1", "c2"), 1, running_jobs=1))
+    waits = [one.started_at - one.submitted_at for one in report.jobs if one.principal == "ann"]
+    assert (report.broken, len(waits)) == ((), 6)
+    assert max(waits).total_seconds() < RETRY_INTERVAL / 2
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [Fault(2.0, What.KILL_DRIVER, "c1", 0.0), Fault(2.0, What.SWITCHOVER, "c1", 0.0)],
+    ids=lambda one: one.what,
+)
+def test_jobs_that_pile_up_during_a_failover_or_move_are_not_rejected(fault):
+    requests = [Request(1.0 + n / 20, "s1", "c1", "sleep 0.01", True, 30.0, user="ann") for n in range(120)]
+    report = run(quiet(requests, max_jobs=8, faults=(fault,), queued_jobs=1))
+    assert (report.broken, report.limited, report.failed_requests, report.moves) == ((), (), (), 1)
+    assert [one.state for one in report.jobs] == ["FINISHED"] * 120
+
+
+def test_a_job_that_must_run_alone_holds_another_team_back_only_for_the_isolation_timeout():
+    kills = tuple(Fault(at, What.KILL_DRIVER, "c1", 0.0) for at in (1.0, 10.0))
+    report = run(quiet([job(0.0, "ann", main="sleep 90"), job(15.0, "bob")], faults=kills))
+    ann, bob = report.jobs
+    assert (report.broken, ann.attempt) == ((), 3)
+    assert 20 < (bob.started_at - bob.submitted_at).total_seconds() < 30
 
 
 @pytest.mark.parametrize("what", [What.SQL_LATE, What.SQL_LOSES])

@@ -49,6 +49,7 @@ from jobserver.peers.questions import (
     HandleObject,
     HotProgress,
     Incarnation,
+    IsSteady,
     Kill,
     ListObjects,
     Look,
@@ -212,7 +213,7 @@ def answering(one, asked):
 
 
 def test_every_question_is_in_the_frozen_text():
-    assert {type(one.question) for one in exchanges()} == {*OVER_HTTP, Submit} - {ReportLoad}
+    assert {type(one.question) for one in exchanges()} == {*OVER_HTTP, Submit} - {IsSteady, ReportLoad}
 
 
 @pytest.mark.parametrize("one", BY_CALL, ids=named)

@@ -14,18 +14,21 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from ha.clock import now
 from jobserver.model import ContextRecord, ErrorInfo, JobRecord, JobState
 from jobserver.model.cells import is_cell
 from jobserver.model.errors import JobServerError, OutcomeUnknown, OwnerUnavailable, Superseded
 from jobserver.model.job_events import EventId
 from jobserver.model.lifecycle import WAITING_JOB_STATES
 from jobserver.model.protocol import Event, Message, Request, outcome_of
+from jobserver.model.waiting import FOR_MOVE
 from jobserver.owner.jobs.delivery import BinaryPath, Delivery
 from jobserver.owner.jobs.looks import look
 from jobserver.owner.jobs.outcomes import JobEnded, Outcomes, kill_error
 from jobserver.owner.jobs.recall import Recall
 from jobserver.owner.jobs.recovery import JobRecovery
 from jobserver.owner.jobs.recovery_plan import Held, after_loss
+from jobserver.owner.jobs.suspects import Death
 from jobserver.owner.jobs.table import JobTable, limited_team
 from jobserver.owner.jobs.time_limits import TimeLimits
 from jobserver.owner.jobs.waiters import JobWaiters
@@ -36,14 +39,17 @@ from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
 
+SETTLING = 0.5
+"""Seconds after the gate opens in which the jobs that queued up meanwhile get their slots."""
 _LOST = "this server has lost ownership of the context or the connection to its driver"
 
 
 @dataclass(frozen=True, slots=True)
 class JobsSettings:
-    """`max_jobs`: how many jobs of a context may run at once."""
+    """`max_jobs`: how many jobs of a context may run at once. `isolation_timeout`: see `contexts.isolation_timeout`."""
 
     max_jobs: int
+    isolation_timeout: float = 30.0
 
 
 class ContextJobs:
@@ -63,6 +69,7 @@ class ContextJobs:
         job_ended: JobEnded,
     ) -> None:
         self.context = context
+        self._settings = settings
         self._link = link
         self._store = store
         self._writes = writes
@@ -76,6 +83,7 @@ class ContextJobs:
         self._delivery = Delivery(link, self._outcomes, waiters, binary_path)
         self._recovery = JobRecovery(self.table, self._writes, self._outcomes, self._limits, waiters, link)
         self._open = False
+        self._opened_at = 0.0
         self._closed = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._starting: dict[str, asyncio.Task[None]] = {}
@@ -93,15 +101,21 @@ class ContextJobs:
         """
         unfinished = await self._store.unfinished_jobs(self.context.id)
         await self._recovery.decide_all(unfinished, held, saved or {}, why)
+        await self._recovery.isolate_suspects(self._settings.isolation_timeout)
         came, self._recovering = self._recovering or [], None
         for event, message in came:
             self._on_event(event, message)
+
+    @property
+    def death(self) -> Death:
+        """The jobs that the replaced driver was running, as `recover` found them."""
+        return self._recovery.death
 
     def open_gate(self) -> None:
         """Jobs may start, unless the context is being stopped."""
         if self._closed:
             return
-        self._open = True
+        self._open, self._opened_at = True, now()
         for job in self._recovery.take_undelivered():
             if self.table.rows.get(job.id) is job:
                 self._begin(job.id, self._deliver_again(job))
@@ -112,6 +126,11 @@ class ContextJobs:
     def pause(self) -> None:
         """No further job starts; what arrives waits in the queue. `open_gate` ends it."""
         self._open = False
+
+    @property
+    def steady(self) -> bool:
+        """Whether jobs start normally, so that the length of the queue is not the result of a takeover or a move."""
+        return self._open and now() - self._opened_at >= SETTLING
 
     @property
     def running(self) -> frozenset[str]:
@@ -140,6 +159,7 @@ class ContextJobs:
         self._closed = True
         self._limits.end_all()
         self.table.teams.close()
+        self.table.isolation.close()
         for task in list(self._tasks):
             task.cancel()
 
@@ -212,8 +232,12 @@ class ContextJobs:
     def _is_unnoticed(self, job: JobRecord) -> bool:
         """Whether the database has a running attempt that this owner does not know."""
         known = self.table.rows.get(job.id)
+        # a client that retries with its key can bring such an attempt into the queue, where it would never start
+        queued = (
+            known is not None and known.state is JobState.RUNNING and self.table.admission.is_waiting(job.id)
+        )
         unknown = job.id not in self.table.admission.running and (
-            known is None or known.attempt < job.attempt
+            known is None or known.attempt < job.attempt or queued
         )
         return self._open and job.state is JobState.RUNNING and unknown
 
@@ -260,7 +284,13 @@ class ContextJobs:
 
     async def look(self, job_id: str, after: EventId | None, seconds: float) -> Look | None:
         """See `looks.look`."""
-        return await look(lambda: self.table.rows.get(job_id), self._link, self._waiters, after, seconds)
+        return await look(partial(self._with_waiting, job_id), self._link, self._waiters, after, seconds)
+
+    def _with_waiting(self, job_id: str) -> JobRecord | None:
+        job = self.table.rows.get(job_id)
+        if job is None or job.state not in WAITING_JOB_STATES:
+            return job
+        return job.moved(job.state, waiting=self.table.waiting_for(job) if self._open else FOR_MOVE)
 
     @property
     def counts(self) -> tuple[int, int]:
@@ -351,6 +381,7 @@ class ContextJobs:
         if job.team is not None:
             row = await self._writes.job(job.id)
             if row is not None and row.state in WAITING_JOB_STATES and row.attempt == job.attempt:
+                await self._writes.claim_slot(job.id)
                 self.table.hold(job.id, job.team)
                 return False
             if row is not None and row.state is JobState.RUNNING and row.attempt == job.attempt + 1:
