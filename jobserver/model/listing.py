@@ -10,6 +10,7 @@ import base64
 import binascii
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
 
 from jobserver.model import JobRecord, JobState
 from jobserver.model.errors import BadRequest
@@ -18,6 +19,8 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _LONGEST_CURSOR = 120
 _LATEST = 2**53
+LONGEST_SCANNED = 65_536
+"""A scan reads a job's stored specification only up to this many characters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,3 +87,10 @@ class JobQuery:
     def with_one_more(self) -> JobQuery:
         """The same query for one more job, which tells whether there is a next page."""
         return replace(self, limit=self.limit + 1)
+
+
+class ScannedJob(NamedTuple):
+    """A job without its result. Unless it is `complete`, its specification was too long and has only the main class."""
+
+    job: JobRecord
+    complete: bool

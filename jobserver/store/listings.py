@@ -6,13 +6,15 @@ class is the most selective, then the context or the user, then the state, then 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from sqlalchemy import (
     ColumnElement,
     Connection,
     Integer,
+    Row,
     Select,
     bindparam,
     case,
@@ -23,11 +25,11 @@ from sqlalchemy import (
 )
 
 from jobserver.model import JobState, ListedJob
-from jobserver.model.listing import JobQuery
+from jobserver.model.listing import LONGEST_SCANNED, JobQuery, ScannedJob
 from jobserver.store.engine.statement import Query
 from jobserver.store.engine.transaction import Work
 from jobserver.store.guards import among
-from jobserver.store.rows import MAIN_CLASS, listed_of, micros, storable
+from jobserver.store.rows import JOB_COLUMNS, MAIN_CLASS, job_of, json_text, listed_of, micros, storable
 from jobserver.store.tables import jobs
 
 _WHOLE_CLASS: Final = case((func.length(jobs.c.main_class) >= MAIN_CLASS, jobs.c.spec))
@@ -51,6 +53,10 @@ _SHOWN: Final = (
     _WHOLE_CLASS.label("spec"),
 )
 """The columns that `rows.listed_of` reads, in its order. There are no others, as each column of each row takes time."""
+_SHORT_SPEC: Final = case((func.length(jobs.c.spec) <= LONGEST_SCANNED, jobs.c.spec)).label("spec")
+_SCANNED: Final = tuple(_SHORT_SPEC if column is jobs.c.spec else column for column in JOB_COLUMNS[:-1])
+"""The columns that `rows.job_of` reads, without the result. A specification that is too long is NULL."""
+_SPEC, _CLASS = ([column.name for column in _SCANNED].index(name) for name in ("spec", "main_class"))
 _NEWEST_FIRST: Final = (jobs.c.submitted_at.desc(), jobs.c.id.desc())
 _TEAM: Final = "team_"
 
@@ -66,6 +72,23 @@ def found(query: JobQuery) -> Work[list[ListedJob]]:
         return [listed_of(row) for row in prepared.all(connection, values)]
 
     return run
+
+
+def scanned(query: JobQuery) -> Work[list[ScannedJob]]:
+    """The same jobs as `found`, with their specifications unless these are too long."""
+    if not _possible(query):
+        return lambda _connection: []
+    values = _values(query)
+    prepared = _prepared(query.states, frozenset(values), scan=True)
+    return lambda connection: [_scanned_job(row) for row in prepared.all(connection, values)]
+
+
+def _scanned_job(row: Sequence[Any]) -> ScannedJob:
+    complete = row[_SPEC] is not None
+    if not complete:
+        short = {"binaries": [], "config": "{}", "max_attempts": 1, "on_failover": "fail"}
+        row = [*row[:_SPEC], json_text({**short, "main_class": row[_CLASS] or ""}), *row[_SPEC + 1 :]]
+    return ScannedJob(job_of(cast("Row[Any]", row)), complete)
 
 
 def listing(query: JobQuery) -> Select[Any]:
@@ -100,16 +123,18 @@ def _values(query: JobQuery) -> dict[str, Any]:
 
 
 @lru_cache(maxsize=256)
-def _prepared(states: frozenset[JobState] | None, given: frozenset[str]) -> Query:
+def _prepared(states: frozenset[JobState] | None, given: frozenset[str], *, scan: bool = False) -> Query:
     """Compiled once for each combination of filters that clients use."""
-    return Query(_selection(states, given))
+    return Query(_selection(states, given, scan=scan))
 
 
-def _selection(states: frozenset[JobState] | None, given: frozenset[str]) -> Select[Any]:
+def _selection(
+    states: frozenset[JobState] | None, given: frozenset[str], *, scan: bool = False
+) -> Select[Any]:
     conditions = [condition for name, condition in _CONDITIONS.items() if name in given]
     if states is not None:
         conditions.insert(0, among(jobs.c.state, states))
-    statement = select(*_SHOWN).where(*conditions).order_by(*_NEWEST_FIRST)
+    statement = select(*(_SCANNED if scan else _SHOWN)).where(*conditions).order_by(*_NEWEST_FIRST)
     if teams := sorted(name for name in given if name.startswith(_TEAM)):
         statement = _of_teams(statement, teams)
     statement = statement.limit(bindparam("limit", type_=Integer))

@@ -1,0 +1,136 @@
+"""The route that lists jobs with their statements and searches them. `model/job_search.py` decides what matches."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+
+from jobserver.api import job_answers
+from jobserver.api.access_rules import Rule
+from jobserver.api.envelopes import Answer, instant, json_answer
+from jobserver.api.jobs import IN_CONTEXT, OF_USER, SINCE, UNTIL
+from jobserver.api.openapi.responses import Response
+from jobserver.api.openapi.schemas import TEXT, WHOLE, array, nullable, record, ref
+from jobserver.api.private_jobs import PRIVATE, is_open
+from jobserver.api.requests.calls import Call
+from jobserver.api.requests.parameters import Whole, Word
+from jobserver.api.routing import Route
+from jobserver.model import JobRecord, JobState, listed
+from jobserver.model.errors import BadRequest
+from jobserver.model.job_search import MAX_JOBS, Match, Search, has_statement, terms_of
+from jobserver.model.listing import JobQuery, ScannedJob, place_of
+from jobserver.model.ownership import is_exempt
+from jobserver.model.users import Caller
+
+TEXT_TO_FIND = Word(
+    "q",
+    'Words or "quoted phrases" that must all occur in the ID, main class, user, context, statement or error of a job. '
+    "Case is ignored.",
+)
+STATUS = Word("status", "Return only jobs with this status (case-insensitive).")
+LIMIT = Whole("limit", "Maximum number of jobs to return.", 1, 200, 50)
+CURSOR = Word("cursor", "The value of `next` in the previous response.")
+_BATCH = 100
+_STATEMENT = {**TEXT, "description": "A masked excerpt of the job's statement, on one line."}
+_SCHEMA = record(
+    {
+        "jobs": array({"allOf": [ref("Job"), record({}, statement=_STATEMENT)]}),
+        "examined": {**WHOLE, "description": f"How many jobs this request examined; at most {MAX_JOBS}."},
+        "searchedTo": {**nullable(TEXT), "description": "When the last examined job was submitted."},
+        "next": {
+            **nullable(TEXT),
+            "description": "The cursor that continues the search, or null if no older jobs exist.",
+        },
+    }
+)
+
+
+@Route(
+    "GET",
+    "/job-search",
+    "jobs:read",
+    [Response(200, "The matching jobs among those that were examined.", ref("JobSearch"))],
+    access=Rule.FILTERED,
+    tag="jobs",
+    parameters=[TEXT_TO_FIND, STATUS, IN_CONTEXT, OF_USER, SINCE, UNTIL, LIMIT, CURSOR],
+    schemas={"JobSearch": _SCHEMA},
+)
+async def search_jobs(call: Call) -> Answer:
+    """Searches jobs, newest first, and returns them with their statements. A request examines a limited number of jobs,
+    so continue with `next` even if the page is empty.
+    """
+    terms = terms_of(TEXT_TO_FIND.read(call.query) or "")
+    search = Search(terms, LIMIT.read(call.query) or 1, call.limits.redaction)
+    more = await _run(call, search, _query(call, _BATCH if terms else search.limit + 1))
+    return json_answer(
+        {
+            "jobs": [_shown(match) for match in search.matches],
+            "examined": search.examined,
+            "searchedTo": search.last and instant(search.last.at),
+            "next": search.last.cursor() if more and search.last else None,
+        }
+    )
+
+
+def _query(call: Call, batch: int) -> JobQuery:
+    cursor = CURSOR.read(call.query)
+    return JobQuery(
+        limit=batch,
+        states=_states(STATUS.read(call.query)),
+        context=IN_CONTEXT.read(call.query),
+        user=OF_USER.read(call.query),
+        since=SINCE.read(call.query),
+        until=UNTIL.read(call.query),
+        after=None if cursor is None else place_of(cursor),
+        teams=() if is_exempt(call.caller) else call.caller.teams,
+    )
+
+
+def _states(status: str | None) -> frozenset[JobState] | None:
+    if status is None:
+        return None
+    if found := frozenset(state for state in JobState if state.value == status.upper()):
+        return found
+    expected = ", ".join(state.value for state in JobState)
+    raise BadRequest(f"unknown job status {status[:100]!r}; expected one of {expected}")
+
+
+async def _run(call: Call, search: Search, query: JobQuery) -> bool:
+    """Examines jobs until the search is done or none are left. Returns whether older jobs may exist."""
+    while True:
+        batch = await call.service.store.scan_jobs(query)
+        position = 0
+        while position < len(batch) and not search.done:
+            jobs = await _next_jobs(call, search, batch[position:])
+            position += await asyncio.to_thread(_examine, search, jobs, call.caller)
+        if position == len(batch) < query.limit:
+            return False
+        if search.done:
+            return True
+        query = replace(query, after=search.last)
+
+
+async def _next_jobs(call: Call, search: Search, batch: Sequence[ScannedJob]) -> list[JobRecord]:
+    """Returns the first jobs of a batch. A job whose long statement must be searched is read separately, and comes alone."""
+    jobs: list[JobRecord] = []
+    for job, complete in batch:
+        if complete or not (search.terms and has_statement(job) and is_open(job, call.caller)):
+            jobs.append(job)
+        else:
+            return jobs or [await call.service.store.job(job.id) or job]
+    return jobs
+
+
+def _examine(search: Search, jobs: Sequence[JobRecord], caller: Caller) -> int:
+    """Returns how many of the jobs were examined before the search was done."""
+    for count, job in enumerate(jobs):
+        if search.done:
+            return count
+        search.examine(job, hidden=None if is_open(job, caller) else PRIVATE)
+    return len(jobs)
+
+
+def _shown(match: Match) -> dict[str, object]:
+    shown = job_answers.in_list(listed(match.job))
+    return {**shown, "statement": match.statement} if match.statement else shown
