@@ -8,11 +8,12 @@ import { fill, h } from "./dom.js";
 import { enginePill, engineReasons } from "./engine.js";
 import { problem } from "./errors.js";
 import { count, duration, parse, path, withQuery } from "./format.js";
+import { sqlEditor } from "./highlight.js";
 import { reusedPill } from "./jobs.js";
 import { fileLoader } from "./load.js";
 import { parameterFields } from "./parameters.js";
 import { downloads, runQuery } from "./queries.js";
-import { request } from "./requests.js";
+import { follow, get, request } from "./requests.js";
 import { rowsView } from "./rows.js";
 import { may } from "./user.js";
 import { button, card, field, form, nothing, notice, row, soft, warning } from "./widgets.js";
@@ -22,6 +23,7 @@ export async function askView({ query, signal }) {
   const look = { view: given.view, x: given.x, y: given.y };
   const context = await contextChoice(given.adhoc ? "" : given.context || undefined);
   const editor = h("textarea", {
+    "aria-label": "SQL",
     rows: 6,
     spellcheck: "false",
     autocapitalize: "off",
@@ -29,6 +31,7 @@ export async function askView({ query, signal }) {
     autofocus: true,
     placeholder: "select region, sum(amount) from sales where amount >= :least group by region",
   });
+  const colors = sqlEditor(editor);
   const parameters = parameterFields();
   const go = h("button.primary", "Run query");
   const answer = h("div.stack", nothing("Run a query to see its result here."));
@@ -39,6 +42,7 @@ export async function askView({ query, signal }) {
   function load({ sql = "", args = {}, context: named, name }) {
     savedAs = name;
     editor.value = sql;
+    colors.refresh();
     parameters.fit(sql, args);
     if (named && named !== context.value) {
       context.choose(named);
@@ -68,7 +72,7 @@ export async function askView({ query, signal }) {
 
   const box = form(
     run,
-    field("SQL", editor),
+    h("label.field", h("span", "SQL"), colors.element),
     parameters.element,
     row(
       go,
@@ -106,7 +110,12 @@ async function showAnswer(place, asked, signal, rowsOf) {
   const began = performance.now();
   const link = (id) => may("jobs:read") && h("a", { href: path`#/jobs/${id}` }, "Open job");
   const stop = (id) => may("jobs:delete") && action("Stop", () => request("DELETE", path`jobs/${id}`));
-  const waiting = (id) => fill(place, row(h("p.waiting", "Running …"), id && [link(id), stop(id)]));
+  const [status, running] = [h("p.waiting", "Running …"), new AbortController()];
+  let watch;
+  const waiting = (id) => {
+    fill(place, row(status, id && [link(id), stop(id)]));
+    watch ??= id && may("jobs:read") && followQueue(id, status, AbortSignal.any([signal, running.signal]));
+  };
   waiting();
   try {
     const { jobId, result, reused, engine } = await runQuery(asked, { waiting, signal });
@@ -128,6 +137,16 @@ async function showAnswer(place, asked, signal, rowsOf) {
   } catch (error) {
     fill(place, problem(error));
   }
+  running.abort();
+}
+
+/** Shows what a query is waiting for, until it starts. */
+function followQueue(id, status, signal) {
+  return follow(signal, async () => {
+    const job = await get(path`jobs/${id}`, { signal });
+    fill(status, job.waitingFor?.message ?? "Running …");
+    return !["QUEUED", "RESTARTING"].includes(job.status);
+  });
 }
 
 async function share() {

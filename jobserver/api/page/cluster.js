@@ -6,14 +6,17 @@ import { h, update } from "./dom.js";
 import { count, moment, path, withQuery } from "./format.js";
 import { follow, get, request } from "./requests.js";
 import { timelineCard } from "./timeline.js";
+import { serverUsage, totals } from "./usage.js";
 import { may, user } from "./user.js";
 import { button, card, checkbox, pill, row, soft, toneOf, warning } from "./widgets.js";
 
 export function clusterView({ signal }) {
   const [servers, contexts, health] = [h("ul.servers", { "aria-label": "Servers" }), h("div"), h("div.stack")];
+  const summary = h("ul.totals", { "aria-label": "Totals" });
   const withReasons = reasonsToStayAwake(signal);
   const trouble = follow(signal, async () => {
-    const cluster = await (may("cluster:read") ? get("cluster", { signal }) : onlyContexts(signal));
+    const cluster = await (may("cluster:read") ? get("cluster?load=true", { signal }) : onlyContexts(signal));
+    update(summary, totals(cluster));
     update(
       servers,
       cluster.servers.map((server) => living(server, cluster)),
@@ -33,6 +36,7 @@ export function clusterView({ signal }) {
   return [
     trouble,
     health,
+    summary,
     servers,
     card("Contexts", contexts, may("contexts:start") && button("New context", askCreate)),
     may("cluster:read") && timelineCard(signal),
@@ -49,7 +53,7 @@ async function withTeams(contexts, signal) {
   });
 }
 
-/** Returns what adds `keptAwakeBy` and `data` to a context. Only its owner knows them, so it is asked rarely, and the list never waits for it. */
+/** Returns what adds `keptAwakeBy`, `data` and `sparkUi` to a context. Only its owner knows them, so it is asked rarely, and the list never waits for it. */
 function reasonsToStayAwake(signal) {
   const [asked, reasons] = [new Map(), new Map()];
   let turn = Promise.resolve(); // one at a time: frozen owners must not take all connections of the browser
@@ -60,7 +64,7 @@ function reasonsToStayAwake(signal) {
       asked.set(id, Infinity);
       turn = turn.then(async () => {
         const told = await get(path`contexts/${name}`, { signal }).catch(() => ({}));
-        reasons.set(id, { keptAwakeBy: told.keptAwakeBy, data: told.data });
+        reasons.set(id, { keptAwakeBy: told.keptAwakeBy, data: told.data, sparkUi: told.sparkUi });
         asked.set(id, Date.now());
       });
     }
@@ -94,6 +98,7 @@ function living(server, { leader, contexts }) {
     server,
     server.id === leader && "leader",
     soft(holds.filter(Boolean).join(" · ")),
+    serverUsage(server),
     server.leaving.length > 0 && h("p.waiting", `Contexts still to move: ${server.leaving.join(", ")}`),
     server.kept_drivers.length > 0 && soft(`Drivers still running on its host: ${server.kept_drivers.join(", ")}`),
     server.unreachable?.map(({ kind, name }) => pill(`cannot reach ${kind} ${name}`, "warn")),
@@ -109,7 +114,7 @@ function askDrain(id, owned) {
     body: [
       h(
         "p",
-        owned.length ? `These contexts will move to other servers: ${owned.join(", ")}.` : "The server owns no contexts.",
+        owned.length ? `These contexts will move to other servers: ${owned.join(", ")}.` : "No contexts run on this server.",
         " No new contexts are assigned to this server until you undrain it.",
       ),
       graceField(),

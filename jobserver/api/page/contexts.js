@@ -1,11 +1,13 @@
 // Contexts: their list, the choice of one, and how they are created, moved and deleted.
 
+import { diagnosticLinks } from "./diagnostics.js";
 import { confirm, tell } from "./dialogs.js";
 import { fill, h } from "./dom.js";
 import { acceleratorProblem } from "./engine.js";
 import { bytes, count, duration, path, withQuery } from "./format.js";
 import { get, request } from "./requests.js";
 import { ownerOf } from "./teams.js";
+import { heapOf, jobCounts } from "./usage.js";
 import { may, user } from "./user.js";
 import { button, checkbox, code, field, list, pill, row, select, soft, toneOf } from "./widgets.js";
 
@@ -35,14 +37,15 @@ export function contextList({ contexts, servers }) {
   return list(
     contexts,
     {
-      Context: ({ name }) => h("strong", name),
+      Context: (context) => [h("strong", context.name), h("div.links", diagnosticLinks(context))],
       ...(user.team && may("contexts:read") && { Team: ownerOf }),
       State: (context) => [
         row(stateOf(context), context.trouble && pill("degraded", "bad")),
         context.keptAwakeBy?.length > 0 && h("small", `Kept awake by ${context.keptAwakeBy.join("; ")}`),
         acceleratorProblem(context.data?.accelerator),
       ],
-      Owner: ({ owner, epoch }) => [owner ?? "none", " ", h("small", `epoch ${epoch}`)],
+      ...(contexts.some(({ load }) => load) && { Jobs: jobCounts, Memory: heapOf }),
+      Server: ({ owner, epoch }) => [owner ?? "none", " ", h("small", `epoch ${epoch}`)],
       Standbys: ({ standbys }) => (standbys.length ? row(standbys.map(standbyOf)) : soft("none")),
       "": (context) =>
         actionsOf(
@@ -106,7 +109,7 @@ function askMove(name, targets) {
     body: [
       field("To", select([["", "Most suitable server"], ...targets.map(({ id }) => id)], "", { name: "to" })),
       graceField(),
-      checkbox("keep", "Keep the driver (only the owner changes, and jobs keep running)"),
+      checkbox("keep", "Keep the driver (only the server that controls it changes, and jobs keep running)"),
     ],
     verb: "Move",
     async act({ to, grace, keep }) {

@@ -42,7 +42,7 @@ function patch(shown, wanted) {
     if (name !== "open" && !wanted.hasAttribute(name)) shown.removeAttribute(name);
   }
   for (const { name, value } of wanted.attributes) {
-    if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
+    if (name !== "open" && shown.getAttribute(name) !== value) shown.setAttribute(name, value);
   }
   shown.onclick = wanted.onclick;
   patchChildren(shown, wanted);

@@ -1,5 +1,6 @@
 // Errors of requests and jobs, as their authors would read them.
 
+import { causeOf } from "./cause.js";
 import { h } from "./dom.js";
 import { code } from "./widgets.js";
 
@@ -22,20 +23,33 @@ export class Refusal extends Error {
   }
 }
 
-export function problem({ message, kind, trace }) {
-  const own = ownFrames(trace ?? "");
+/** Shows the cause of an error first. The exception that wraps it and the stack trace are collapsed. */
+export function problem(error) {
+  const cause = causeOf(error);
+  const { kind, message } = cause ?? error;
+  const own = ownFrames(error.trace ?? "");
   return h(
     "div.message.bad",
     { role: "alert" },
     kind ? h("strong", kind) : null,
     h(message.includes("\n") ? "pre" : "p", message),
     own ? h("pre.frames", own) : null,
-    trace ? h("details", h("summary", "Full stack trace"), code(trace)) : null,
+    cause && h("details", h("summary", `Full message${error.kind ? ` (${error.kind})` : ""}`), code(error.message)),
+    error.trace ? h("details", h("summary", "Full stack trace"), code(error.trace)) : null,
   );
 }
 
-/** The frames of a Python traceback that are in uploaded code, without the folder into which the driver has unpacked it. */
+/** The cause of an error on one line. */
+export function headline(error) {
+  const { kind, message } = causeOf(error) ?? error;
+  return [kind && kind.split(".").pop(), message.trim().split("\n", 1)[0].slice(0, 300)].filter(Boolean).join(": ");
+}
+
+/**
+ * The frames of a Python traceback that are in uploaded code, without the folder into which the driver has unpacked it.
+ * Spark repeats the traceback of a failed task, so each frame is shown once.
+ */
 function ownFrames(trace) {
   const frames = trace.matchAll(/^ {2}File ".*?\/code\/[0-9a-f]{8,}\/(.*)"(, line .*(?:\n {4}.*)*)/gm);
-  return [...frames].map(([, file, rest]) => file + rest).join("\n");
+  return [...new Set([...frames].map(([, file, rest]) => file + rest))].join("\n");
 }

@@ -9,6 +9,11 @@ export function bytes(size) {
   return `${Number((size / 1000 ** step).toPrecision(3))}\u00a0${["B", "KB", "MB", "GB", "TB"][step]}`;
 }
 
+/** A size of memory in binary units, which the settings use. */
+export function memory(size) {
+  return size < 2 ** 30 ? `${Math.round(size / 2 ** 20)}\u00a0MiB` : `${Number((size / 2 ** 30).toFixed(1))}\u00a0GiB`;
+}
+
 export function duration(seconds) {
   if (seconds < 1) return `${Math.round(Math.max(seconds, 0) * 1000)} ms`;
   if (seconds < 60) return `${seconds.toFixed(1)} s`;

@@ -1,18 +1,21 @@
 // The page of one job. It is followed until the job has ended.
 
+import { diagnosticLinks, mayDiagnose } from "./diagnostics.js";
 import { action } from "./dialogs.js";
 import { fill, h, update } from "./dom.js";
 import { enginePill, engineReasons } from "./engine.js";
-import { problem, Refusal } from "./errors.js";
+import { headline, problem, Refusal } from "./errors.js";
 import { moment, parse, path, withQuery } from "./format.js";
+import { highlighted } from "./highlight.js";
 import { hasEnded, killButton, reusedPill, timeTaken, titleOf } from "./jobs.js";
 import { jobOutput } from "./output.js";
+import { profileCard } from "./profile.js";
 import { PARQUET } from "./queries.js";
 import { exactly, follow, get } from "./requests.js";
 import { rowsView } from "./rows.js";
 import { sessionLink } from "./sessions.js";
 import { teamName } from "./teams.js";
-import { may } from "./user.js";
+import { may, user } from "./user.js";
 import { card, code, heading, nothing, pill, row, save, soft, toneOf, warning } from "./widgets.js";
 
 const LONGEST_RESULT = 4_000_000;
@@ -23,37 +26,64 @@ export async function jobView({ id, signal }) {
   const [config, submission] = await Promise.all(
     ["config", "submission"].map((part) => get(`${address}/${part}`, { signal, read: exactly })),
   );
-  const [head, state, attempts] = [h("div"), h("div"), h("ol.timeline")];
+  const [head, failure, state, attempts, links] = [h("div"), h("div"), h("div"), h("ol.timeline"), h("div.row")];
   // a session's job has its statement in its configuration
   const { code: cell, text, ...others } = config;
   const [statement, settings] = submission.session ? [cell ?? text, others] : [submission.sql, config];
+  const isSql = cell === undefined || !submission.session || config.language === "sql";
   const output = jobOutput(id, signal);
-  const trouble = follow(
-    signal,
-    async () => {
-      const job = await get(address, { signal, read: readJob }); // first: after its end, the rest is complete
-      const [progress, moves] = await Promise.all([
-        get(`${address}/progress`, { signal }),
-        get(`${address}/history`, { signal }),
-      ]);
-      update(head, headOf(job, submission));
-      update(attempts, moves.map(moveOf));
-      if (hasEnded(job)) fill(state, outcomeOf(job));
-      else update(state, card("Progress", h("div.stack", barsOf(progress))));
-      await output.read(progress.attempt);
-      return hasEnded(job);
-    },
-    700,
-  );
+  let killable, contextWatch;
+
+  async function look() {
+    const job = await get(address, { signal, read: readJob }); // first: after its end, the rest is complete
+    const [progress, moves] = await Promise.all([get(`${address}/progress`, { signal }), get(`${address}/history`, { signal })]);
+    contextWatch ??= mayDiagnose() && follow(signal, () => showLinks(links, job, signal), 10_000);
+    killable ??= !hasEnded(job) && (await mayKill(job, submission, signal));
+    update(head, headOf(job, submission, killable));
+    update(
+      attempts,
+      moves.map((move) => moveOf(move, job)),
+    );
+    if (hasEnded(job)) {
+      fill(failure, job.status !== "FINISHED" && failureOf(job));
+      fill(state, job.status === "FINISHED" && outcomeOf(job));
+    } else update(state, card("Progress", h("div.stack", job.waitingFor ? waitOf(job) : barsOf(progress))));
+    await output.read(progress.attempt);
+    return hasEnded(job);
+  }
+
+  const shownStatement = statement && card("Statement", code(isSql ? highlighted(statement) : statement));
   return [
     head,
-    trouble,
+    follow(signal, look, 700),
     h(
       "div.columns",
-      h("div.stack", statement && card("Statement", code(statement)), state, output.element),
-      h("aside.stack", card("Attempts", attempts), card("Configuration", code(JSON.stringify(settings, null, 2)))),
+      h("div.stack", failure, shownStatement, state, output.element),
+      h("aside.stack", card("Attempts", [attempts, links]), card("Configuration", code(JSON.stringify(settings, null, 2)))),
     ),
+    profileCard(id, signal),
   ];
+}
+
+/** Whether the server would let the user kill a job. Another team's job requires the `manage` grant for it or its context. */
+async function mayKill({ jobId, context }, { team }, signal) {
+  if (!user.team || user.administrator || !team || user.teams.includes(team)) return true;
+  const manages = (kind, name) =>
+    get(path`access/${kind}/grants/${name}`, { signal }).then(
+      (owner) => owner.team !== null && owner.access === "manage",
+      (error) => ([403, 404].includes(error.status) ? false : Promise.reject(error)),
+    );
+  return (await manages("job", jobId)) || manages("context", context);
+}
+
+/** Links to the log and the Spark UI of the job's context. Returns true if the user may not read it or it no longer exists. */
+async function showLinks(place, { context: name, contextId }, signal) {
+  const context = await get(path`contexts/${name}`, { signal }).catch((error) =>
+    [403, 404].includes(error.status) ? {} : Promise.reject(error),
+  );
+  const isSame = context.id === contextId; // a later context may have the same name
+  update(place, isSame && diagnosticLinks({ name, sparkUi: context.sparkUi }, { class: "button" }));
+  return !isSame;
 }
 
 /** A job; with `tooLong` in place of a result that would choke the browser. The result is the last key. */
@@ -69,7 +99,7 @@ async function readJob(response) {
   return { ...parse(`${text.slice(0, text.indexOf(',"result":'))}}`), tooLong: true };
 }
 
-function headOf(job, { principal, team, cp, sql, args, pool, onFailover, session }) {
+function headOf(job, { principal, team, cp, sql, args, pool, onFailover, session }, killable) {
   const { context, classPath: main, jobId } = job;
   const again = sql
     ? withQuery("#/ask", { context, sql, args: JSON.stringify(args) })
@@ -78,7 +108,7 @@ function headOf(job, { principal, team, cp, sql, args, pool, onFailover, session
     heading(
       [titleOf(job), pill(job.status), job.reused && reusedPill(), enginePill(job.engine)],
       may("jobs:start") && !session && h("a.button", { href: again }, "Edit and run again"),
-      killButton(job),
+      killable && killButton(job),
     ),
     h(
       "p.soft",
@@ -95,8 +125,10 @@ function headOf(job, { principal, team, cp, sql, args, pool, onFailover, session
   ];
 }
 
+const waitOf = ({ waitingFor }) => h("p.waiting", waitingFor.message);
+
 export function barsOf({ status, fraction, message, stages, tasks, activeStages }) {
-  if (status === "QUEUED") return h("p.waiting", "The job is waiting for a free slot in its context.");
+  if (status === "QUEUED") return h("p.waiting", "The job is queued.");
   if (status === "RESTARTING") return h("p.waiting", "The job is waiting to be retried.");
   const percent = Math.round(fraction * 100);
   return [
@@ -124,18 +156,21 @@ export function bar(label, { total, done, active = 0, failed = 0 }, text) {
   );
 }
 
-function moveOf({ state, attempt, server, at, reason }) {
+function moveOf({ state, attempt, server, at, reason }, { returnedAttempts = [] }) {
   return h(
     `li.${toneOf(state)}`,
     row(h("strong.gap", state.toLowerCase()), soft(moment(at))),
     state === "RUNNING" && h("p.soft", `attempt ${attempt} on ${server}`),
-    reason && h("small", reason.split("\n")[0]),
+    state === "RUNNING" && returnedAttempts.includes(attempt) && h("small", "This attempt does not count toward the limit."),
+    reason && h("small", headline({ message: reason })),
   );
 }
 
-function outcomeOf({ jobId, classPath, status, result, tooLong }) {
-  if (status !== "FINISHED")
-    return card(status === "ERROR" ? "Error" : "Killed", problem(new Refusal(result ?? "The cause is unknown.")));
+function failureOf({ status, result }) {
+  return card(status === "ERROR" ? "Error" : "Killed", problem(new Refusal(result ?? "The cause is unknown.")));
+}
+
+function outcomeOf({ jobId, classPath, result, tooLong }) {
   if (result === undefined && !tooLong) return card("Result", nothing("The result is no longer stored."));
   const shown = classPath === "livy statement" ? outputOf : resultOf;
   const body = tooLong ? nothing("The result is too large to show here.") : shown(result);

@@ -5,6 +5,7 @@ import { askView } from "./ask.js";
 import { auditView } from "./audit.js";
 import { clusterView } from "./cluster.js";
 import { check, connection, HOME } from "./connection.js";
+import { driverLogView, sparkUiView } from "./diagnostics.js";
 import { tell } from "./dialogs.js";
 import { fill, h, update } from "./dom.js";
 import { drillsView } from "./drills.js";
@@ -27,6 +28,8 @@ const VIEWS = [
   { name: "teams", title: "Teams", needs: ["contexts:read", "binaries:read", "jobs:read", "data:read"], show: teamsView },
   { name: "drills", title: "Drills", needs: ["cluster:read"], show: drillsView },
   { name: "audit", title: "Audit", needs: ["cluster:read"], show: auditView },
+  { name: "driver-log", title: "Driver log", needs: ["contexts:read"], show: driverLogView, unlisted: true },
+  { name: "spark-ui", title: "Spark UI", needs: ["contexts:read"], show: sparkUiView, unlisted: true },
 ];
 
 const main = document.querySelector("main");
@@ -36,7 +39,7 @@ async function show() {
   visit.abort();
   const { signal } = (visit = new AbortController());
   const [, name, id, query] = /^#?\/?([^/?]*)\/?([^?]*)(.*)/.exec(location.hash);
-  const allowed = VIEWS.filter((view) => view.needs.some(may) && (view.name !== "teams" || user.team));
+  const allowed = VIEWS.filter((view) => !view.unlisted && view.needs.some(may) && (view.name !== "teams" || user.team));
   const view = VIEWS.find((each) => each.name === name) ?? allowed[0];
   showFrame(allowed, view);
   fill(main, h("p.waiting", "Loading …"));

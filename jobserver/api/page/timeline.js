@@ -1,7 +1,7 @@
 // Failovers and moves with their cause and duration, and servers that came and went.
 
 import { h, update } from "./dom.js";
-import { duration, moment } from "./format.js";
+import { count, duration, moment, path } from "./format.js";
 import { changed, follow, get } from "./requests.js";
 import { button, card, nothing, row, soft, toneOf } from "./widgets.js";
 
@@ -36,15 +36,24 @@ function entryOf(entry) {
   return h(`li.${toneOf(entry.kind)}`, row(h("div.gap", what), soft(moment(entry.at))));
 }
 
-function takeover({ kind, context, from, server, how, why, seconds, steps, damage }) {
+function takeover({ kind, context, from, server, how, why, seconds, steps, damage, ...jobs }) {
   const way =
     from === server ? `was restarted on ${server}` : `${kind === "move" ? "moved" : "failed over"} from ${from} to ${server}`;
   return [
     h("p", h("strong", context), ` ${way} in `, h("strong", duration(seconds))),
     h("p.soft", `Cause: ${why}. `, DRIVERS[how.split("-").pop()]),
+    suspectsOf(jobs),
     stepsOf(Object.entries(steps)),
     damage.map((text) => h("p.message.bad", text)),
   ];
+}
+
+/** The jobs that were running when a driver died, or the one that is known to have killed it. */
+function suspectsOf({ suspects = [], hiddenSuspects = 0, culprit }) {
+  const link = (id) => h("a.mono", { href: path`#/jobs/${id}` }, id.slice(0, 8));
+  if (culprit !== undefined) return h("p", "Caused by ", culprit ? ["job ", link(culprit)] : "a job of another team", ".");
+  const jobs = [...suspects.map(link), hiddenSuspects > 0 && `${count(hiddenSuspects, "job")} of other teams`].filter(Boolean);
+  return jobs.length > 0 && h("p.soft", "Running at the time: ", jobs.flatMap((job, at) => (at ? [", ", job] : [job])));
 }
 
 function stepsOf(steps) {

@@ -68,6 +68,20 @@ export function list(items, columns, none) {
   );
 }
 
+/** A labeled gauge. It changes color when `used` approaches `total`. */
+export function meter(label, used, total, text) {
+  const share = total > 0 ? Math.min(used / total, 1) : 0;
+  return h(
+    `div.meter.${share >= 0.9 ? "warn" : "busy"}`,
+    row(h("small.gap", label), h("small", text)),
+    h(
+      "div.bar",
+      { role: "meter", "aria-label": label, "aria-valuenow": used, "aria-valuemax": total, "aria-valuetext": text },
+      h("span", { style: `width: ${100 * share}%` }),
+    ),
+  );
+}
+
 /** A form that stays on the page. `submit` gets the values of its named controls. */
 export function form(submit, ...children) {
   const onsubmit = (event) => {

@@ -13,6 +13,8 @@ from playwright.async_api import async_playwright
 
 from jobserver.model.users import PasswordHash
 from test_page.tab import PASSWORD, PATIENCE, Tab
+from tests.contract.conftest import served
+from tests.fakes.one_server import one_server
 
 USERS = {"admin": ["*"], "reader": ["jobs:read"], "watcher": ["cluster:read"], "analyst": ["jobs:start"]}
 OFFLINE = [
@@ -62,7 +64,7 @@ def shop(browser, start_cluster, tmp_path_factory):
     with no_process_left(start_cluster(tmp_path_factory.mktemp("page"), **settings)) as cluster:
         live = AsAdmin(cluster)
         live.upload(Path(__file__).with_name("shop.py").read_bytes(), name="shop")
-        live.value("shop", "shop:load", live.context("shop"), timeout=240)
+        live.value("shop", "shop:load", live.context("shop", **{"spark.ui.enabled": "true"}), timeout=240)
         yield live
 
 
@@ -111,3 +113,16 @@ def visit(live, new_tab):
         return tab
 
     return visited
+
+
+@pytest.fixture
+async def behind():
+    """One server without users, whose drivers are fakes."""
+    async with one_server() as server:
+        yield server
+
+
+@pytest.fixture
+async def rest(behind):
+    async with served(behind.service, livy=behind.server.core.livy) as client:
+        yield client

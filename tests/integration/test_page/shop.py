@@ -3,6 +3,8 @@
 import time
 from pathlib import Path
 
+from pyspark.sql.functions import udf
+
 
 def load(spark, env, config):
     sales = spark.range(24_000, numPartitions=2).selectExpr(
@@ -33,6 +35,19 @@ def forecast(spark, env, config):
 
 def share(spark, env, config):
     return 100 / config["parts"]
+
+
+def margins(spark, env, config):
+    """Fails in a task of its second stage, after a shuffle."""
+
+    @udf("double")
+    def margin(total):
+        return total / config["parts"]
+
+    totals = (
+        spark.range(24_000, numPartitions=4).selectExpr("id % 12 as month", "id").groupBy("month").sum("id")
+    )
+    return totals.select(margin("sum(id)")).collect()
 
 
 def flood(spark, env, config):

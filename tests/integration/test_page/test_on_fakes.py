@@ -3,7 +3,6 @@
 import json
 from dataclasses import asdict
 
-import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
@@ -18,25 +17,12 @@ from tests.contract.conftest import served
 from tests.fakes.cluster import until
 from tests.fakes.driver import FakeDriver
 from tests.fakes.known_jobs import KnownJobs
-from tests.fakes.one_server import one_server
 
 ATTEMPTS = """async (server) => {
     const post = (path, options) => fetch(server + path, { method: "POST", ...options }).then((answer) => answer.status);
     const headers = { "X-Page-Pass": "9999999999.00" };
     return Promise.all(["/pass", "/contexts/c"].flatMap((path) => [post(path), post(path, { headers })]));
 }"""
-
-
-@pytest.fixture
-async def behind():
-    async with one_server() as server:
-        yield server
-
-
-@pytest.fixture
-async def rest(behind):
-    async with served(behind.service, livy=behind.server.core.livy) as client:
-        yield client
 
 
 async def test_deleting_a_context_says_what_goes_with_it_and_offers_to_keep_the_data(rest, behind, new_tab):

@@ -49,6 +49,8 @@ async def test_servers_that_are_gone_stay_in_sight_and_the_timeline_tells_the_fa
         "The driver kept running",
     )
     await shows(tab.card("Timeline"), f"{owner} was lost")
+    await shows(tab.row("shop"), "0 running", "0 waiting", re.compile(r"Heap\s*\d+.MiB of [\d.]+.[MG]iB"))
+    await shows(tab.server(live.running("shop")["owner"]), "CPU load", "Driver memory", "of 32\xa0GiB")
     await tab.picture("cluster")
     live.cluster.start_server(owner)
     await shows(tab.server(owner), "alive")
