@@ -26,6 +26,7 @@ export function clusterView({ signal }) {
     const troubles = [
       ...cluster.servers.flatMap((server) => server.unreachable ?? []).map(({ text }) => text),
       ...cluster.contexts.flatMap((context) => context.trouble ?? []),
+      ...cluster.contexts.flatMap((context) => context.standbys).flatMap((standby) => standby.reason ?? []),
       ...((await get("healthz", { signal })).degraded ?? []),
     ];
     update(
