@@ -6,7 +6,7 @@ import { h, update } from "./dom.js";
 import { moment, path, withQuery } from "./format.js";
 import { follow, get, request } from "./requests.js";
 import { may } from "./user.js";
-import { card, heading, nothing, pill, row, save, soft, switches } from "./widgets.js";
+import { card, heading, nothing, pill, row, save, soft, switches, warning } from "./widgets.js";
 
 const SOURCES = { Spark: "spark", "Python driver": "driver" };
 const LINES = 1000;
@@ -53,10 +53,14 @@ export function driverLogView({ query: { context, source = "spark" }, signal }) 
 }
 
 /** Shows the newest driver first. A log stays scrolled to its end unless the user has scrolled up. */
-function show(place, { drivers }) {
+function show(place, { drivers, warning: incomplete }) {
   const screens = () => [...place.querySelectorAll("pre")];
   const scrolledUp = screens().filter((screen) => screen.scrollHeight - screen.scrollTop - screen.clientHeight > 30);
-  update(place, drivers.length ? drivers.toReversed().map(logOf) : nothing("No driver of this context has written a log."));
+  update(
+    place,
+    h("div", incomplete && warning(incomplete)),
+    drivers.length ? drivers.toReversed().map(logOf) : nothing("No log of this context's drivers is available."),
+  );
   for (const screen of screens()) if (!scrolledUp.includes(screen)) screen.scrollTop = screen.scrollHeight;
 }
 
