@@ -50,6 +50,7 @@ export function headline(error) {
  * Spark repeats the traceback of a failed task, so each frame is shown once.
  */
 function ownFrames(trace) {
-  const frames = trace.matchAll(/^ {2}File ".*?\/code\/[0-9a-f]{8,}\/(.*)"(, line .*(?:\n {4}.*)*)/gm);
-  return [...new Set([...frames].map(([, file, rest]) => file + rest))].join("\n");
+  const frames = trace.matchAll(/^ {2}File ".*?\/code\/[0-9a-f]{8,}\/(.*)"(, line .*)((?:\n {4}.*)*)/gm);
+  const sources = new Map([...frames].map(([, file, place, source]) => [file + place, source]));
+  return [...sources].map(([place, source]) => place + source).join("\n");
 }
