@@ -32,6 +32,7 @@ export async function jobView({ id, signal }) {
   const [statement, settings] = submission.session ? [cell ?? text, others] : [submission.sql, config];
   const isSql = cell === undefined || !submission.session || config.language === "sql";
   const output = jobOutput(id, signal);
+  const belowProfile = h("div");
   let killable, contextWatch;
 
   async function look() {
@@ -44,10 +45,10 @@ export async function jobView({ id, signal }) {
       attempts,
       moves.map((move) => moveOf(move, job)),
     );
-    if (hasEnded(job)) {
-      fill(failure, job.status !== "FINISHED" && failureOf(job));
-      fill(state, job.status === "FINISHED" && outcomeOf(job));
-    } else update(state, card("Progress", h("div.stack", job.waitingFor ? waitOf(job) : barsOf(progress))));
+    if (hasEnded(job)) fill(state, job.status === "FINISHED" && outcomeOf(job));
+    else update(state, card("Progress", h("div.stack", job.waitingFor ? waitOf(job) : barsOf(progress))));
+    if (hasEnded(job) && job.status !== "FINISHED") fill(failure, failureOf(job));
+    if (job.status === "ERROR") fill(belowProfile, output.element); // it repeats the whole stack trace
     await output.read(progress.attempt);
     return hasEnded(job);
   }
@@ -62,6 +63,7 @@ export async function jobView({ id, signal }) {
       h("aside.stack", card("Attempts", [attempts, links]), card("Configuration", code(JSON.stringify(settings, null, 2)))),
     ),
     profileCard(id, signal),
+    belowProfile,
   ];
 }
 

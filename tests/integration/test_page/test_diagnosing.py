@@ -40,6 +40,7 @@ async def test_a_failed_job_leads_to_its_cause_plan_and_spark_ui_before_and_afte
     await tab.click("Search")
     await shows(tab.main, "Searched")
     await shows(tab.row(job[:8]), "ZeroDivisionError: division by zero", "admin")
+    await tab.picture("search")
     await tab.follow(job[:8])
     await check_cause_and_profile(tab)
     await tab.page.get_by_role("link", name="Spark UI").wait_for()
@@ -58,7 +59,9 @@ async def test_a_failed_job_leads_to_its_cause_plan_and_spark_ui_before_and_afte
     await tab.page.goto(job_page)
     await check_cause_and_profile(tab)
     await tab.follow("Driver log")
-    await shows(tab.card(f"Driver of epoch {before['epoch']}"), "ended", "ZeroDivisionError")
+    newest, previous = (tab.main.get_by_role("region", name="Driver of").nth(number) for number in (0, 1))
+    await shows(newest, "running")
+    await shows(previous, "ended", "ZeroDivisionError")
     await tab.picture("driver-log")
     await tab.page.go_back()
     assert await open_spark_ui(tab) == spark_ui

@@ -68,7 +68,7 @@ async def test_a_job_is_followed_while_its_driver_and_the_server_of_the_page_die
     before = live.running("shop")
     job = live.start("shop", "shop:forecast", "shop", {"until": str(tmp_path / "go")})
     tab = await visit(
-        f"jobs/{job}", server=before["owner"], color_scheme="dark", viewport={"width": 1240, "height": 720}
+        f"jobs/{job}", server=before["owner"], color_scheme="dark", viewport={"width": 1240, "height": 1000}
     )
     await shows(tab.card("Progress"), "Fitting the model", "60%", "5 of 8")
     await shows(tab.card("Output"), "attempt 1: reading sales")
@@ -84,5 +84,7 @@ async def test_a_job_is_followed_while_its_driver_and_the_server_of_the_page_die
         "(pre, folder) => pre.textContent = pre.textContent.replace(folder, '…')", str(tmp_path)
     )
     await tab.picture("job")
+    await tab.click("Attempt 1")
+    await shows(tab.card("Profile").get_by_role("button", pressed=True), "Attempt 1")
     (tmp_path / "go").touch()
     await shows(tab.main, '"total": 28', "all months are fitted")

@@ -8,6 +8,7 @@ from jobserver.model.redaction import MASK
 from test_page.tab import shows, there_are
 from tests.contract.conftest import JOBS, served
 from tests.contract.teams.conftest import PYTHON, TEAMS, Server, write_users
+from tests.contract.test_rest_timeline import takeovers
 
 MARKUP = "select '<img src=x onerror=alert(1)>' from (orders)"
 
@@ -22,6 +23,7 @@ async def test_a_search_continues_through_old_jobs_and_shows_statements_as_maske
         await rest("POST", f"/jobs?context={context}&sync=true", json.dumps({"sql": sql}))
     tab = await new_tab(f"{rest.base}/#/jobs")
     await shows(tab.main, "select 4 from sales", MARKUP, f"password '{MASK}'")
+    await tab.picture("statements")
     await tab.field("Search").fill("(ORDERS)")
     await tab.page.keyboard.press("Enter")
     await shows(tab.main, "Searched 7 jobs.", MARKUP)
@@ -111,3 +113,15 @@ async def test_the_editor_highlights_sql_and_keeps_the_colors_under_the_text(res
         "() => { const [colors, text] = document.querySelector('.editor').children;"
         " return text.scrollTop > 0 && colors.scrollTop === text.scrollTop; }"
     )
+
+
+async def test_the_timeline_links_to_the_jobs_that_were_running_when_a_driver_died(rest, behind, new_tab):
+    path = f"/jobs?cp={await rest.upload()}&mainClass=contract_jobs.Sleeping&context={await rest.context()}"
+    jobs = [(await rest("POST", path)).json["jobId"] for _ in range(2)]
+    await behind.running(2)
+    behind.driver.kill()
+    await takeovers(rest, behind.server, 1)
+    tab = await new_tab(rest.base)
+    await shows(tab.card("Timeline"), "Running at the time: ")
+    links = await tab.card("Timeline").get_by_role("link").evaluate_all("all => all.map(link => link.hash)")
+    assert sorted(links) == sorted(f"#/jobs/{job}" for job in jobs)
