@@ -8,7 +8,7 @@ import { follow, get } from "./requests.js";
 import { card, list, nothing, pill, row, soft, switches } from "./widgets.js";
 
 const PHASES = {
-  queue: ["Queue", "Waiting to start, including earlier attempts"],
+  queue: ["Queue", "Waiting for this attempt to start"],
   start: ["Start", "Preparing the job's process and code"],
   planning: ["Planning", "Parsing, analyzing and optimizing queries"],
   execution: ["Execution", "Running queries and Spark jobs"],
