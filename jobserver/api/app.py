@@ -25,6 +25,7 @@ from jobserver.api import (
     current_user,
     drills,
     history,
+    job_search,
     job_views,
     jobs,
     loads,
@@ -56,6 +57,7 @@ log = logging.getLogger(__name__)
 REST_MODULES = (
     *(binaries, contexts, objects, loads, jobs, job_views, history, clients, tokens, saved),
     *(cluster, current_user, login, sharing, metrics, drills, pages),
+    job_search,
 )
 """The modules that declare the routes of the REST API."""
 _REST_ROUTES = Router(*REST_MODULES)

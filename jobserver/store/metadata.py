@@ -31,7 +31,7 @@ from jobserver.model import (
 )
 from jobserver.model.errors import ContextExists, OutcomeUnknown, QueueFull, StoreUnavailable
 from jobserver.model.history import JobMove
-from jobserver.model.listing import JobQuery
+from jobserver.model.listing import JobQuery, ScannedJob
 from jobserver.model.team_limits import TO_RUN, TO_WAIT, Amounts, Limit, TeamLimits, rejection, requested_heap
 from jobserver.store import (
     binaries,
@@ -383,6 +383,10 @@ class Metadata:
     async def find_jobs(self, query: JobQuery) -> list[ListedJob]:
         """The jobs that the query asks for, newest first."""
         return await self._database.read(listings.found(query))
+
+    async def scan_jobs(self, query: JobQuery) -> list[ScannedJob]:
+        """The same jobs as `find_jobs`, with the parts of their records that a search needs."""
+        return await self._database.read(listings.scanned(query))
 
     async def unfinished_jobs(self, context_id: str) -> list[JobRecord]:
         """Jobs of the context that have not ended, in the order in which they should start."""

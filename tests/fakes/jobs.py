@@ -24,7 +24,7 @@ from jobserver.model.lifecycle import (
     WAITING_JOB_STATES,
     job_end_sources,
 )
-from jobserver.model.listing import JobQuery
+from jobserver.model.listing import JobQuery, ScannedJob
 from jobserver.store.acceptance import check_insertable
 from tests.fakes.database import Access
 
@@ -109,6 +109,10 @@ class FakeJobs(Access):
             return [listed(job) for job in page]
 
         return await self._call("find_jobs", newest)
+
+    async def scan_jobs(self, query: JobQuery) -> list[ScannedJob]:
+        found = await self.find_jobs(query)
+        return [ScannedJob(replace(self._store.jobs[job.id], result=None), complete=True) for job in found]
 
     async def unfinished_jobs(self, context_id: str) -> list[JobRecord]:
         return await self._call("unfinished_jobs", lambda: self._store.unfinished(context_id))

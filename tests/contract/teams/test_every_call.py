@@ -77,7 +77,7 @@ async def arranged(world, endpoint):
     """Creates what the route needs, and returns the path that names the resource of `sales`."""
     ask, first, route = world.first, endpoint.path.split("/")[1], endpoint.route
     name, item = "", "0"
-    if first == "jobs":
+    if first in ("jobs", "job-search"):
         job = "Sleeping" if route.method == "DELETE" else "Nothing&sync=true"
         path = f"/jobs?cp=sales-etl&context=sales-shop&mainClass=contract_jobs.{job}"
         name = (await ask.ok("ann", "POST", path))["jobId"]
