@@ -14,6 +14,9 @@ server:
   # Port for Spark Connect clients, usually 15002. It uses the same address, authentication and TLS settings
   # as `port`. If null, Spark Connect is disabled.
   connect_port: null
+  # Port for HiveServer2's binary transport, which JDBC clients use by default, usually 10000. It uses the
+  # same address, authentication and TLS settings as `port`. If null, only the HTTP transport is available.
+  thrift_port: null
   # URL that the other servers use to reach this server. If null, it is `http://<host>:<port>`, with https if
   # TLS is required.
   advertise: null
@@ -36,6 +39,14 @@ server:
   machine: null
   # Minimum log level: debug, info, warning or error.
   log_level: info
+  # Format of the server log. With `json`, each line is an object with fields such as `job_id`, `context` and
+  # `user`.
+  log_format: text
+  # Whether to log every client request and every finished job, regardless of `log_level`.
+  access_log: false
+  # Names of the contexts that get their own `context` label in `/metrics`, which needs no authentication. All
+  # other contexts share the label `_other`.
+  metrics_contexts: []
   # Shutdown behavior on SIGTERM. With `leave`, other servers adopt the drivers, and running jobs continue.
   # With `drain`, contexts first move to new drivers on other servers. Use `drain` in containers, where
   # drivers stop together with their server.
@@ -182,6 +193,9 @@ contexts:
   max_jobs: 8
   # Maximum number of queued jobs per user in each context. Further submissions are rejected with 503.
   queue_limit: 256
+  # Maximum time for which a context holds its other jobs back after repeated driver failures, so that the
+  # jobs that may have caused them can run alone. `0s` disables this. Safe range: 0s to 5m.
+  isolation_timeout: 30s
   # Idle time after which a context sleeps, which stops its driver until the context is needed again. If null,
   # contexts sleep only when `memory.budget` is used up. The context setting `idle-timeout` overrides it. Safe
   # range: 1m to `null`.
@@ -322,8 +336,8 @@ retention:
   # Interval between cleanup runs. The leader deletes the cluster's records, and each server deletes the
   # directories of its stopped drivers. Safe range: 1m to 1d.
   interval: 10m
-  # Retention period for jobs that have ended, including their results, histories and idempotency keys.
-  # Reusing a deleted key creates a new job. Safe range: 1d to `null`.
+  # Retention period for jobs that have ended, including their results, histories, profiles and idempotency
+  # keys. Reusing a deleted key creates a new job. Safe range: 1d to `null`.
   jobs_age: 30d
   # Maximum number of jobs to retain. Above this limit, the oldest jobs that have ended are deleted.
   jobs_count: 1000000
@@ -365,6 +379,10 @@ api:
   # Maximum size of a configuration in a request. The entire configuration is held in memory. If you set only
   # `max_body`, its value also applies here.
   max_config: 30MiB
+  # Maximum size of a Spark Connect message after decompression. It also limits the total size of the messages
+  # above `max_config` that a server processes at a time. If you set only `max_config` or `max_body`, that
+  # value also applies here.
+  max_connect_message: 128MiB
   # Maximum wait time that a request can specify. Safe range: 1m to 1d.
   max_wait: 1h
   # Maximum number of open connections, including those from other servers. Further connections receive 503
@@ -446,6 +464,9 @@ oidc:
   - RS256
   # Claim that contains the user name. It must be unique, and users must not be able to change it.
   username_claim: preferred_username
+  # Confirms that a user name means the same person here and in LDAP. It is required if both providers are
+  # used with `access.proxy_users`, because `ldap:ann` and `oidc:ann` then both access Hadoop as `ann`.
+  same_names_as_ldap: false
   # Claim that contains the user's groups. Use dots for a nested claim, such as `realm_access.roles`.
   groups_claim: groups
   # How long a login to the web UI is valid. Safe range: 15m to 1d.
