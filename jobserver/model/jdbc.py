@@ -10,17 +10,23 @@ The result is JSON in lines, so that it can be read from any row on::
     [2]
     ],"truncated":false}
 
-The first line also has ``state`` if the connection's has changed. Servers keep the one with the highest ``version``.
+The first line also has ``state`` if the connection's has changed. Servers keep the one with the highest ``version``. It has
+``warnings`` if a listing is incomplete.
+
+A result that exceeds ``contexts.result_limit`` has the rows that fit, and ends with ``],"limit":134217728,"truncated":true}``.
+Servers of version 0.1.0 report that longer line as damage, so they do not take the rows for complete either.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
 from typing import Any
 
 LAST_LINE = '\n],"truncated":false}'
+_TRUNCATED = '\n],"limit":%d,"truncated":true}'
 
 
 def first_line(head: dict[str, Any]) -> str:
@@ -31,6 +37,27 @@ def first_line(head: dict[str, Any]) -> str:
 def head_in(line: bytes) -> dict[str, Any]:
     """What `first_line` was given."""
     return dict(json.loads(line + b"]}"))
+
+
+def within_limit(head: str, pieces: Iterable[str], limit: int) -> Iterator[str]:
+    """Yields a whole result of at most `limit` bytes. `head` is its `first_line`. In `pieces`, `,\\n` precedes each row."""
+    yield head
+    room, comma = limit - len(head.encode()) - len(_TRUNCATED % limit), 1
+    for piece in pieces:
+        data = piece.encode("utf-8", "backslashreplace")[comma:]
+        if len(data) > room:
+            yield data[: max(data.rfind(b",\n", 0, max(room + 2, 0)), 0)].decode()
+            yield _TRUNCATED % limit
+            return
+        yield piece[comma:]
+        room, comma = room - len(data), 0
+    yield LAST_LINE
+
+
+def limit_in(last_line: bytes) -> int | None:
+    """Returns the limit at which a result was truncated, or None if the line does not say that it was."""
+    found = re.fullmatch(rb'\],"limit":(\d+),"truncated":true\}', last_line)
+    return int(found[1]) if found else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +79,8 @@ TYPES = {
     "float": ColumnType(5, 6, 7, 7),
     "double": ColumnType(6, 8, 15, 15),
     "string": ColumnType(7, 12, 2**31 - 1),
+    "varchar": ColumnType(7, 12, 2**31 - 1),
+    "char": ColumnType(7, 1, 2**31 - 1),
     "timestamp": ColumnType(8, 93, 26, 6),
     "timestamp_ntz": ColumnType(8, 93, 26, 6),
     "binary": ColumnType(9, -2, 2**31 - 1),
@@ -68,4 +97,6 @@ def column_type(name: str) -> ColumnType:
     """The type that Spark spells so. What not all clients know, such as intervals and variants, is a string."""
     if digits := re.fullmatch(r"decimal\((\d+),(-?\d+)\)", name):
         return ColumnType(TYPES["decimal"].thrift, TYPES["decimal"].java, int(digits[1]), int(digits[2]))
+    if text := re.fullmatch(r"(char|varchar)\((\d+)\)", name):
+        return replace(TYPES[text[1]], precision=int(text[2]))
     return TYPES.get(name.partition("<")[0], TYPES["string"])

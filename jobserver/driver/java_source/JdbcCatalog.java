@@ -1,5 +1,5 @@
 /*
- * Lists the schemas, tables and functions of a JDBC connection as JSON, which avoids a Py4J call for every value.
+ * Lists the catalogs, schemas, tables and functions of a JDBC connection as JSON, which avoids a Py4J call for every value.
  */
 package jobserver;
 
@@ -8,13 +8,21 @@ import org.apache.spark.sql.catalyst.FunctionIdentifier;
 import org.apache.spark.sql.catalyst.TableIdentifier;
 import org.apache.spark.sql.catalyst.catalog.*;
 import org.apache.spark.sql.connector.catalog.CatalogExtension;
+import org.apache.spark.sql.connector.catalog.CatalogPlugin;
 import org.apache.spark.sql.connector.catalog.Identifier;
+import org.apache.spark.sql.connector.catalog.SupportsNamespaces;
+import org.apache.spark.sql.connector.catalog.TableCatalog;
+import org.apache.spark.sql.connector.catalog.ViewCatalog;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.*;
 import scala.Option;
 import scala.collection.JavaConverters;
 
 public final class JdbcCatalog {
+    private static final String CATALOG_SETTING = "spark.sql.catalog.";
+    /** Spark treats CHAR and VARCHAR columns as strings, and keeps their declared type in this metadata. */
+    private static final String DECLARED_TYPE = "__CHAR_VARCHAR_TYPE_STRING";
+
     private final SessionState state;
     private final SessionCatalog catalog;
 
@@ -28,8 +36,78 @@ public final class JdbcCatalog {
         return new org.apache.spark.sql.internal.VariableSubstitution().substitute(text);
     }
 
-    public String currentSchema() {
-        return this.catalog.getCurrentDatabase();
+    /** The current catalog, and the parts of the current schema in it. */
+    public String current() {
+        String name = this.state.catalogManager().currentCatalog().name();
+        return NamedTables.json(new Object[] {name, this.state.catalogManager().currentNamespace()});
+    }
+
+    /** The names of all configured catalogs. Spark's own list has only those that the session has already used. */
+    public String catalogs() {
+        Set names = new TreeSet();
+        names.add("spark_catalog");
+        for (Object key : list(this.state.conf().getAllConfs().keys().toList())) {
+            String setting = (String) key;
+            if (setting.startsWith(CATALOG_SETTING) && setting.indexOf('.', CATALOG_SETTING.length()) < 0) {
+                names.add(setting.substring(CATALOG_SETTING.length()));
+            }
+        }
+        return NamedTables.json(names);
+    }
+
+    /** The schemas of a catalog other than the session catalog, at all levels, each as a list of its parts. */
+    public String namespaces(String catalog) throws Exception {
+        CatalogPlugin plugin = this.state.catalogManager().catalog(catalog);
+        List found = new ArrayList();
+        if (plugin instanceof SupportsNamespaces) {
+            SupportsNamespaces tree = (SupportsNamespaces) plugin;
+            addNamespaces(tree, tree.listNamespaces(), 0, found);
+        } else {
+            found.add(plugin.defaultNamespace());
+        }
+        return NamedTables.json(found);
+    }
+
+    private static void addNamespaces(SupportsNamespaces tree, String[][] children, int depth, List found) throws Exception {
+        for (String[] child : children) {
+            if (child.length > depth) { // some catalogs list a schema as its own child
+                found.add(child);
+                addNamespaces(tree, tree.listNamespaces(child), child.length, found);
+            }
+        }
+    }
+
+    /** By name: TABLE or VIEW. `namespace` is one of `namespaces`. Nothing is loaded, because each load can be a remote call. */
+    public String relations(String catalog, String namespace) throws Exception {
+        CatalogPlugin plugin = this.state.catalogManager().catalog(catalog);
+        Map found = new TreeMap();
+        if (plugin instanceof TableCatalog) {
+            for (Identifier table : ((TableCatalog) plugin).listTables(NamedTables.strings(namespace))) {
+                found.put(table.name(), "TABLE");
+            }
+        }
+        if (plugin instanceof ViewCatalog) {
+            for (Identifier view : ((ViewCatalog) plugin).listViews(NamedTables.strings(namespace))) {
+                found.put(view.name(), "VIEW");
+            }
+        }
+        return NamedTables.json(found);
+    }
+
+    /** The columns of one of `relations`. */
+    public String relationColumns(String catalog, String namespace, String name, String type) throws Exception {
+        CatalogPlugin plugin = this.state.catalogManager().catalog(catalog);
+        Identifier which = identifier(NamedTables.strings(namespace), name);
+        StructType schema = type.equals("VIEW")
+            ? ((ViewCatalog) plugin).loadView(which).schema()
+            : ((TableCatalog) plugin).loadTable(which).schema();
+        return NamedTables.json(described(schema, true));
+    }
+
+    /** Janino cannot call a static method of an interface. */
+    private static Identifier identifier(String[] namespace, String name) throws Exception {
+        Object[] parts = {namespace, name};
+        return (Identifier) Identifier.class.getMethod("of", new Class[] {String[].class, String.class}).invoke(null, parts);
     }
 
     public String schemas() {
@@ -57,7 +135,7 @@ public final class JdbcCatalog {
         TableIdentifier which = new TableIdentifier(name, Option.apply(schema.isEmpty() ? null : schema));
         try {
             CatalogTable table = this.catalog.getTempViewOrPermanentTableMetadata(which);
-            List columns = withColumns ? described(this.schemaOf(table)) : null;
+            List columns = withColumns ? described(this.schemaOf(table), true) : null;
             return NamedTables.json(new Object[] {table.tableType().name(), orNull(table.comment()), columns});
         } catch (Exception error) {
             if (error instanceof org.apache.spark.sql.catalyst.analysis.NoSuchTableException) {
@@ -74,9 +152,7 @@ public final class JdbcCatalog {
             return table.schema();
         }
         try {
-            // Janino cannot call a static method of an interface
-            Object[] parts = {new String[] {table.database()}, table.identifier().table()};
-            Identifier name = (Identifier) Identifier.class.getMethod("of", new Class[] {String[].class, String.class}).invoke(null, parts);
+            Identifier name = identifier(new String[] {table.database()}, table.identifier().table());
             return ((CatalogExtension) current).loadTable(name).schema();
         } catch (Exception error) {
             // one table whose files are gone must not fail the listing of all others
@@ -86,15 +162,18 @@ public final class JdbcCatalog {
     }
 
     public String columns(org.apache.spark.sql.Dataset frame) {
-        return NamedTables.json(described(frame.schema()));
+        return NamedTables.json(described(frame.schema(), false));
     }
 
-    private static List described(StructType schema) {
+    private static List described(StructType schema, boolean asDeclared) {
         List columns = new ArrayList();
         for (StructField field : schema.fields()) {
             Map column = new LinkedHashMap();
             column.put("name", field.name());
             column.put("type", field.dataType() instanceof UserDefinedType ? "string" : field.dataType().catalogString());
+            if (asDeclared && field.metadata().contains(DECLARED_TYPE)) {
+                column.put("type", field.metadata().getString(DECLARED_TYPE));
+            }
             column.put("nullable", Boolean.valueOf(field.nullable()));
             if (field.getComment().isDefined()) {
                 column.put("comment", field.getComment().get());

@@ -1,148 +1,330 @@
 /*
- * Writes the rows of a JDBC statement as JSON, one row a line. Values are as JDBC clients get them: numbers and booleans as such,
- * bytes in base64, arrays, maps and structs as a text that holds JSON, all others as Spark's own Thrift server spells them.
+ * Computes the rows of a JDBC statement, and returns them in Spark's order as pieces of text (JdbcEncoder.java).
+ *
+ * A result that is known to be small is collected. Otherwise, one Spark job encodes the partitions in parallel and stores them on
+ * the executors' disks, and the driver reads one partition at a time. Each task stops at the size limit of the result, and the job
+ * is cancelled once the leading partitions exceed it. So neither memory nor time depends on how large the whole result would be.
+ *
+ * Compiled by Janino: no lambdas, no generics.
  */
 package jobserver;
 
-import com.fasterxml.jackson.core.JsonFactory;
-import com.fasterxml.jackson.core.JsonGenerator;
-import java.io.StringWriter;
-import java.lang.reflect.Method;
-import java.util.Arrays;
+import java.lang.invoke.MethodHandle;
+import java.lang.invoke.MethodHandles;
+import java.lang.invoke.MethodType;
+import java.util.ArrayList;
 import java.util.Iterator;
-import java.util.Properties;
-import org.apache.spark.SparkContext;
+import java.util.List;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
+import org.apache.spark.SimpleFutureAction;
+import org.apache.spark.SparkEnv;
+import org.apache.spark.api.java.JavaRDD;
+import org.apache.spark.rdd.RDD;
 import org.apache.spark.sql.Dataset;
-import org.apache.spark.sql.Row;
-import org.apache.spark.sql.execution.HiveResult;
-import org.apache.spark.sql.types.*;
+import org.apache.spark.sql.catalyst.encoders.ExpressionEncoder;
+import org.apache.spark.sql.catalyst.encoders.ExpressionEncoder$;
+import org.apache.spark.sql.catalyst.plans.logical.GlobalLimit;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.Offset;
+import org.apache.spark.sql.execution.CollectLimitExec;
+import org.apache.spark.sql.execution.SQLExecution$;
+import org.apache.spark.sql.execution.SparkPlan;
+import org.apache.spark.sql.execution.adaptive.AdaptiveSparkPlanExec;
+import org.apache.spark.storage.BlockManager;
+import org.apache.spark.storage.BlockResult;
+import org.apache.spark.storage.RDDBlockId;
+import org.apache.spark.storage.StorageLevel;
+import scala.Option;
+import scala.collection.JavaConverters;
+import scala.reflect.ClassTag;
+import scala.reflect.ClassTag$;
 
-public final class JdbcRows {
-    private static final JsonFactory JSON = new JsonFactory();
-    /** Characters in one piece of text. */
-    private static final int PIECE = 1 << 19;
-    /** So many rows are collected at once. More may not fit into memory, and come partition by partition. */
-    private static final long FEW = 100000L;
+public final class JdbcRows extends scala.runtime.AbstractFunction0 {
+    /** A result with at most this many rows is collected. */
+    private static final long FEW = 1000L;
+    /** While a slow partition is awaited, later ones may store this many times the size limit before they are stopped. */
+    private static final long SURPLUS = 8L;
+    /** How often a partition is computed again if its executor is lost before the driver has read it. */
+    private static final int RETRIES = 3;
 
-    private final StructField[] fields;
+    private static final long UNLIMITED = Long.MAX_VALUE / SURPLUS;
+    private static final ClassTag OBJECTS = ClassTag$.MODULE$.AnyRef();
+
     private final Dataset frame;
-    private final scala.collection.Iterable settings;
-    private Iterator rows;
-    private Method spell;
-    private Object[] spelling;
-    private String before = "\n";
+    private final JdbcEncoder encoder;
+    private long maxBytes;
+    /** The query's LIMIT and OFFSET as positions among the rows of all partitions. */
+    private long firstRow = 0L, endRow = UNLIMITED;
 
-    /** The calling thread's active session gives the time zone. */
-    public JdbcRows(Dataset frame) throws Exception {
-        this.fields = frame.schema().fields();
+    private Iterator collected;
+    private RDD chunks;
+    /** By partition: its bytes and rows, or null if it is not stored. */
+    private long[][] sizes;
+
+    private long storedBytes, storedRows;
+    private int nextPartition;
+    private long nextRow;
+    private scala.collection.Iterator reading;
+
+    /** The pieces are complete, or they have more than `maxBytes` bytes in total. Call `close` afterwards. */
+    public JdbcRows(Dataset frame, Number maxBytes) {
         this.frame = frame;
-        this.settings = frame.sparkSession().conf().getAll();
-        for (Method method : HiveResult.class.getMethods()) {
-            if (method.getName().equals("toHiveString")) { // Spark 4 has one more parameter, for bytes
-                Object[] given = {null, Boolean.FALSE, HiveResult.getTimeFormatters()};
-                this.spell = method;
-                this.spelling = Arrays.copyOf(given, method.getParameterCount());
-            }
-        }
+        this.maxBytes = maxBytes.longValue();
+        this.encoder = new JdbcEncoder(frame.schema());
     }
 
-    /** The next rows, each after a line break; empty at the end. */
+    /** Returns the next rows, or the empty text at the end. The first call runs the query. */
     public String piece() throws Exception {
-        // Tasks read their settings from the thread's properties. Spark puts them there only while it makes the iterator.
-        SparkContext context = this.frame.sparkSession().sparkContext();
-        Properties own = context.getLocalProperties();
-        context.setLocalProperties((Properties) own.clone());
+        if (this.collected == null && this.chunks == null) {
+            if (this.isSmall()) {
+                this.collected = this.frame.collectAsList().iterator();
+            } else {
+                this.execute();
+            }
+        }
+        if (this.collected != null) {
+            return this.encoder.piece(this.collected);
+        }
+        for (byte[] chunk = this.nextChunk(); chunk != null; chunk = this.nextChunk()) {
+            long first = this.nextRow;
+            this.nextRow += JdbcEncoder.Chunk.rows(chunk);
+            if (this.nextRow > this.firstRow) {
+                String text = JdbcEncoder.Chunk.text(chunk);
+                int end = this.nextRow <= this.endRow ? text.length() : startOfRow(text, this.endRow - first);
+                return text.substring(startOfRow(text, this.firstRow - first), end);
+            }
+        }
+        return "";
+    }
+
+    /** Removes the stored partitions. */
+    public void close() {
         try {
-            for (scala.collection.Iterator all = this.settings.iterator(); all.hasNext();) {
-                scala.Tuple2 pair = (scala.Tuple2) all.next();
-                if (((String) pair._1()).startsWith("spark")) {
-                    context.setLocalProperty((String) pair._1(), (String) pair._2());
-                }
+            while (this.reading != null && this.reading.hasNext()) { // Spark unlocks a block only at its end
+                this.reading.next();
             }
-            return this.nextRows();
         } finally {
-            context.setLocalProperties(own);
+            if (this.chunks != null) {
+                this.chunks.unpersist(false);
+            }
         }
     }
 
-    private String nextRows() throws Exception {
-        if (this.rows == null) {
-            scala.Option most = this.frame.queryExecution().optimizedPlan().maxRows();
-            boolean few = this.frame.isLocal() || most.isDefined() && ((Number) most.get()).longValue() <= FEW;
-            this.rows = few ? this.frame.collectAsList().iterator() : this.frame.toLocalIterator();
+    private boolean isSmall() throws Exception {
+        Option most = this.frame.queryExecution().optimizedPlan().maxRows();
+        if (this.frame.isLocal() || most.isDefined() && ((Number) most.get()).longValue() <= FEW) {
+            return true;
         }
-        StringWriter text = new StringWriter();
-        JsonGenerator out = JSON.createGenerator(text);
-        out.setRootValueSeparator(null);
-        while (text.getBuffer().length() < PIECE && this.rows.hasNext()) {
-            Row row = (Row) this.rows.next();
-            out.writeRaw(this.before);
-            this.before = ",\n";
-            out.writeStartArray();
-            for (int i = 0; i < this.fields.length; i++) {
-                Object value = row.get(i);
-                DataType type = this.fields[i].dataType();
-                if (value != null && (isNested(type) || type instanceof DecimalType)) {
-                    out.writeString(this.text(value, type));
-                } else {
-                    this.write(value, type, out);
+        SparkPlan plan = this.frame.queryExecution().executedPlan(); // see AcceleratedExec.scala
+        return plan.nodeName().equals("Accelerated")
+                && Boolean.TRUE.equals(
+                        plan.getClass().getMethod("prefetch", new Class[0]).invoke(plan, new Object[0]));
+    }
+
+    /** Runs `apply` as an SQL execution, which passes the session's settings to tasks and informs Spark's listeners. */
+    private void execute() {
+        SQLExecution$.MODULE$.withNewExecutionId(this.frame.queryExecution(), Option.apply("collect"), this);
+    }
+
+    /** Stores all partitions that are needed and not yet read. */
+    public Object apply() {
+        if (this.chunks == null) {
+            this.prepare();
+        }
+        try {
+            for (List missing = this.missing(); !missing.isEmpty(); missing = this.missing()) {
+                this.store(missing);
+            }
+            return null;
+        } catch (InterruptedException killed) {
+            return JdbcEncoder.rethrow(killed);
+        }
+    }
+
+    private void prepare() {
+        ExpressionEncoder rows = ExpressionEncoder$.MODULE$.apply(this.frame.schema());
+        rows = rows.resolveAndBind(rows.resolveAndBind$default$1(), rows.resolveAndBind$default$2());
+        JavaRDD internal = new JavaRDD(this.withoutLimit().execute(), OBJECTS);
+        JdbcEncoder.Encode encode =
+                new JdbcEncoder.Encode(this.encoder, rows.createDeserializer(), this.maxBytes, this.endRow);
+        this.chunks = internal.mapPartitions(encode).rdd();
+        this.chunks.setName("JDBC result").persist(StorageLevel.DISK_ONLY());
+        this.sizes = new long[this.chunks.getNumPartitions()][];
+    }
+
+    /** Takes over a final LIMIT or OFFSET. As an RDD, Spark's would read all partitions and lose their order in a shuffle. */
+    private SparkPlan withoutLimit() {
+        LogicalPlan query = this.frame.queryExecution().optimizedPlan();
+        SparkPlan plan = this.frame.queryExecution().executedPlan();
+        SparkPlan top = plan;
+        if (plan instanceof AdaptiveSparkPlanExec && (query instanceof GlobalLimit || query instanceof Offset)) {
+            top = ((AdaptiveSparkPlanExec) plan).finalPhysicalPlan();
+        }
+        if (!(top instanceof CollectLimitExec)) {
+            return plan;
+        }
+        CollectLimitExec limit = (CollectLimitExec) top;
+        this.firstRow = limit.offset();
+        this.endRow = limit.limit() < 0 ? UNLIMITED : (long) limit.limit();
+        if (this.firstRow > 0) { // the size of the skipped rows is unknown
+            this.maxBytes = UNLIMITED;
+        }
+        return (SparkPlan) limit.children().apply(0);
+    }
+
+    /** The partitions for the next job. With a LIMIT, the jobs grow fourfold, as those of Spark's `take` do. */
+    private List missing() {
+        List missing = new ArrayList();
+        long end = this.needed();
+        for (int i = this.nextPartition; i < end; i++) {
+            if (this.sizes[i] == null) {
+                if (missing.isEmpty() && this.endRow != UNLIMITED) {
+                    end = Math.min(end, 5L * i);
+                }
+                missing.add(Integer.valueOf(i));
+            }
+        }
+        return missing;
+    }
+
+    /** The number of leading partitions that can contribute to the result, judging by those that are stored. */
+    private int needed() {
+        if (this.storedBytes > this.maxBytes || this.storedRows >= this.endRow) {
+            long bytes = 0L, rows = 0L;
+            for (int i = 0; i < this.sizes.length; i++) {
+                bytes += this.sizes[i] == null ? 0L : this.sizes[i][0];
+                rows += this.sizes[i] == null ? 0L : this.sizes[i][1];
+                if (bytes > this.maxBytes || rows >= this.endRow) {
+                    return i + 1;
                 }
             }
-            out.writeEndArray();
         }
-        out.close();
-        return text.toString();
+        return this.sizes.length;
     }
 
-    private static boolean isNested(DataType type) {
-        return type instanceof ArrayType || type instanceof MapType || type instanceof StructType;
+    /** Runs one job until the needed ones among its partitions are stored, or until it has stored too much. */
+    private void store(List partitions) throws InterruptedException {
+        Completions done = new Completions();
+        SimpleFutureAction job = this.chunks
+                .context()
+                .submitJob(
+                        this.chunks,
+                        new JdbcEncoder.Measure(),
+                        JavaConverters.asScalaIterator(partitions.iterator()).toList(),
+                        done,
+                        new NoResult());
+        long enough = this.storedBytes + SURPLUS * this.maxBytes;
+        int running = partitions.size();
+        try {
+            for (int waiting = 0; waiting < partitions.size() && this.storedBytes <= enough; ) {
+                int partition = ((Integer) partitions.get(waiting)).intValue();
+                if (this.sizes[partition] != null) {
+                    waiting++;
+                } else if (partition >= this.needed()) {
+                    return;
+                } else {
+                    Object[] task = done.next(job);
+                    this.record(
+                            ((Integer) partitions.get(((Integer) task[0]).intValue())).intValue(), (long[]) task[1]);
+                    running--;
+                }
+            }
+        } finally {
+            if (running > 0) {
+                job.cancel();
+            }
+        }
     }
 
-    private String text(Object value, DataType type) throws Exception {
-        if (value instanceof String || type instanceof UserDefinedType) {
-            return value.toString();
-        }
-        if (type instanceof BinaryType) {
-            return java.util.Base64.getEncoder().encodeToString((byte[]) value);
-        }
-        if (!isNested(type)) {
-            this.spelling[0] = new scala.Tuple2(value, type);
-            return (String) this.spell.invoke(null, this.spelling);
-        }
-        StringWriter text = new StringWriter();
-        JsonGenerator out = JSON.createGenerator(text);
-        this.write(value, type, out);
-        out.close();
-        return text.toString();
+    private void record(int partition, long[] size) {
+        this.sizes[partition] = size;
+        this.storedBytes += size[0];
+        this.storedRows += size[1];
     }
 
-    private void write(Object value, DataType type, JsonGenerator out) throws Exception {
-        if (value == null || type instanceof BooleanType || type instanceof NumericType) {
-            out.writeObject(value);
-        } else if (type instanceof ArrayType) {
-            out.writeStartArray();
-            for (scala.collection.Iterator all = ((scala.collection.Iterable) value).iterator(); all.hasNext();) {
-                this.write(all.next(), ((ArrayType) type).elementType(), out);
+    private byte[] nextChunk() {
+        while (this.nextRow < this.endRow) {
+            if (this.reading != null && this.reading.hasNext()) {
+                return (byte[]) this.reading.next();
             }
-            out.writeEndArray();
-        } else if (type instanceof MapType) {
-            out.writeStartObject();
-            for (scala.collection.Iterator all = ((scala.collection.Iterable) value).iterator(); all.hasNext();) {
-                scala.Tuple2 pair = (scala.Tuple2) all.next();
-                out.writeFieldName(this.text(pair._1(), ((MapType) type).keyType()));
-                this.write(pair._2(), ((MapType) type).valueType(), out);
+            if (this.nextPartition == this.sizes.length) {
+                break;
             }
-            out.writeEndObject();
-        } else if (type instanceof StructType) {
-            StructField[] parts = ((StructType) type).fields();
-            out.writeStartObject();
-            for (int i = 0; i < parts.length; i++) {
-                out.writeFieldName(parts[i].name());
-                this.write(((Row) value).get(i), parts[i].dataType(), out);
+            this.reading = this.open(this.nextPartition);
+            this.nextPartition++;
+        }
+        return null;
+    }
+
+    /** Returns the chunks of a partition, or null if it is empty. */
+    private scala.collection.Iterator open(int partition) {
+        for (int attempt = 0; attempt <= RETRIES; attempt++) {
+            if (this.sizes[partition] == null) {
+                this.execute();
             }
-            out.writeEndObject();
-        } else {
-            out.writeString(this.text(value, type));
+            if (this.sizes[partition][1] == 0L) {
+                return null;
+            }
+            RDDBlockId id = new RDDBlockId(this.chunks.id(), partition);
+            Option block = this.blockManager().get(id, OBJECTS);
+            if (block.isDefined()) {
+                return ((BlockResult) block.get()).data();
+            }
+            this.storedBytes -= this.sizes[partition][0];
+            this.storedRows -= this.sizes[partition][1];
+            this.sizes[partition] = null;
+        }
+        throw new IllegalStateException("Executors were lost repeatedly before partition " + partition + " was read.");
+    }
+
+    /** Neither Janino nor reflection can find a method of SparkEnv: on Spark 4.3, one has a parameter of a missing class. */
+    private BlockManager blockManager() {
+        try {
+            MethodType type = MethodType.methodType(BlockManager.class);
+            MethodHandle getter = MethodHandles.publicLookup().findVirtual(SparkEnv.class, "blockManager", type);
+            return (BlockManager) getter.invokeWithArguments(
+                    new Object[] {this.chunks.context().env()});
+        } catch (Throwable error) {
+            throw new IllegalStateException(error);
+        }
+    }
+
+    private static int startOfRow(String text, long row) {
+        int at = 0;
+        for (long i = 0L; i < row; i++) {
+            at = text.indexOf('\n', at + 2) - 1;
+        }
+        return at;
+    }
+
+    /** Receives the result of each task, with its index in the job, from the scheduler's thread. */
+    static final class Completions extends scala.runtime.AbstractFunction2 {
+        private final BlockingQueue results = new LinkedBlockingQueue();
+
+        public Object apply(Object index, Object result) {
+            this.results.add(new Object[] {index, result});
+            return scala.runtime.BoxedUnit.UNIT;
+        }
+
+        /** Waits for the next task. Throws the job's error. */
+        Object[] next(SimpleFutureAction job) throws InterruptedException {
+            Object result = this.results.poll();
+            while (result == null) {
+                Option outcome = job.value();
+                if (outcome.isDefined() && this.results.isEmpty()) {
+                    ((scala.util.Try) outcome.get()).get();
+                }
+                result = this.results.poll(20L, TimeUnit.MILLISECONDS);
+            }
+            return (Object[]) result;
+        }
+    }
+
+    static final class NoResult extends scala.runtime.AbstractFunction0 {
+        public Object apply() {
+            return scala.runtime.BoxedUnit.UNIT;
         }
     }
 }

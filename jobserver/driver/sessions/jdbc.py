@@ -24,7 +24,7 @@ from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt, set_entered
 from jobserver.job_process.loading import MESSAGE_LIMIT, error_info
 from jobserver.model import ErrorInfo
-from jobserver.model.jdbc import LAST_LINE, first_line
+from jobserver.model.jdbc import first_line, within_limit
 from jobserver.model.operations import Operation
 from jobserver.model.session_state import MAX_STATE_SIZE, loss_report
 from jobserver.model.sql_effects import Effect
@@ -35,9 +35,11 @@ KEPT_SESSIONS = 128
 
 
 class JdbcEndpoint:
-    """Thread-safe."""
+    """Thread-safe. `result_limit`: the bytes at which a result is truncated."""
 
-    def __init__(self, spark: Spark, names: Names) -> None:
+    def __init__(self, spark: Spark, names: Names, result_limit: int) -> None:
+        self._result_limit = result_limit
+        session_upkeep.install(spark, ("JdbcEncoder",))  # where the tasks of a local master find it
         self._spark = spark
         self._names = names
         self._rows = java_classes.compiled(spark.context, "JdbcRows")
@@ -69,7 +71,6 @@ class JdbcEndpoint:
                 yield from (self._listing if "patterns" in operation.details else self._statement)(
                     session, operation
                 )
-            yield LAST_LINE
         except SPARK_ERRORS as error:
             info = error_info(error)
             raise JobFailed(
@@ -79,8 +80,8 @@ class JdbcEndpoint:
             self._user.remove()
 
     def _listing(self, session: JdbcSession, operation: Operation) -> Iterator[str]:
-        schema, rows = listing(operation.text, session.catalog, operation.details["patterns"])
-        yield first_line({"schema": schema}) + ",".join(f"\n{json.dumps(row)}" for row in rows)
+        head, rows = listing(operation.text, session.catalog, operation.details["patterns"])
+        return within_limit(first_line(head), (f",\n{json.dumps(row)}" for row in rows), self._result_limit)
 
     def _statement(self, session: JdbcSession, operation: Operation) -> Iterator[str]:
         settings = operation.details["settings"]
@@ -88,11 +89,11 @@ class JdbcEndpoint:
             frame = session.sql(operation.text)
         if operation.details["effect"] != Effect.QUERY:
             session.note(operation.text)
-        yield first_line(
-            {"schema": json.loads(session.catalog.columns(frame)), **self._news(session, operation)}
-        )
+        head = {"schema": json.loads(session.catalog.columns(frame)), **self._news(session, operation)}
         with session.using(settings):
-            yield from iter(java_classes.new(self._spark.context, self._rows, frame).piece, "")
+            rows = java_classes.new(self._spark.context, self._rows, frame, self._result_limit)
+            with contextlib.closing(rows):
+                yield from within_limit(first_line(head), iter(rows.piece, ""), self._result_limit)
 
     def _news(self, session: JdbcSession, operation: Operation) -> dict[str, Any]:
         state = session.state

@@ -1,27 +1,36 @@
-"""Responses to JDBC metadata calls for schemas, tables and columns, in the layout of `java.sql.DatabaseMetaData`."""
+"""Responses to JDBC metadata calls for catalogs, schemas, tables and columns, in the layout of `java.sql.DatabaseMetaData`."""
 
 from __future__ import annotations
 
+import contextlib
 import fnmatch
 import glob
 import json
+import logging
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import Any
 
+from jobserver.driver.sessions.state import SPARK_ERRORS, message_of
 from jobserver.model.jdbc import TYPES, column_type
 
+log = logging.getLogger(__name__)
+
+SESSION_CATALOG = "spark_catalog"
 Row = dict[str, Any]
 Patterns = Mapping[str, Any]
-"""`schema`, `name` and `column` as for LIKE, and a list of `types`. None stands for all."""
+"""`catalog`, `schema`, `name` and `column` as for LIKE, and a list of `types`. None stands for all."""
 
 
-def listing(call: str, catalog: Any, patterns: Patterns) -> tuple[list[Row], list[list[Any]]]:
-    """The columns and rows that answer a call. `catalog`: the session's `JdbcCatalog.java`."""
+def listing(call: str, java: Any, patterns: Patterns) -> tuple[Row, list[list[Any]]]:
+    """Returns the head and the rows of a call's result. `java` is the session's `JdbcCatalog.java`."""
     find, names = _LISTINGS[call]
     columns = [column.partition(":") for column in names.split()]
     schema = [{"name": name, "type": kind or "string", "nullable": True} for name, _, kind in columns]
-    return schema, [[row.get(name) for name, _, _ in columns] for row in find(catalog, patterns)]
+    search = _Search(java, patterns)
+    rows = [[row.get(name) for name, _, _ in columns] for row in find(search)]
+    return {"schema": schema, **({"warnings": search.warnings} if search.warnings else {})}, rows
 
 
 def matches(name: str, pattern: str | None) -> bool:
@@ -37,32 +46,117 @@ def _matching(names: str, pattern: str | None) -> list[str]:
     return sorted(name for name in json.loads(names) if matches(name, pattern))
 
 
-def _schemas(catalog: Any, patterns: Patterns) -> Iterator[Row]:
-    for schema in _matching(catalog.schemas(), patterns["schema"]):
-        yield {"TABLE_SCHEM": schema, "TABLE_CATALOG": ""}
+@dataclass(frozen=True, slots=True)
+class _Search:
+    """One listing in progress. `java` is the session's `JdbcCatalog.java`."""
+
+    java: Any
+    patterns: Patterns
+    warnings: list[str] = field(default_factory=list)
+
+    def catalogs(self) -> list[str]:
+        return _matching(self.java.catalogs(), self.patterns.get("catalog"))
+
+    @contextlib.contextmanager
+    def skipping(self, what: str, *, unless: bool) -> Iterator[None]:
+        """Turns an error into a warning, so that one unavailable catalog or table does not hide all others."""
+        try:
+            yield
+        except SPARK_ERRORS as error:
+            if unless:
+                raise
+            # the cause may contain a secret, which is masked in logs and errors, but not in results
+            log.warning("%s is missing from a JDBC listing: %s", what, message_of(error))
+            self.warnings.append(f"The {what} is missing from the listing. List it by name to see the error.")
+
+    def in_each_catalog(self, find: Callable[[str], Iterable[Row]]) -> Iterator[Row]:
+        catalogs = self.catalogs()
+        for name in catalogs:
+            with self.skipping(f"catalog {name}", unless=len(catalogs) == 1 or name == SESSION_CATALOG):
+                yield from find(name)
+
+    def namespaces(self, catalog: str) -> dict[str, str]:
+        """Returns the matching schemas of a catalog by their names in SQL, each with the JSON of its parts."""
+        if catalog == SESSION_CATALOG:
+            every = [[name] for name in json.loads(self.java.schemas())]
+        else:
+            every = json.loads(self.java.namespaces(catalog))
+        named = {".".join(map(_quoted, parts)): json.dumps(parts) for parts in every}
+        return {name: named[name] for name in sorted(named) if matches(name, self.patterns["schema"])}
+
+    def wants(self, kind: str) -> bool:
+        return not self.patterns["types"] or kind in self.patterns["types"]
 
 
-def _tables(catalog: Any, patterns: Patterns, *, with_columns: bool = False) -> Iterator[Row]:
-    temporary = [""] if matches("", patterns["schema"]) else []
-    for schema in temporary + _matching(catalog.schemas(), patterns["schema"]):
-        for name in _matching(catalog.names(schema), patterns["name"]):
-            if table := json.loads(catalog.table(schema, name, with_columns)):
+def _quoted(part: str) -> str:
+    return "`" + part.replace("`", "``") + "`" if "." in part else part
+
+
+def _catalogs(search: _Search) -> Iterator[Row]:
+    return ({"TABLE_CAT": name} for name in search.catalogs())
+
+
+def _schemas(search: _Search) -> Iterator[Row]:
+    return search.in_each_catalog(
+        lambda catalog: (
+            {"TABLE_SCHEM": name, "TABLE_CATALOG": catalog} for name in search.namespaces(catalog)
+        )
+    )
+
+
+def _tables(search: _Search, *, with_columns: bool = False) -> Iterator[Row]:
+    def find(catalog: str) -> Iterator[Row]:
+        if catalog == SESSION_CATALOG:
+            return _session_tables(search, with_columns=with_columns)
+        return _other_tables(search, catalog, with_columns=with_columns)
+
+    return search.in_each_catalog(find)
+
+
+def _session_tables(search: _Search, *, with_columns: bool) -> Iterator[Row]:
+    """Temporary views have neither a catalog nor a schema."""
+    temporary = [""] if matches("", search.patterns["schema"]) else []
+    for schema in [*temporary, *search.namespaces(SESSION_CATALOG)]:
+        for name in _matching(search.java.names(schema), search.patterns["name"]):
+            if table := json.loads(search.java.table(schema, name, with_columns)):
                 kind, comment, columns = table
-                kind = "VIEW" if kind == "VIEW" else "TABLE"
-                if not patterns["types"] or kind in patterns["types"]:
-                    where = {"TABLE_CAT": "", "TABLE_SCHEM": schema, "TABLE_NAME": name}
+                if search.wants(kind := "VIEW" if kind == "VIEW" else "TABLE"):
+                    where = {
+                        "TABLE_CAT": schema and SESSION_CATALOG,
+                        "TABLE_SCHEM": schema,
+                        "TABLE_NAME": name,
+                    }
                     yield {**where, "TABLE_TYPE": kind, "REMARKS": comment or "", "columns": columns}
 
 
-def _table_names(catalog: Any, patterns: Patterns) -> Iterator[Row]:
-    for schema in [patterns["schema"].lower()] if patterns["schema"] else ["", catalog.currentSchema()]:
-        yield from ({"tab_name": name} for name in _matching(catalog.names(schema), None))
+def _other_tables(search: _Search, catalog: str, *, with_columns: bool) -> Iterator[Row]:
+    for schema, parts in search.namespaces(catalog).items():
+        for name, kind in json.loads(search.java.relations(catalog, parts)).items():
+            if matches(name, search.patterns["name"]) and search.wants(kind):
+                row = {"TABLE_CAT": catalog, "TABLE_SCHEM": schema, "TABLE_NAME": name, "TABLE_TYPE": kind}
+                is_named = name.lower() == (search.patterns["name"] or "").lower().replace("\\", "")
+                with search.skipping(f"table {catalog}.{schema}.{name}", unless=is_named):
+                    columns = (
+                        search.java.relationColumns(catalog, parts, name, kind) if with_columns else "[]"
+                    )
+                    yield {**row, "columns": json.loads(columns)}
 
 
-def _columns(catalog: Any, patterns: Patterns) -> Iterator[Row]:
-    for table in _tables(catalog, patterns, with_columns=True):
+def _table_names(search: _Search) -> Iterator[Row]:
+    """Lists the current catalog, as `SHOW TABLES` does."""
+    java, given = search.java, search.patterns["schema"]
+    catalog, current = json.loads(java.current())
+    if catalog != SESSION_CATALOG:
+        listings = [java.relations(catalog, json.dumps(given.split(".") if given else current))]
+    else:
+        listings = [java.names(schema) for schema in ([given.lower()] if given else ["", *current])]
+    return ({"tab_name": name} for names in listings for name in _matching(names, None))
+
+
+def _columns(search: _Search) -> Iterator[Row]:
+    for table in _tables(search, with_columns=True):
         for position, column in enumerate(table["columns"], 1):
-            if matches(column["name"], patterns["column"]):
+            if matches(column["name"], search.patterns["column"]):
                 kind, (outer, bracket, inner) = column_type(column["type"]), column["type"].partition("<")
                 yield table | {
                     "COLUMN_NAME": column["name"],
@@ -79,19 +173,19 @@ def _columns(catalog: Any, patterns: Patterns) -> Iterator[Row]:
                 }
 
 
-def _functions(catalog: Any, patterns: Patterns) -> Iterator[Row]:
-    for name in _matching(catalog.functions(), patterns["name"]):
+def _functions(search: _Search) -> Iterator[Row]:
+    for name in _matching(search.java.functions(), search.patterns["name"]):
         yield {"FUNCTION_NAME": name, "REMARKS": "", "FUNCTION_TYPE": 0, "SPECIFIC_NAME": name}
 
 
-def _types(_catalog: Any, _patterns: Patterns) -> Iterator[Row]:
+def _types(_search: _Search) -> Iterator[Row]:
     for name, kind in sorted(TYPES.items(), key=lambda pair: pair[1].java):
         yield {
             "TYPE_NAME": name.upper(),
             "DATA_TYPE": kind.java,
             "PRECISION": kind.precision,
             "NULLABLE": 1,
-            "CASE_SENSITIVE": name == "string",
+            "CASE_SENSITIVE": name in ("string", "varchar", "char"),
             "SEARCHABLE": 0 if name in ("array", "map", "struct") else 3,
             **dict.fromkeys(("UNSIGNED_ATTRIBUTE", "FIXED_PREC_SCALE", "AUTO_INCREMENT"), False),
             "MINIMUM_SCALE": 0,
@@ -101,9 +195,9 @@ def _types(_catalog: Any, _patterns: Patterns) -> Iterator[Row]:
 
 
 _TABLE = "TABLE_CAT TABLE_SCHEM TABLE_NAME"
-_LISTINGS: dict[str, tuple[Callable[[Any, Patterns], Iterable[Row]], str]] = {
+_LISTINGS: dict[str, tuple[Callable[[_Search], Iterable[Row]], str]] = {
     "ShowTables": (_table_names, "tab_name"),
-    "GetCatalogs": (lambda *_: [], "TABLE_CAT"),
+    "GetCatalogs": (_catalogs, "TABLE_CAT"),
     "GetSchemas": (_schemas, "TABLE_SCHEM TABLE_CATALOG"),
     "GetTableTypes": (lambda *_: [{"TABLE_TYPE": "TABLE"}, {"TABLE_TYPE": "VIEW"}], "TABLE_TYPE"),
     "GetTables": (

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from jobserver.model import JobRecord
-from jobserver.model.errors import StoreUnavailable
-from jobserver.model.jdbc import LAST_LINE, head_in
+from jobserver.model.errors import CallerError, StoreUnavailable
+from jobserver.model.jdbc import LAST_LINE, head_in, limit_in
 from jobserver.service.watching import JobWatch, Output
 
 WINDOW = 4 * 2**20
@@ -19,9 +19,21 @@ KEPT, KEPT_BYTES = 256, 16 * WINDOW
 """Most results that one server keeps, and most bytes of them."""
 
 
+class ResultTruncated(CallerError):
+    """A fetch has reached the first row that was not stored."""
+
+    def __init__(self, limit: int) -> None:
+        super().__init__(
+            f"The result has more than {limit} bytes (contexts.result_limit), so its remaining rows cannot be "
+            "fetched. Select fewer rows or columns, write the result to a table, or raise the limit."
+        )
+
+
 @dataclass(slots=True)
 class Result:
     """`head`: its schema, and perhaps a state. Its rows lie from byte `start` to byte `end`.
+
+    In a truncated result, `end` lies within the last line, so that more rows always seem to follow.
 
     `told_to`: the user and handle that have heard that the operation has finished.
     """
@@ -37,7 +49,10 @@ class Result:
         return self.output.size - len(LAST_LINE) + 1
 
     async def lines(self, at: int, most: int) -> tuple[list[bytes], int]:
-        """At most so many lines from a byte on, and the byte after them. Raises NotFound, StoreUnavailable."""
+        """At most so many lines from a byte on, and the byte after them.
+
+        Raises NotFound, StoreUnavailable, and ResultTruncated if the first of them was not stored.
+        """
         lines: list[bytes] = []
         begin, data = self._window if self._window[0] <= at else (at, b"")
         stop = min(self.end, at + PAGE)
@@ -45,9 +60,13 @@ class Result:
             if (found := data.find(b"\n", at - begin)) >= 0:
                 lines.append(data[at - begin : found])
                 at = begin + found + 1
-            else:
-                rest = data[at - begin :]
-                begin, data = self._window = at, rest + await self._read(at + len(rest))
+                continue
+            rest = data[at - begin :]
+            if at + len(rest) == self.output.size and (limit := limit_in(rest)) is not None:
+                if lines:
+                    break
+                raise ResultTruncated(limit)
+            begin, data = self._window = at, rest + await self._read(at + len(rest))
         return lines, at
 
     async def _read(self, start: int) -> bytes:

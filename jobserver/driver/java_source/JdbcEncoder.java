@@ -1,0 +1,246 @@
+/*
+ * Writes the rows of a JDBC statement as JSON, each after a comma and a line break. Values are as JDBC clients get them: numbers
+ * and booleans as such, bytes in base64, arrays, maps and structs as a text that holds JSON, and all others as Spark's own Thrift
+ * Server formats them.
+ *
+ * Tasks run these classes, so they are on the class path of executors. Compiled by Janino: no lambdas, no generics.
+ */
+package jobserver;
+
+import com.fasterxml.jackson.core.JsonFactory;
+import com.fasterxml.jackson.core.JsonGenerator;
+import java.io.Serializable;
+import java.io.StringWriter;
+import java.lang.reflect.Method;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.util.Arrays;
+import java.util.Iterator;
+import net.jpountz.lz4.LZ4Factory;
+import org.apache.spark.api.java.function.FlatMapFunction;
+import org.apache.spark.sql.Row;
+import org.apache.spark.sql.execution.HiveResult;
+import org.apache.spark.sql.types.*;
+
+public final class JdbcEncoder implements Serializable {
+    private static final long serialVersionUID = 1L;
+    private static final JsonFactory JSON = new JsonFactory();
+    /** A piece gets no further row once it has this many characters. */
+    private static final int PIECE = 1 << 17;
+
+    private final StructField[] fields;
+    private final Object timeFormatters;
+    private transient Method format;
+    private transient Object[] arguments;
+
+    /** The calling thread's active session determines the time zone. */
+    public JdbcEncoder(StructType schema) {
+        this.fields = schema.fields();
+        this.timeFormatters = HiveResult.getTimeFormatters();
+    }
+
+    /** Returns the text of the next rows, or the empty text if there are none. */
+    public String piece(Iterator rows) throws Exception {
+        StringWriter text = new StringWriter();
+        JsonGenerator out = JSON.createGenerator(text);
+        out.setRootValueSeparator(null);
+        while (text.getBuffer().length() < PIECE && rows.hasNext()) {
+            Row row = (Row) rows.next();
+            out.writeRaw(",\n");
+            out.writeStartArray();
+            for (int i = 0; i < this.fields.length; i++) {
+                Object value = row.get(i);
+                DataType type = this.fields[i].dataType();
+                if (value != null && (isNested(type) || type instanceof DecimalType)) {
+                    out.writeString(this.text(value, type));
+                } else {
+                    this.write(value, type, out);
+                }
+            }
+            out.writeEndArray();
+        }
+        out.close();
+        return text.toString();
+    }
+
+    /** Throws the error as it is. Janino does not let a method of Spark's interfaces throw a checked exception. */
+    public static Object rethrow(Throwable error) {
+        return new scala.util.Failure(error).get();
+    }
+
+    private static boolean isNested(DataType type) {
+        return type instanceof ArrayType || type instanceof MapType || type instanceof StructType;
+    }
+
+    private String text(Object value, DataType type) throws Exception {
+        if (value instanceof String || type instanceof UserDefinedType) {
+            return value.toString();
+        }
+        if (type instanceof BinaryType) {
+            return java.util.Base64.getEncoder().encodeToString((byte[]) value);
+        }
+        if (!isNested(type)) {
+            return this.formatted(value, type);
+        }
+        StringWriter text = new StringWriter();
+        JsonGenerator out = JSON.createGenerator(text);
+        this.write(value, type, out);
+        out.close();
+        return text.toString();
+    }
+
+    private void write(Object value, DataType type, JsonGenerator out) throws Exception {
+        if (value == null || type instanceof BooleanType || type instanceof NumericType) {
+            out.writeObject(value);
+        } else if (type instanceof ArrayType) {
+            out.writeStartArray();
+            for (scala.collection.Iterator all = ((scala.collection.Iterable) value).iterator(); all.hasNext(); ) {
+                this.write(all.next(), ((ArrayType) type).elementType(), out);
+            }
+            out.writeEndArray();
+        } else if (type instanceof MapType) {
+            out.writeStartObject();
+            for (scala.collection.Iterator all = ((scala.collection.Iterable) value).iterator(); all.hasNext(); ) {
+                scala.Tuple2 pair = (scala.Tuple2) all.next();
+                out.writeFieldName(this.text(pair._1(), ((MapType) type).keyType()));
+                this.write(pair._2(), ((MapType) type).valueType(), out);
+            }
+            out.writeEndObject();
+        } else if (type instanceof StructType) {
+            StructField[] parts = ((StructType) type).fields();
+            out.writeStartObject();
+            for (int i = 0; i < parts.length; i++) {
+                out.writeFieldName(parts[i].name());
+                this.write(((Row) value).get(i), parts[i].dataType(), out);
+            }
+            out.writeEndObject();
+        } else {
+            out.writeString(this.text(value, type));
+        }
+    }
+
+    private String formatted(Object value, DataType type) throws Exception {
+        if (this.format == null) {
+            for (Method method : HiveResult.class.getMethods()) {
+                if (method.getName().equals("toHiveString")) { // Spark 4 has one more parameter, for bytes
+                    Object[] given = {null, Boolean.FALSE, this.timeFormatters};
+                    this.format = method;
+                    this.arguments = Arrays.copyOf(given, method.getParameterCount());
+                }
+            }
+        }
+        this.arguments[0] = new scala.Tuple2(value, type);
+        return (String) this.format.invoke(null, this.arguments);
+    }
+
+    /** A chunk is a compressed piece, after its uncompressed size in bytes and its number of rows. */
+    public static final class Chunk {
+        private static final int HEADER = 8;
+
+        static byte[] of(String piece) {
+            byte[] plain = piece.getBytes(StandardCharsets.UTF_8);
+            int rows = 0;
+            for (int at = piece.indexOf('\n'); at >= 0; at = piece.indexOf('\n', at + 1)) {
+                rows++;
+            }
+            byte[] packed = LZ4Factory.fastestInstance().fastCompressor().compress(plain);
+            ByteBuffer chunk = ByteBuffer.allocate(HEADER + packed.length);
+            return chunk.putInt(plain.length).putInt(rows).put(packed).array();
+        }
+
+        public static int bytes(byte[] chunk) {
+            return ByteBuffer.wrap(chunk).getInt(0);
+        }
+
+        public static int rows(byte[] chunk) {
+            return ByteBuffer.wrap(chunk).getInt(4);
+        }
+
+        public static String text(byte[] chunk) {
+            byte[] plain = new byte[bytes(chunk)];
+            LZ4Factory.fastestInstance().safeDecompressor().decompress(chunk, HEADER, chunk.length - HEADER, plain, 0);
+            return new String(plain, StandardCharsets.UTF_8);
+        }
+    }
+
+    /** Converts a partition of InternalRows to chunks. It stops after `maxRows` rows, or when it has more than `maxBytes`. */
+    public static final class Encode implements FlatMapFunction {
+        private static final long serialVersionUID = 1L;
+
+        final JdbcEncoder encoder;
+        final scala.Function1 toRow;
+        final long maxBytes;
+        final long maxRows;
+
+        public Encode(JdbcEncoder encoder, scala.Function1 toRow, long maxBytes, long maxRows) {
+            this.encoder = encoder;
+            this.toRow = toRow;
+            this.maxBytes = maxBytes;
+            this.maxRows = maxRows;
+        }
+
+        public Iterator call(Object partition) {
+            return new Chunks(this, new Rows(this, (Iterator) partition));
+        }
+    }
+
+    static final class Rows implements Iterator {
+        private final Encode task;
+        private final Iterator internal;
+        private long count;
+
+        Rows(Encode task, Iterator internal) {
+            this.task = task;
+            this.internal = internal;
+        }
+
+        public boolean hasNext() {
+            return this.count < this.task.maxRows && this.internal.hasNext();
+        }
+
+        public Object next() {
+            this.count++;
+            return this.task.toRow.apply(this.internal.next());
+        }
+    }
+
+    static final class Chunks implements Iterator {
+        private final Encode task;
+        private final Iterator rows;
+        private long bytes;
+
+        Chunks(Encode task, Iterator rows) {
+            this.task = task;
+            this.rows = rows;
+        }
+
+        public boolean hasNext() {
+            return this.bytes <= this.task.maxBytes && this.rows.hasNext();
+        }
+
+        public Object next() {
+            try {
+                byte[] chunk = Chunk.of(this.task.encoder.piece(this.rows));
+                this.bytes += Chunk.bytes(chunk);
+                return chunk;
+            } catch (Exception error) {
+                return JdbcEncoder.rethrow(error);
+            }
+        }
+    }
+
+    /** Returns the bytes and the rows of a partition of chunks. */
+    public static final class Measure extends scala.runtime.AbstractFunction1 implements Serializable {
+        private static final long serialVersionUID = 1L;
+
+        public Object apply(Object partition) {
+            long[] size = new long[2];
+            for (scala.collection.Iterator all = (scala.collection.Iterator) partition; all.hasNext(); ) {
+                byte[] chunk = (byte[]) all.next();
+                size[0] += Chunk.bytes(chunk);
+                size[1] += Chunk.rows(chunk);
+            }
+            return size;
+        }
+    }
+}
