@@ -2,6 +2,9 @@ import java.io.*;
 import java.sql.*;
 import java.util.*;
 import java.util.concurrent.*;
+import org.apache.commons.lang3.reflect.FieldUtils;
+import org.apache.hive.jdbc.HiveStatement;
+import org.apache.hive.service.rpc.thrift.*;
 
 /** One connection of hive-jdbc, for test_jdbc.py. Each line of input is an order; each line of output is its rows, or its error. */
 public class HiveJdbc {
@@ -12,7 +15,13 @@ public class HiveJdbc {
     static FutureTask<Boolean> outcome;
 
     public static void main(String[] given) throws Exception {
-        connection = DriverManager.getConnection(given[0], given[1], given[2]);
+        try {
+            connection = DriverManager.getConnection(given[0], given[1], given[2]);
+        } catch (SQLException error) {
+            System.out.println("=> " + error);
+            System.in.read();
+            return;
+        }
         BufferedReader orders = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = orders.readLine()) != null;) {
             String[] order = (line + " ").split(" ", 2);
@@ -47,6 +56,10 @@ public class HiveJdbc {
                     sum += open.getLong(1);
                 }
                 return sum;
+            case "preview":
+                statement.setMaxRows(3);
+                return rows(statement.executeQuery(text), "id");
+            case "identify": return identify((HiveStatement) statement, text);
             case "briefly":
                 statement.setQueryTimeout(1);
                 return rows(statement.executeQuery(text));
@@ -59,6 +72,17 @@ public class HiveJdbc {
                 return outcome.get();
             default: return rows(statement.executeQuery(order + " " + text));
         }
+    }
+
+    /** Makes the two calls that hive-jdbc 4 adds, with Hive's generated client. Returns their results and the log. */
+    static Object identify(HiveStatement statement, String text) throws Exception {
+        statement.execute(text);
+        TCLIService.Iface client = (TCLIService.Iface) FieldUtils.readField(statement, "client", true);
+        TSetClientInfoReq info = new TSetClientInfoReq((TSessionHandle) FieldUtils.readField(statement, "sessHandle", true));
+        info.putToConfiguration("ApplicationName", "tests");
+        TGetQueryIdReq query = new TGetQueryIdReq((TOperationHandle) FieldUtils.readField(statement, "stmtHandle", true));
+        return client.SetClientInfo(info).getStatus().getStatusCode() + " " + client.GetQueryId(query).getQueryId() + " "
+                + statement.getQueryLog();
     }
 
     static String rows(ResultSet found, String... columns) throws SQLException {

@@ -24,9 +24,9 @@ SPARK = {
 def shared(tmp_path_factory):
     """The cluster, for fixtures that outlive a test. Its standbys are cold, so clients meet the longest failovers."""
     folder = tmp_path_factory.mktemp("clients")
-    port = free_row(2 * SERVERS)
+    port = free_row(3 * SERVERS)
     settings = {
-        "server": {"connect_port": port + SERVERS},
+        "server": {"connect_port": port + SERVERS, "thrift_port": port + 2 * SERVERS},
         "access": {"users_file": str(users_file(folder))},
         "driver": {"spark_conf": SPARK},
         "ha": {"standby": "cold"},
@@ -55,6 +55,13 @@ def shop(shared):
 def balancer(live):
     with Balancer({server: live.cluster.url(server) for server in live.cluster.servers}) as running:
         yield running
+
+
+@pytest.fixture
+def thrift_port(live, shop):
+    """The binary JDBC port of the server that does not own `shop`, and so survives the owner's death."""
+    ports, owner = live.cluster.thrift_ports, live.owner(shop)
+    return next(port for server, port in ports.items() if server != owner)
 
 
 @pytest.fixture

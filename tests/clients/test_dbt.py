@@ -1,4 +1,4 @@
-"""dbt with dbt-fabricspark in its local mode: seeds, views, tables and tests, in a session that it keeps between runs."""
+"""dbt's seeds, views, tables and tests: with dbt-fabricspark over Livy, and with dbt-spark over the binary Thrift port."""
 
 import json
 
@@ -47,19 +47,54 @@ def write_project(folder, balancer, project=PROJECT):
         "threads": 4,
         "poll_wait": 1,
     }
+    write_files(folder, target, project)
+
+
+def write_files(folder, target, project):
     files = {**project, "profiles.yml": json.dumps({"shop": {"target": "ours", "outputs": {"ours": target}}})}
     for name, text in files.items():
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_text(text)
 
 
+def statuses(shell, folder, command):
+    shell.run(f"dbt('{command}')")
+    results = json.loads((folder / "target/run_results.json").read_text())["results"]
+    return sorted(each["status"] for each in results)
+
+
+def test_the_thrift_method_builds_models_and_finds_them_after_the_driver_died(
+    live, shop, thrift_port, client, tmp_path
+):
+    target = {
+        "type": "spark",
+        "method": "thrift",
+        "host": "127.0.0.1",
+        "port": thrift_port,
+        "auth": "CUSTOM",
+        "user": "ann",
+        "password": PASSWORD,
+        "schema": "thrift_marts",
+        "threads": 4,
+        "poll_interval": 1,
+        "server_side_parameters": {"spark.jobserver.context": shop},
+    }
+    named = {
+        "models/named.sql": "select * from default.sales",
+        "tests/all_sales.sql": "select 1 from {{ ref('named') }} having count(*) != 1000",
+    }
+    write_files(tmp_path, target, PROJECT | named)
+    shell = client("dbt", DO_NOT_TRACK="1")
+    shell.run(DBT)
+    assert statuses(shell, tmp_path, "build") == ["pass"] * 3 + ["success"] * 4
+    live.kill_driver(shop)
+    assert statuses(shell, tmp_path, "test") == ["pass"] * 3
+    assert statuses(shell, tmp_path, "run") == ["success"] * 3
+
+
 def test_later_runs_find_session_and_tables_after_server_and_driver_died(live, balancer, client, tmp_path):
     def run(command):
-        shell.run(f"dbt('{command}')")
-        return sorted(
-            each["status"]
-            for each in json.loads((tmp_path / "target/run_results.json").read_text())["results"]
-        )
+        return statuses(shell, tmp_path, command)
 
     write_project(tmp_path, balancer)
     shell = client("dbt", DO_NOT_TRACK="1")

@@ -1,4 +1,4 @@
-"""beeline, hive-jdbc, PyHive with SQLAlchemy and impyla. A failover takes long, so all four go through the same one."""
+"""beeline, hive-jdbc, PyHive with SQLAlchemy and impyla, over both transports. A failover takes long, so all share one."""
 
 import contextlib
 import subprocess
@@ -31,6 +31,14 @@ CONNECT = """
     impyla = impala.dbapi.connect(
         "127.0.0.1", port, user="ann", password=token, auth_mechanism="PLAIN", use_http_transport=True, http_path=f"jdbc/{shop}"
     ).cursor()
+
+    binary_engine = sqlalchemy.create_engine(
+        f"hive://ann:{token}@127.0.0.1:{thrift_port}/default?auth=CUSTOM",
+        connect_args={"configuration": {"spark.jobserver.context": shop}},
+    )
+    binary_alchemy = binary_engine.connect()
+    binary = binary_alchemy.connection.cursor()
+    binary.arraysize = 10_000
 
     def rows(cursor, text):
         cursor.execute(text)
@@ -78,22 +86,31 @@ def address(balancer, shop):
 
 
 @pytest.fixture
+def binary_address(thrift_port, shop):
+    return f"jdbc:hive2://127.0.0.1:{thrift_port}/default?spark.jobserver.context={shop}"
+
+
+def hive_jdbc(address, home, password=PASSWORD):
+    return talking([Path(__file__).with_name("HiveJdbc.java"), address, "ann", password], home)
+
+
+@pytest.fixture
 def jdbc(address, tmp_path):
-    with talking([Path(__file__).with_name("HiveJdbc.java"), address, "ann", PASSWORD], tmp_path) as ask:
+    with hive_jdbc(address, tmp_path) as ask:
         yield ask
 
 
 @pytest.fixture
-def beeline(address, tmp_path):
+def beeline(binary_address, tmp_path):
     program = ["-Djline.terminal=none", "org.apache.hive.beeline.BeeLine", "--outputformat=tsv2"]
-    with talking([*program, "-u", address, "-n", "bob", "-p", PASSWORD], tmp_path) as ask:
+    with talking([*program, "-u", binary_address, "-n", "bob", "-p", PASSWORD], tmp_path) as ask:
         yield ask
 
 
 @pytest.fixture
-def python(live, shop, balancer, client):
+def python(live, shop, balancer, thrift_port, client):
     started = client("jdbc")
-    started.run(CONNECT, port=balancer.port, shop=shop, token=live.token("ann"))
+    started.run(CONNECT, port=balancer.port, thrift_port=thrift_port, shop=shop, token=live.token("ann"))
     return started
 
 
@@ -110,7 +127,7 @@ def test_hive_jdbc_lists_reads_all_types_cancels_and_repeats_no_write(live, jdbc
     assert jdbc("columns sales") == "[[id, BIGINT], [region, STRING], [amount, BIGINT]]"
     assert jdbc("functions coalesc%") == "[[coalesce]]"
     assert "[DECIMAL, 3]" in jdbc("types")
-    assert jdbc("keys sales") == "[] []"
+    assert jdbc("keys sales") == "[] [[spark_catalog]]"
     assert jdbc(TYPES) == (
         "[[true, 1, 2, 3, 4, 0.1, 0.5, 1.50, a, [0, -1], 2026-01-02, 2026-01-02 03:04:05.123456, 2026-01-02 03:04:05.5, "
         '[1], {"k":1}, {"a":1}, 1-0, null]]'
@@ -131,7 +148,29 @@ def test_hive_jdbc_lists_reads_all_types_cancels_and_repeats_no_write(live, jdbc
     jdbc("drop table once")
 
 
-def test_sqlalchemy_pandas_and_impyla_find_tables_and_columns(python):
+def test_hive_jdbc_on_the_binary_port_previews_an_endless_result_and_learns_its_job(
+    live, binary_address, tmp_path
+):
+    with hive_jdbc(binary_address, tmp_path) as jdbc:
+        assert jdbc("preview select id, repeat('x', 1000) from range(1000000000000)") == "[[0], [1], [2]]"
+        status, job_id, log = jdbc("identify select 1").split(" ", 2)
+        assert (status, live.job(job_id)["status"]) == ("SUCCESS_STATUS", "FINISHED")
+        assert log == f"[The statement is job {job_id}., The job has ended with the status FINISHED.]"
+        jdbc(f"start {ENDLESS}")
+        (job,) = running(live, "shop", 1)
+    assert live.ended(job["jobId"])["status"] == "KILLED", "the client has disconnected"
+
+
+def test_hive_jdbc_shows_why_a_binary_connection_is_refused(live, binary_address, tmp_path):
+    http_port = live.cluster.url(live.ids[0]).replace("http:", "jdbc:hive2:")
+    for address, reason in ((binary_address, "authentication is invalid"), (http_port, "transportMode=http")):
+        with hive_jdbc(address, tmp_path, "wrong") as jdbc:
+            assert reason in jdbc("product")
+
+
+@pytest.mark.parametrize("engine", ["engine", "binary_engine"])
+def test_sqlalchemy_pandas_and_impyla_find_tables_and_columns(python, engine):
+    python.run(f"engine = {engine}")
     assert "sales" in python.run("(seen := sqlalchemy.inspect(engine)).get_table_names()")
     assert "sales" in python.run("seen.get_table_names('default')")
     assert "default" in python.run("seen.get_schema_names()")
@@ -148,7 +187,7 @@ def test_sqlalchemy_pandas_and_impyla_find_tables_and_columns(python):
     assert python.run("impyla.get_table_schema('sales')")[1] == ["region", "STRING"]
 
 
-@pytest.mark.parametrize("cursor", ["pyhive", "impyla"])
+@pytest.mark.parametrize("cursor", ["binary", "impyla"])
 def test_python_reads_all_types_and_a_million_rows_and_cancels(live, shop, python, cursor):
     shown = python.run(f"' '.join(map(str, rows({cursor}, text)[0]))", text=TYPES)
     assert shown.replace("b'[1]'", "[1]") == (  # impyla does not decode arrays
@@ -159,11 +198,11 @@ def test_python_reads_all_types_and_a_million_rows_and_cancels(live, shop, pytho
         f"rows({cursor}, text) == [(n, n / 7, f'row {{n}}') for n in range(10**6)]", text=MILLION
     )
     python.run(
-        "pyhive.execute(text, async_=True)" if cursor == "pyhive" else "impyla.execute_async(text)",
+        "binary.execute(text, async_=True)" if cursor == "binary" else "impyla.execute_async(text)",
         text=ENDLESS,
     )
     (job,) = running(live, shop, 1)
-    python.run("pyhive.cancel()" if cursor == "pyhive" else "impyla.cancel_operation()")
+    python.run("binary.cancel()" if cursor == "binary" else "impyla.cancel_operation()")
     assert live.job(job["jobId"])["status"] == "KILLED"
 
 
@@ -176,7 +215,7 @@ def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
     assert beeline(";\n".join([*state, total]) + ";") == "2000"
     for text in state:
         jdbc(text)
-        python.run("pyhive.execute(text), impyla.execute(text)", text=text)
+        python.run("pyhive.execute(text), impyla.execute(text), binary.execute(text)", text=text)
     jdbc("create schema reports")
     assert jdbc("create table reports.north using parquet as select * from north") == "[]"
     jdbc("prepare select count(*) * ${factor} from north where region = ?")
@@ -187,10 +226,11 @@ def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
     nap = (
         "reflect('java.lang.Thread', 'sleep', bigint(reflect('java.lang.System', 'getProperty', 'nap', '0')))"
     )
-    python.run("impyla.execute_async(text)", text=f"select id, {nap} from north where id = 4")
+    query = f"select id, {nap} from north where id = 4"
+    python.run("impyla.execute_async(text), binary.execute(text, async_=True)", text=query)
     write = f"insert overwrite directory '{tmp_path}/out' using json select {nap} as nap from range(1)"
     python.run("pyhive.execute(text, async_=True)", text=write)
-    running(live, shop, 2)
+    running(live, shop, 3)
 
     live.kill_driver(shop)
     live.kill_server(owner)
@@ -201,7 +241,8 @@ def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
     assert jdbc("select count(*) from reports.north") == "[[250]]"
     jdbc("drop schema reports cascade")
     assert jdbc("with north") == "[[500]]"
-    assert python.run("impyla.fetchall()") == [[4, "null"]]
+    assert python.run("impyla.fetchall(), binary.fetchall()") == [[[4, "null"]]] * 2
+    assert python.run("binary_alchemy.exec_driver_sql(text).scalar()", text=total) == "=> 2000"
     with pytest.raises(ClientError, match="not retried automatically"):
         python.run("pyhive.fetchall()")
     assert not list(tmp_path.glob("out/*.json"))

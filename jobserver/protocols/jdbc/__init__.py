@@ -1,1 +1,4 @@
-"""The HiveServer2 protocol over HTTP, for JDBC and Python database clients."""
+"""The HiveServer2 protocol, for JDBC and Python database clients.
+
+`routes.py` is the HTTP transport and `listener.py` the binary one. Both pass their calls to `handlers.py`.
+"""

@@ -57,7 +57,12 @@ def _type(name: str) -> Struct:
 
 def row_set(schema: Schema, lines: Sequence[bytes], first_row: int, wanted: slice = ALL) -> Struct:
     """A TRowSet of the `wanted` columns."""
-    rows, shown = json.loads(b"[%b]" % b"".join(lines).removesuffix(b",")), schema or NO_COLUMNS
+    return row_set_of(schema, json.loads(b"[%b]" % b"".join(lines).removesuffix(b",")), first_row, wanted)
+
+
+def row_set_of(schema: Schema, rows: Sequence[Sequence[Any]], first_row: int, wanted: slice = ALL) -> Struct:
+    """The same for rows that are already parsed."""
+    shown = schema or NO_COLUMNS
     values = list(zip(*rows, strict=True)) or [()] * len(shown)
     columns = [_column(column["type"], some) for column, some in zip(shown, values, strict=True)]
     return {

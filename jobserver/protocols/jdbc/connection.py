@@ -1,8 +1,8 @@
 """A JDBC connection, stored as a session whose entries are its open operations. Any server can continue it.
 
 The session's document holds the state that a driver needs, and each entry holds a fetch position. Both are written before the
-response is sent. Java clients retry a call whose response was lost. Their calls have sequence numbers, so a retry neither runs
-a statement twice nor skips rows. After an operation is closed, a call with the same number starts a new one.
+response is sent. Over HTTP, Java clients retry a call whose response was lost. Their calls have sequence numbers, so a retry
+neither runs a statement twice nor skips rows. After an operation is closed, a call with the same number starts a new one.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import secrets
 from dataclasses import dataclass, replace
 from typing import Any
 
-from jobserver.api.requests.calls import Call
 from jobserver.api.requests.masked_values import check_unmasked
 from jobserver.api.requests.submissions import Asker, Waiting, submission
 from jobserver.model import JobRecord, JobState, OnFailover, OutcomeKind
@@ -28,7 +27,8 @@ from jobserver.model.errors import (
 from jobserver.model.operations import JDBC, Operation, operation_of
 from jobserver.model.sessions import Document, Entry, Session
 from jobserver.model.sql_effects import Effect, dropped_global_view, effect_of
-from jobserver.protocols.jdbc.results import Result, Results
+from jobserver.protocols.jdbc.calls import JdbcCall
+from jobserver.protocols.jdbc.results import Result
 from jobserver.service import usage
 from jobserver.service.endpoints import OLD_DRIVER
 from jobserver.service.jobs import Submission
@@ -67,10 +67,9 @@ class Page:
 class Connection:
     """A living session during one call. `sequence`: the call's number; None if the client does not count."""
 
-    call: Call
+    call: JdbcCall
     session: Session
     sequence: int | None
-    results: Results
 
     async def execute(self, text: str, settings: dict[str, str], timeout: int = 0) -> Entry:
         """Begins a statement. `timeout`: the client's own time limit in seconds, if above 0."""
@@ -146,13 +145,13 @@ class Connection:
     async def poll(self, entry: Entry, seconds: float = WAIT) -> Result | JobState:
         """The result if the job finishes within the time, else its state. Raises StatementFailed."""
         service, job_id = self.call.service, entry.job_id or ""
-        if (result := self.results.kept(job_id)) is None:
+        if (result := self.call.results.kept(job_id)) is None:
             job = await service.jobs.wait_for_end(job_id, seconds)
             if not job.state.final:
                 return job.state
             if job.state is not JobState.FINISHED:
                 raise StatementFailed(job)
-            result = await self.results.read(service.watch, job)
+            result = await self.call.results.read(service.watch, job)
         if (state := result.head.get("state")) and _is_newer(state, self.session.document):
             await service.sessions.change(
                 self.session, lambda old: {**old, "state": state} if _is_newer(state, old) else old
@@ -166,26 +165,28 @@ class Connection:
         return found
 
     async def fetch(self, entry: Entry, result: Result, most: int, *, from_start: bool) -> Page:
-        """The next rows. A place in the result is a byte and the number of its row."""
+        """The next rows. A place in the result is a byte and the number of its row. Raises ResultTruncated."""
         known, start = entry.document, [result.start, 0]
         repeated = self.sequence is not None and known.get("sequence") == self.sequence
         at, row = start if from_start else known.get("last" if repeated else "next", start)
         lines, after = await result.lines(at, most)
-        if lines:
-            moved = {**known, "sequence": self.sequence, "last": [at, row], "next": [after, row + len(lines)]}
-            await self.call.service.sessions.change_entry(entry, lambda old: replace(old, document=moved))
+        if lines or (from_start and "next" in known):
+            moved = {"sequence": self.sequence, "last": [at, row], "next": [after, row + len(lines)]}
+            await self.call.service.sessions.change_entry(
+                entry, lambda old: replace(old, document={**old.document, **moved})
+            )
         return Page(lines, row, after < result.end)
 
     async def cancel(self, entry: Entry) -> None:
         """Kills the operation's job, unless it has ended."""
-        if self.results.kept(entry.job_id or "") is None:
+        if self.call.results.kept(entry.job_id or "") is None:
             await self._kill(entry.job_id or "")
 
     async def close(self, entry: Entry) -> None:
         """The same, and forgets the operation."""
         await self.cancel(entry)
         await self.call.service.sessions.forget(entry)
-        self.results.forget(entry.job_id or "")
+        self.call.results.forget(entry.job_id or "")
 
     async def _kill(self, job_id: str) -> None:
         with contextlib.suppress(NotFound):

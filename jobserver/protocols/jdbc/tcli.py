@@ -1,9 +1,15 @@
 """Field numbers of the structs in Hive's `TCLIService.thrift`. Each class has the name of its struct."""
 
+from typing import Any
+
+V6, V10 = 5, 9
+"""Versions of the protocol. Before V6, results were not in columns."""
+SUCCESS, ERROR = 0, 3
+"""Codes of `TStatus`."""
 REQUEST_HANDLE = 1
 """The session or operation handle, in every request except `OpenSession`."""
 RESPONSE_STATUS = 1
-"""The `TStatus` of every response."""
+"""The `TStatus` of every response except that of `GetQueryId`."""
 RESPONSE_VALUE = 2
 """The only other field of the responses to `GetInfo`, `GetResultSetMetadata` and the calls that start an operation."""
 
@@ -20,6 +26,11 @@ class THandle:
     """`TSessionHandle`, which has only the first field, and `TOperationHandle`."""
 
     ID, OPERATION_TYPE, HAS_RESULT_SET = 1, 2, 3
+
+
+def handle(guid: bytes, secret: bytes) -> dict[int, Any]:
+    """Returns a `TSessionHandle`, or the first field of a `TOperationHandle`."""
+    return {THandle.ID: {THandleIdentifier.GUID: guid, THandleIdentifier.SECRET: secret}}
 
 
 class TOpenSessionReq:
@@ -43,9 +54,9 @@ class TExecuteStatementReq:
 
 
 class TGetTablesReq:
-    """The other metadata requests have their schema and name patterns in the same fields."""
+    """The other metadata requests have their catalog, schema and name patterns in the same fields."""
 
-    SCHEMA, NAME, TABLE_TYPES = 3, 4, 5
+    CATALOG, SCHEMA, NAME, TABLE_TYPES = range(2, 6)
 
 
 class TGetColumnsReq:
@@ -62,6 +73,12 @@ class TFetchResultsReq:
 
 class TFetchResultsResp:
     HAS_MORE_ROWS, RESULTS = 2, 3
+
+
+class TGetQueryIdResp:
+    """It has no status."""
+
+    QUERY_ID = 1
 
 
 class TColumnDesc:

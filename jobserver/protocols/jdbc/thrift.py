@@ -29,7 +29,9 @@ STOP, BOOL, BYTE, DOUBLE, I16, I32, I64, STRING, STRUCT, MAP, SET, LIST = (
 )
 _FORMATS = {BOOL: "?", BYTE: "b", DOUBLE: "d", I16: "h", I32: "i", I64: "q"}
 _CALL, _REPLY, _EXCEPTION = b"\x80\x01\x00\x01", b"\x80\x01\x00\x02", b"\x80\x01\x00\x03"
-_UNKNOWN_METHOD = 1
+UNKNOWN_METHOD, INTERNAL_ERROR, PROTOCOL_ERROR = 1, 6, 7
+"""Types of `TApplicationException`."""
+_MAX_NAME = 255
 MOST_VALUES, DEEPEST = 10_000, 16
 """Limits of a request. Those of real clients have some tens of values."""
 
@@ -70,13 +72,19 @@ class Message:
     fields: Fields
 
 
+UNREADABLE = Message("", 0, Fields())
+"""Stands for a call whose name and number are unknown. Clients accept an exception in response to any call."""
+
+
 def read_call(body: bytes) -> Message:
     """Raises BadRequest."""
     reader = _Reader(body)
     try:
         if reader.take(4) != _CALL:
             raise ValueError("invalid message header")
-        return Message(as_text(reader.value(STRING)), reader.value(I32), reader.value(STRUCT).of(1, Fields))
+        if len(name := reader.value(STRING)) > _MAX_NAME:
+            raise ValueError("the method name is too long")
+        return Message(as_text(name), reader.value(I32), reader.value(STRUCT).of(1, Fields))
     except (ValueError, TypeError) as error:
         raise BadRequest(f"the body must be a single call in the Thrift binary protocol: {error}") from error
 
@@ -175,9 +183,9 @@ def reply(call: Message, answer: Struct) -> bytes:
     return _message(_REPLY, call, {0: answer})
 
 
-def unknown_method(call: Message) -> bytes:
-    """The message that says that there is no such call."""
-    return _message(_EXCEPTION, call, {1: f"unsupported method {call.name}", 2: _UNKNOWN_METHOD})
+def exception(call: Message, kind: int, text: str) -> bytes:
+    """Returns the message that makes the client raise a `TApplicationException`."""
+    return _message(_EXCEPTION, call, {1: text, 2: kind})
 
 
 def _message(kind: bytes, call: Message, content: Struct) -> bytes:

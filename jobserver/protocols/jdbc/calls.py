@@ -1,0 +1,65 @@
+"""What the handlers know about a call, whichever transport has received it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from aiohttp import web
+
+from jobserver.api.requests.limits import ApiLimits
+from jobserver.api.requests.principals import Principals
+from jobserver.model.users import Caller
+from jobserver.protocols.jdbc.results import Results
+from jobserver.service.service import Service
+
+PERMISSION = "jobs:start"
+"""Every call requires it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Jdbc:
+    """The parts of a server that both transports share."""
+
+    service: Service
+    limits: ApiLimits
+    principals: Principals
+    results: Results = field(default_factory=Results)
+
+
+JDBC_PARTS = web.AppKey("jdbc", Jdbc)
+
+
+@dataclass(frozen=True, slots=True)
+class JdbcCall:
+    """An authenticated call."""
+
+    server: Jdbc
+    caller: Caller
+    context: str = ""
+    """The context in the HTTP path."""
+    user_agent: str | None = None
+    """None on the binary transport."""
+    opened: dict[str, set[str]] = field(default_factory=dict)
+    """The sessions that were opened on the call's binary connection, by name, with the keys of their open operations."""
+
+    @property
+    def service(self) -> Service:
+        return self.server.service
+
+    @property
+    def limits(self) -> ApiLimits:
+        return self.server.limits
+
+    @property
+    def results(self) -> Results:
+        return self.server.results
+
+    @property
+    def principal(self) -> str:
+        """The name of the caller."""
+        return self.caller.name
+
+    @property
+    def is_binary(self) -> bool:
+        """Whether the call came over the binary transport."""
+        return self.user_agent is None

@@ -1,0 +1,181 @@
+"""Serves one client of the binary transport: its login, and then one call at a time.
+
+The credentials are checked again for every call, as over HTTP, so a revoked token or permission takes effect at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import logging
+import time
+from dataclasses import dataclass
+from typing import cast
+
+from jobserver.api.metrics import Metrics
+from jobserver.api.routing import Route
+from jobserver.model.errors import BadRequest, JobServerError
+from jobserver.model.sessions import Dialect
+from jobserver.model.users import Caller
+from jobserver.protocols.jdbc import handlers, sasl, thrift
+from jobserver.protocols.jdbc.calls import PERMISSION, Jdbc, JdbcCall
+from jobserver.protocols.jdbc.failures import failure
+from jobserver.protocols.jdbc.link import Disconnected, Link
+
+log = logging.getLogger(__name__)
+
+LOGIN_TIMEOUT = 10.0
+"""Seconds that a client has to send its credentials."""
+LEAVING_IDLE_TIMEOUT = 10.0
+"""Seconds that a stopping server waits for the next call of a client with an open operation. dbt polls every five."""
+TLS_ONLY = "This server requires TLS. Add ;ssl=true to the JDBC URL, or enable SSL in the client."
+_ROUTE = Route("POST", "", PERMISSION, (), name="jdbc_binary")
+"""Labels the metrics of logins and calls."""
+
+
+@dataclass(frozen=True, slots=True)
+class Port:
+    """What the clients of a port share. `idle_timeout`: seconds without a call after which a connection is closed."""
+
+    jdbc: Jdbc
+    metrics: Metrics
+    idle_timeout: float | None = None
+    tls_only: bool = False
+
+
+class Client:
+    """The server's side of one connection."""
+
+    def __init__(self, port: Port, link: Link) -> None:
+        self.link = link
+        self.has_sent_credentials = False
+        self._port = port
+        self._headers: dict[str, str] = {}
+        self._caller: Caller | None = None
+        self._opened: dict[str, set[str]] = {}
+        self._leaving = False
+        self._idle: asyncio.Timeout | None = None
+
+    async def run(self) -> None:
+        """Serves the connection until it is closed, and then ends the sessions that the client has left open."""
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._serve())
+                await self.link.closed.wait()
+                await self._end_sessions()  # this also ends a call that is waiting for a statement
+            await self._end_sessions()  # the last call may have opened one
+        finally:
+            self.link.abort()
+
+    def leave(self) -> None:
+        """Closes the connection as soon as the client has no open operation."""
+        self._leaving = True
+        if not self.has_sent_credentials:
+            self.link.abort()
+        elif self._idle is not None and not self._idle.expired():
+            self._idle.reschedule(self._idle_deadline())
+
+    async def _serve(self) -> None:
+        try:
+            await self._log_in()
+            while await self._await_call():
+                response = await self._respond(await self._read_call())
+                async with asyncio.timeout(self._port.jdbc.limits.read_timeout):
+                    await self.link.write(sasl.frame(response))
+                await asyncio.sleep(0)  # calls that are already buffered must not block the event loop
+        except sasl.Refusal as refusal:
+            self.link.close(refusal.response)
+        except (Disconnected, TimeoutError):
+            self.link.abort()
+        except Exception:  # a bug must end only this connection
+            self._port.metrics.unforeseen()
+            log.exception("unexpected error on a connection to the Thrift port")
+            self.link.abort()
+        else:
+            self._opened.clear()  # the client may continue its sessions on another connection
+            self.link.close()
+
+    async def _log_in(self) -> None:
+        try:
+            async with asyncio.timeout(LOGIN_TIMEOUT):
+                given = await self.link.read(self.link.decoder.credentials)
+        except TimeoutError as error:
+            raise sasl.login_refusal(f"The login did not arrive within {LOGIN_TIMEOUT:g} seconds.") from error
+        if self._port.tls_only and not self.link.encrypted:
+            raise sasl.login_refusal(TLS_ONLY)
+        self.has_sent_credentials, began = True, time.perf_counter()
+        self._headers["Authorization"] = (
+            f"Basic {base64.b64encode(given.user + b':' + given.password).decode()}"
+        )
+        try:
+            await self._authenticate()
+        except JobServerError as error:
+            self._count(error.http_status, began)
+            raise sasl.login_refusal(self._port.jdbc.limits.redaction.text(error.message)) from error
+        self.link.decoder.accept()
+        await self.link.write(sasl.ACCEPTED)
+
+    async def _authenticate(self) -> Caller:
+        self._caller = await self._port.jdbc.principals.admit(self._headers, PERMISSION)
+        return self._caller
+
+    async def _await_call(self) -> bool:
+        """Waits for the first byte of a call. Returns False if the connection has been idle for too long."""
+        try:
+            async with asyncio.timeout_at(self._idle_deadline()) as self._idle:
+                await self.link.read(lambda: self.link.decoder.buffered or None)
+        except TimeoutError:
+            return False
+        finally:
+            self._idle = None
+        return True
+
+    def _idle_deadline(self) -> float | None:
+        seconds = self._port.idle_timeout
+        if self._leaving:
+            seconds = LEAVING_IDLE_TIMEOUT if any(self._opened.values()) else 0.0
+        return None if seconds is None else asyncio.get_running_loop().time() + seconds
+
+    async def _read_call(self) -> thrift.Message:
+        seconds = self._port.jdbc.limits.read_timeout
+        try:
+            async with asyncio.timeout(seconds):
+                return thrift.read_call(await self.link.read(self.link.decoder.call))
+        except TimeoutError as error:
+            raise sasl.call_refusal(f"The call did not arrive within {seconds:g} seconds.") from error
+        except BadRequest as error:
+            raise sasl.call_refusal(error.message) from error
+
+    async def _respond(self, message: thrift.Message) -> bytes:
+        jdbc, began, status = self._port.jdbc, time.perf_counter(), 200
+        try:
+            call = JdbcCall(jdbc, await self._authenticate(), opened=self._opened)
+            response = await handlers.respond(call, message)
+        except JobServerError as error:
+            response, status = failure(message, error, jdbc.limits.redaction), error.http_status
+        except Exception:  # a client must not see the details of a bug
+            self._port.metrics.unforeseen()
+            log.exception("unexpected error while handling the Thrift call %s", message.name)
+            text = "There was an internal server error. See the server's log."
+            response, status = thrift.exception(message, thrift.INTERNAL_ERROR, text), 500
+        self._count(status, began)
+        return response
+
+    def _count(self, status: int, began: float) -> None:
+        self._port.metrics.answered(_ROUTE, _ROUTE.method, status, time.perf_counter() - began)
+
+    async def _end_sessions(self) -> None:
+        """As in HiveServer2, a client that disconnects loses its sessions, and their statements are killed."""
+        sessions, caller = self._port.jdbc.service.sessions, cast(Caller, self._caller)
+        while self._opened:
+            name, _ = self._opened.popitem()
+            try:
+                session = await sessions.find(caller, Dialect.JDBC, name, heartbeat=False)
+                if not session.ended:
+                    await sessions.end(caller, session, reason="The client's connection was closed.")
+            except JobServerError as error:
+                log.warning(
+                    "could not end a session of user %s after its client disconnected, so it stays until it expires: %s",
+                    caller.name,
+                    error.message,
+                )

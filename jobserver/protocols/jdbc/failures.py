@@ -1,0 +1,62 @@
+"""Converts errors to Thrift responses."""
+
+from __future__ import annotations
+
+import re
+
+from jobserver.model.errors import JobServerError, LimitReached, SessionEnded
+from jobserver.model.redaction import Redaction
+from jobserver.protocols.jdbc import tcli, thrift
+from jobserver.protocols.jdbc.results import ResultTruncated
+from jobserver.protocols.jdbc.thrift import Message, Struct
+
+_REQUIRED: dict[str, Struct] = {
+    "OpenSession": {tcli.TOpenSessionResp.PROTOCOL: tcli.V6},
+    "GetInfo": {tcli.RESPONSE_VALUE: {tcli.TGetInfoValue.STRING: ""}},
+}
+"""Fields without which a client cannot even read an error."""
+
+
+def failure(message: Message, error: JobServerError, redaction: Redaction) -> bytes:
+    """Returns the response to a call that has failed, with secrets masked."""
+    text = redaction.text(error.message)
+    if message.name == "GetQueryId":  # its response has no status
+        return thrift.exception(message, thrift.INTERNAL_ERROR, text)
+    status = {
+        tcli.TStatus.CODE: tcli.ERROR,
+        tcli.TStatus.INFO_MESSAGES: _hints(message, error),
+        tcli.TStatus.SQL_STATE: sql_state(error),
+        tcli.TStatus.ERROR_CODE: 0,
+        tcli.TStatus.ERROR_MESSAGE: text,
+    }
+    return thrift.reply(message, {tcli.RESPONSE_STATUS: status, **_REQUIRED.get(message.name, {})})
+
+
+def sql_state(error: JobServerError) -> str:
+    """Returns the error's SQLSTATE. Connection pools discard a connection after one that starts with 08."""
+    if isinstance(error, SessionEnded):
+        return "08003"
+    if error.http_status == 401:  # a binary connection cannot replace its expired or revoked credentials
+        return "08004"
+    if error.http_status == 403:
+        return "42501"
+    if isinstance(error, LimitReached):
+        return "53400"  # configuration limit exceeded
+    if isinstance(error, ResultTruncated):
+        return "54000"  # program limit exceeded
+    found = re.search(r"SQLSTATE: (\w{5})", error.message)
+    return found[1] if found else "HY000"
+
+
+def _hints(message: Message, error: JobServerError) -> thrift.Written | None:
+    """PyHive's dialect for SQLAlchemy recognizes a missing table only by Hive's message."""
+    text = message.fields.get(tcli.TExecuteStatementReq.STATEMENT)
+    if (
+        isinstance(text, bytes)
+        and text.startswith(b"DESCRIBE ")
+        and "TABLE_OR_VIEW_NOT_FOUND" in error.message
+    ):
+        return thrift.list_of(
+            thrift.STRING, [b"SemanticException: Table not found " + text.removeprefix(b"DESCRIBE ")]
+        )
+    return None

@@ -1,0 +1,111 @@
+"""The port of HiveServer2's binary transport: it accepts connections, limits their number, and drains them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import ssl
+
+from jobserver.api.connections import BACKLOG
+from jobserver.api.tls_port import TlsPort
+from jobserver.protocols.jdbc import sasl
+from jobserver.protocols.jdbc.client import Client, Port
+from jobserver.protocols.jdbc.link import LINGER, Link
+
+log = logging.getLogger(__name__)
+
+MAX_REFUSING = 128
+"""Connections over the limit that are told the reason at the same time."""
+TOO_MANY = "The server has too many connections (api.max_connections). Try again later, or on another server."
+
+
+class Listener:
+    """Serves at most `max_connections` clients. When it stops, they have `leave_timeout` seconds to finish."""
+
+    def __init__(self, port: Port, max_connections: int, leave_timeout: float) -> None:
+        self._port = port
+        self._max_connections = max_connections
+        self._leave_timeout = leave_timeout
+        self._clients: dict[Client, asyncio.Task[None]] = {}
+        self._evicted: set[Client] = set()
+        self._sockets = contextlib.ExitStack()
+        self._deadline: float | None = None
+        self._refusing = 0
+        self._has_warned = False
+
+    async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
+        """Starts to accept connections, and returns the port. Raises OSError."""
+        if tls is None:
+            loop = asyncio.get_running_loop()
+            server = await loop.create_server(self._link, host, port, backlog=BACKLOG, reuse_address=True)
+            self._sockets.callback(server.close)
+            return int(server.sockets[0].getsockname()[1])
+        both = self._sockets.enter_context(contextlib.closing(TlsPort(tls, self._link, self._link, BACKLOG)))
+        await both.listen(host, port)
+        return int(both.sockets[0].getsockname()[1])
+
+    def stop(self) -> None:
+        """Accepts no more connections, and closes each one as soon as its client has no open operation."""
+        if self._deadline is None:
+            self._deadline = asyncio.get_running_loop().time() + self._leave_timeout
+            self._sockets.close()
+            for client in self._clients:
+                client.leave()
+
+    async def close(self) -> None:
+        """Stops, waits for the clients until the timeout, and then disconnects them. Their jobs keep running."""
+        self.stop()
+        if tasks := list(self._clients.values()):
+            await asyncio.wait(tasks, timeout=(self._deadline or 0) - asyncio.get_running_loop().time())
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    def _link(self) -> Link:
+        limits = self._port.jdbc.limits
+        limit = min((limits.max_body, "api.max_body"), (limits.max_config, "api.max_config"))
+        return Link(sasl.Decoder(*limit), self._connected)
+
+    def _connected(self, link: Link) -> None:
+        if self._deadline is not None:
+            link.abort()
+        elif self._make_room():
+            client = Client(self._port, link)
+            self._clients[client] = asyncio.create_task(client.run(), name="thrift-client")
+            self._clients[client].add_done_callback(lambda _: self._forget(client))
+        else:
+            self._refuse(link)
+
+    def _refuse(self, link: Link) -> None:
+        """A refused connection stays open briefly, so that its client can read the reason. A flood gets no reason."""
+        if self._refusing >= MAX_REFUSING:
+            link.abort()
+            return
+        self._refusing += 1
+        link.close(sasl.login_refusal(TOO_MANY).response)
+        asyncio.get_running_loop().call_later(LINGER, self._refused)
+
+    def _refused(self) -> None:
+        self._refusing -= 1
+
+    def _forget(self, client: Client) -> None:
+        del self._clients[client]
+        self._evicted.discard(client)
+
+    def _make_room(self) -> bool:
+        """At the limit, the oldest client that has sent no credentials is disconnected, so that such clients block nobody."""
+        if len(self._clients) - len(self._evicted) < self._max_connections:
+            return True
+        for client in self._clients:
+            if not client.has_sent_credentials and client not in self._evicted:
+                self._evicted.add(client)
+                client.link.abort()
+                return True
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "the limit of %d Thrift connections (api.max_connections) is reached; new connections are rejected",
+                self._max_connections,
+            )
+        return False

@@ -1,0 +1,56 @@
+"""The log of an operation, which Beeline prints while a statement runs: the job's ID, state and place in the queue.
+
+The lines are derived from the job's record. The operation's entry stores those that the client has fetched.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from jobserver.model import JobRecord, JobState
+from jobserver.model.listing import JobQuery, Place
+from jobserver.model.sessions import Entry
+from jobserver.protocols.jdbc.connection import Connection
+
+SCHEMA = [{"name": "operation_log", "type": "string"}]
+MAX_COUNTED = 1000
+"""Earlier jobs in the queue are counted up to this number."""
+
+
+async def fetch_log(connection: Connection, entry: Entry, most: int, *, from_start: bool) -> list[str]:
+    """Returns at most `most` lines that the client has not fetched yet."""
+    report = await _report(connection, entry)
+    fetched = [] if from_start else entry.document.get("logged", [])
+    if lines := [line for line in report if line not in fetched][:most]:
+        logged = [line for line in report if line in fetched or line in lines]
+        await connection.call.service.sessions.change_entry(
+            entry, lambda old: replace(old, document={**old.document, "logged": logged})
+        )
+    return lines
+
+
+async def _report(connection: Connection, entry: Entry) -> list[str]:
+    service = connection.call.service
+    job = await service.jobs.find(entry.job_id or "")
+    ahead, warnings = 0, list(job.warnings)
+    if job.state is JobState.QUEUED:
+        waiting = frozenset({JobState.QUEUED, JobState.RESTARTING})
+        earlier = JobQuery(MAX_COUNTED, waiting, job.context_name, after=Place(job.submitted_at, job.id))
+        ahead = len(await service.store.find_jobs(earlier))
+    elif job.state is JobState.FINISHED:
+        warnings += (await connection.result(entry)).head.get("warnings", [])
+    masked = map(connection.call.limits.redaction.text, warnings)
+    return [f"The statement is job {job.id}.", _state(job, ahead), *(f"Warning: {text}" for text in masked)]
+
+
+def _state(job: JobRecord, ahead: int) -> str:
+    match job.state:
+        case JobState.QUEUED:
+            place = f"after {MAX_COUNTED}" if ahead >= MAX_COUNTED else str(ahead + 1)
+            return f"The job is queued at position {place}, in the order of submission."
+        case JobState.RUNNING:
+            return f"The job is running (attempt {job.attempt})."
+        case JobState.RESTARTING:
+            return f"Attempt {job.attempt} was interrupted. The job is waiting to run again."
+        case _:
+            return f"The job has ended with the status {job.state}."

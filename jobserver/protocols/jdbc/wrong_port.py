@@ -1,0 +1,50 @@
+"""Tells a client of the binary transport that it has connected to the HTTP port. It cannot read an HTTP error."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import cast
+
+from jobserver.api.tls_port import Protocols
+from jobserver.protocols.jdbc import sasl
+from jobserver.protocols.jdbc.link import close_with
+
+_REFUSALS = {sasl.START: sasl.login_refusal, sasl.UNFRAMED: sasl.unframed_refusal}
+"""By the first byte of the connection. No HTTP request starts with one of these."""
+
+
+def refusing_binary_clients(thrift_port: int | None, http: Protocols) -> Protocols:
+    """Returns a factory of protocols that pass all other connections to those of `http`."""
+    other = "ask the operator to set server.thrift_port" if thrift_port is None else f"use port {thrift_port}"
+    advice = (
+        "This port serves only the HTTP transport. Add ;transportMode=http;httpPath=jdbc/CONTEXT to the JDBC URL, "
+        f"or {other} for the binary transport."
+    )
+    return partial(_FirstByte, http, advice)
+
+
+class _FirstByte(asyncio.Protocol):
+    """Stands in for the HTTP protocol until the first byte arrives. That protocol's limits and timeouts already apply."""
+
+    def __init__(self, http: Protocols, advice: str) -> None:
+        self._http = http()
+        self._advice = advice
+        self._refused = False
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._http.connection_made(transport)
+
+    def data_received(self, data: bytes) -> None:
+        if self._refused or not data:
+            return
+        if refusal := _REFUSALS.get(data[0]):
+            self._refused = True
+            close_with(self._transport, refusal(self._advice).response)
+        else:
+            self._transport.set_protocol(self._http)
+            self._http.data_received(data)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._http.connection_lost(exc)
