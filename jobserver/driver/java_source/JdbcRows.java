@@ -49,7 +49,9 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
     /** How often a partition is computed again if its executor is lost before the driver has read it. */
     private static final int RETRIES = 3;
 
-    private static final long UNLIMITED = Long.MAX_VALUE / SURPLUS;
+    /** Small enough that sums with SURPLUS times this value do not overflow. */
+    private static final long UNLIMITED = 1L << 56;
+
     private static final ClassTag OBJECTS = ClassTag$.MODULE$.AnyRef();
 
     private final Dataset frame;
