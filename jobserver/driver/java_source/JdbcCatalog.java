@@ -3,6 +3,7 @@
  */
 package jobserver;
 
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.util.*;
 import org.apache.spark.sql.catalyst.FunctionIdentifier;
 import org.apache.spark.sql.catalyst.TableIdentifier;
@@ -19,6 +20,7 @@ import scala.Option;
 import scala.collection.JavaConverters;
 
 public final class JdbcCatalog {
+    private static final ObjectMapper JSON = new ObjectMapper();
     private static final String CATALOG_SETTING = "spark.sql.catalog.";
     /** Spark treats CHAR and VARCHAR columns as strings, and keeps their declared type in this metadata. */
     private static final String DECLARED_TYPE = "__CHAR_VARCHAR_TYPE_STRING";
@@ -82,12 +84,12 @@ public final class JdbcCatalog {
         CatalogPlugin plugin = this.state.catalogManager().catalog(catalog);
         Map found = new TreeMap();
         if (plugin instanceof TableCatalog) {
-            for (Identifier table : ((TableCatalog) plugin).listTables(NamedTables.strings(namespace))) {
+            for (Identifier table : ((TableCatalog) plugin).listTables(parts(namespace))) {
                 found.put(table.name(), "TABLE");
             }
         }
         if (plugin instanceof ViewCatalog) {
-            for (Identifier view : ((ViewCatalog) plugin).listViews(NamedTables.strings(namespace))) {
+            for (Identifier view : ((ViewCatalog) plugin).listViews(parts(namespace))) {
                 found.put(view.name(), "VIEW");
             }
         }
@@ -97,17 +99,21 @@ public final class JdbcCatalog {
     /** The columns of one of `relations`. */
     public String relationColumns(String catalog, String namespace, String name, String type) throws Exception {
         CatalogPlugin plugin = this.state.catalogManager().catalog(catalog);
-        Identifier which = identifier(NamedTables.strings(namespace), name);
+        Identifier which = identifier(parts(namespace), name);
         StructType schema = type.equals("VIEW")
             ? ((ViewCatalog) plugin).loadView(which).schema()
             : ((TableCatalog) plugin).loadTable(which).schema();
         return NamedTables.json(described(schema, true));
     }
 
+    private static String[] parts(String namespace) throws Exception {
+        return (String[]) JSON.readValue(namespace, String[].class);
+    }
+
     /** Janino cannot call a static method of an interface. */
     private static Identifier identifier(String[] namespace, String name) throws Exception {
-        Object[] parts = {namespace, name};
-        return (Identifier) Identifier.class.getMethod("of", new Class[] {String[].class, String.class}).invoke(null, parts);
+        Object[] given = {namespace, name};
+        return (Identifier) Identifier.class.getMethod("of", new Class[] {String[].class, String.class}).invoke(null, given);
     }
 
     public String schemas() {
