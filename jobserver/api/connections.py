@@ -11,12 +11,12 @@ import contextlib
 import logging
 import resource
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from typing import cast
 
 from aiohttp import web
 
-from jobserver.api.tls_port import TlsPort
+from jobserver.api.tls_port import Protocols, TlsPort
 
 log = logging.getLogger(__name__)
 
@@ -87,19 +87,20 @@ async def listening(
     tls: ssl.SSLContext | None = None,
     *,
     tls_required: bool = True,
+    wrap: Callable[[Protocols], Protocols] = lambda protocols: protocols,
 ) -> AsyncIterator[int]:
     """Listens, and yields the port. At its end it takes no new connections; the runner ends the others. Raises OSError."""
     if runner.server is None:
         raise RuntimeError("the runner must be set up before it listens")
     allow_files(most + SPARE_FILES + (BACKLOG if tls else 0))
-    door = BoundedConnections(runner.server, most)
+    door, plain = wrap(BoundedConnections(runner.server, most)), wrap(_TlsOnly)
     if tls is None:
         loop = asyncio.get_running_loop()
         server = await loop.create_server(door, host, port, backlog=BACKLOG, reuse_address=True)
         with contextlib.closing(server):
             yield server.sockets[0].getsockname()[1]
     else:
-        with contextlib.closing(TlsPort(tls, door, _TlsOnly if tls_required else door, BACKLOG)) as both:
+        with contextlib.closing(TlsPort(tls, door, plain if tls_required else door, BACKLOG)) as both:
             await both.listen(host, port)
             yield both.sockets[0].getsockname()[1]
 

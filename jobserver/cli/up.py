@@ -40,11 +40,13 @@ def run(
     hdfs: bool = False,
     tls: bool = False,
     connect_port: int | None = None,
+    thrift_port: int | None = None,
 ) -> int:
     """Runs the cluster. Returns the exit code: 0 if it was asked to end, 1 if every server has ended by itself."""
     base = base_sections(standby, config, drills=drills)
-    if connect_port is not None:
-        base["server"] = {**base.get("server", {}), "connect_port": connect_port}
+    for key, first in (("connect_port", connect_port), ("thrift_port", thrift_port)):
+        if first is not None:
+            base["server"] = {**base.get("server", {}), key: first}
     plan = Plan(directory, servers, port, base, mysql=mysql, hdfs=hdfs, tls=tls)
     try:
         with ending_signals(), running(plan) as cluster:
@@ -97,6 +99,9 @@ def announce(cluster: LocalCluster) -> None:
     for name, port in cluster.connect_ports.items():
         tls = ";use_ssl=true" if cluster.plan.tls else ""
         typer.echo(f"Spark Connect at {name}: sc://localhost:{port}/;context=NAME{tls}")
+    for name, port in cluster.thrift_ports.items():
+        tls = ";ssl=true" if cluster.plan.tls else ""
+        typer.echo(f"JDBC at {name}: jdbc:hive2://localhost:{port}/default{tls}?spark.jobserver.context=NAME")
     if cluster.ca is not None:
         urls = shlex.quote(" ".join(server.url for server in cluster.picture.servers))
         typer.echo(

@@ -13,6 +13,7 @@ import os
 import signal
 import sys
 from collections.abc import AsyncIterator, Coroutine
+from functools import partial
 from typing import Any
 
 import uvloop
@@ -28,9 +29,11 @@ from jobserver.daemon.connect_port import connect_port
 from jobserver.daemon.encryption import plain_warning
 from jobserver.daemon.preloading import preload
 from jobserver.daemon.retention import Pace, Pruner
+from jobserver.daemon.thrift_port import thrift_port
 from jobserver.daemon.watchdog import Watchdog
 from jobserver.daemon.wiring import Parts, wire
 from jobserver.model.errors import CoordinationUnavailable, OutcomeUnknown, StoreUnavailable
+from jobserver.protocols.jdbc.wrong_port import refusing_binary_clients
 from jobserver.settings import Settings, database_url
 from jobserver.store import schema
 from jobserver.store.metadata import Metadata
@@ -117,7 +120,9 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         await _announce(parts)
         stack.push_async_callback(parts.coordination.stop)
         stack.push_async_callback(core.timeline.stop)
+        thrift = await stack.enter_async_context(thrift_port(settings, parts.app, parts.tls, LEAVE_TIMEOUT))
         stack.push_async_callback(runner.cleanup)
+        stack.callback(thrift.stop)  # so that both ports drain at the same time
         await stack.enter_async_context(
             listening(
                 runner,
@@ -126,6 +131,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
                 settings.api.max_connections,
                 parts.tls.accepting,
                 tls_required=parts.tls.required,
+                wrap=partial(refusing_binary_clients, settings.server.thrift_port),
             )
         )
         await stack.enter_async_context(connect_port(settings, core.service, parts.app.get(COMPANY_LOGIN)))

@@ -201,6 +201,7 @@ def _app(settings: Settings, core: Core, internal: web.Application) -> web.Appli
         proxy_users=ProxyUsers(settings.access.proxy_users),
         job_defaults=nested(settings.contexts.job_defaults),
         redaction=Redaction.of(settings.driver.spark_conf),
+        jdbc_default_context=settings.sessions.jdbc_default_context,
         trusted_origins=frozenset(settings.access.origins),
         secret=from_settings.cluster_secret(settings).encode(),
     )

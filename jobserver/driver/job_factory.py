@@ -109,7 +109,7 @@ class JobFactory:
         self._judge = EligibilityCheck(spark)
         self._reuse: Reuse | None = None
         self.repeats = HitCounts()
-        self.endpoints = Endpoints(spark, self.names)
+        self.endpoints = Endpoints(spark, self.names, config.result_limit)
         self.kinds: dict[str, Callable[[RunningAttempt, RunOrder], RunnableJob]] = {}
         """Jobs that have neither an upload nor a query, by their main class."""
         self.kinds |= dict.fromkeys(ENDPOINTS, self.endpoints.job)

@@ -174,8 +174,9 @@ def server_values(
     values = copy.deepcopy({name: dict(section or {}) for name, section in base.items()})
     server = values.setdefault("server", {})
     server |= {"id": server_id, "host": LOOPBACK, "port": port, "advertise": None, "on_stop": "leave"}
-    if server.get("connect_port"):  # that of the first server; the others follow
-        server["connect_port"] += int(server_id.removeprefix("s")) - 1
+    for key in ("connect_port", "thrift_port"):
+        if server.get(key):  # that of the first server; the others follow
+            server[key] += int(server_id.removeprefix("s")) - 1
     server["dir"] = str(layout.server(server_id))
     values.setdefault("zookeeper", {})["hosts"] = zookeeper
     cluster = values.setdefault("cluster", {})

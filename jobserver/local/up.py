@@ -94,7 +94,15 @@ class LocalCluster:
     @property
     def connect_ports(self) -> dict[str, int]:
         """Each server's port for Spark Connect; empty unless `server.connect_port` names the first."""
-        first = (self.plan.base.get("server") or {}).get("connect_port")
+        return self._ports_from("connect_port")
+
+    @property
+    def thrift_ports(self) -> dict[str, int]:
+        """Each server's port for the binary JDBC transport; empty unless `server.thrift_port` names the first."""
+        return self._ports_from("thrift_port")
+
+    def _ports_from(self, key: str) -> dict[str, int]:
+        first = (self.plan.base.get("server") or {}).get(key)
         return {f"s{n + 1}": first + n for n in range(self.plan.servers)} if first else {}
 
     @property
@@ -189,6 +197,8 @@ class LocalCluster:
         ports = {f"s{n + 1}": self.plan.port + n for n in range(self.plan.servers)}
         _refuse_busy(list(ports.values()))
         _refuse_busy(list(self.connect_ports.values()), "--connect-port", ours=ports.values())
+        taken = [*ports.values(), *self.connect_ports.values()]
+        _refuse_busy(list(self.thrift_ports.values()), "--thrift-port", ours=taken)
         files.ensure_secret(self.layout)
         self._zookeeper = single(self.layout.zookeeper, free_ports(1)[0])
         self._zookeeper.tls = self._tls = certificates.make(self.layout.tls) if self.plan.tls else None

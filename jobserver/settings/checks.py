@@ -213,6 +213,12 @@ def _ports_differ(s: Settings) -> Iterator[str]:
             f"server.connect_port and server.port are both {s.server.port}, but Spark Connect requires a "
             "separate port. Set server.connect_port to another port, such as 15002."
         )
+    for name, port in (("port", s.server.port), ("connect_port", s.server.connect_port)):
+        if port is not None and s.server.thrift_port == port:
+            yield (
+                f"server.thrift_port and server.{name} are both {port}, but the binary Thrift transport requires "
+                "a separate port. Set server.thrift_port to another port, such as 10000."
+            )
 
 
 def _advertised_can_be_reached(s: Settings) -> Iterator[str]:

@@ -83,6 +83,9 @@ class ServerSettings(Section):
     connect_port: Port | None = None
     """Port for Spark Connect clients, usually 15002. It uses the same address, authentication and TLS settings as `port`. If
     null, Spark Connect is disabled."""
+    thrift_port: Port | None = None
+    """Port for HiveServer2's binary transport, which JDBC clients use by default, usually 10000. It uses the same address,
+    authentication and TLS settings as `port`. If null, only the HTTP transport is available."""
     advertise: str | None = None
     """URL that the other servers use to reach this server. If null, it is `http://<host>:<port>`, with https if TLS is
     required."""
@@ -373,7 +376,7 @@ class MemorySettings(Section):
 
 
 class SessionsSettings(Section):
-    """Expiry of idle client sessions. Null disables a timeout. A change applies to sessions that are opened afterwards."""
+    """Client sessions and their expiry. Null disables a timeout. A change applies to sessions that are opened afterwards."""
 
     livy_idle_timeout: Annotated[Duration, Field(ge=1)] | None = None
     """Time without a statement after which a Livy session ends, unless its client sets `idleTimeout`. If null, it is
@@ -382,6 +385,8 @@ class SessionsSettings(Section):
     """Maximum `idleTimeout` that a Livy client can request. Safe range: 10m to `null`."""
     jdbc_idle_timeout: Annotated[Duration, Field(ge=1)] | None = 86_400.0
     """Time without a call after which a JDBC connection is closed. Safe range: 10m to `null`."""
+    jdbc_default_context: Annotated[str, Field(min_length=1)] | None = None
+    """Context for JDBC clients that do not name one. If null, such clients are rejected."""
     connect_idle_timeout: Annotated[Duration, Field(ge=1)] | None = 86_400.0
     """Time without a call after which a Spark Connect session ends. Safe range: 10m to `null`."""
 

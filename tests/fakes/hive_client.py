@@ -25,16 +25,13 @@ class HiveClient:
 
     async def repeat(self):
         """Sends the last call again."""
+        return content_of(await self.exchange(self._sent))
+
+    async def exchange(self, body):
         async with aiohttp.request(
-            "POST", self.url, data=self._sent, headers=self.headers, raise_for_status=True
+            "POST", self.url, data=body, headers=self.headers, raise_for_status=True
         ) as reply:
-            reader = thrift._Reader(await reply.read())
-        *_, content = map(reader.value, (thrift.I32, thrift.STRING, thrift.I32, thrift.STRUCT))
-        if 0 not in content:
-            raise HiveError(content.text(1))
-        if (status := content[0][1])[1] != 0:
-            raise HiveError(status.text(5), status.text(3))
-        return content[0]
+            return await reply.read()
 
     async def open(self, configuration=None):
         self.session = (
@@ -61,6 +58,23 @@ class HiveClient:
 
     async def listing(self, name, *patterns):
         return await self.rest((await self.call(name, {1: self.session, **dict(enumerate(patterns, 3))}))[2])
+
+
+class _Response(thrift._Reader):
+    def value(self, kind, depth=0):
+        self._values = 0  # only calls are limited in their number of values
+        return super().value(kind, depth)
+
+
+def content_of(response):
+    _, name, _, content = map(
+        _Response(response).value, (thrift.I32, thrift.STRING, thrift.I32, thrift.STRUCT)
+    )
+    if 0 not in content:
+        raise HiveError(content.text(1))
+    if name != b"GetQueryId" and (status := content[0][1])[1] != 0:
+        raise HiveError(status.text(5), status.text(3))
+    return content[0]
 
 
 def rows_in(fetched):

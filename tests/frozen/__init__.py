@@ -18,6 +18,7 @@ Tokens and scorecards are single files of the checkpoint store. Each of their fo
 What a Livy session saves is in `cells_1.tar.xz`, and the plan of a DataFrame in `cells_1_plan.xz`.
 Plans over Delta and Iceberg tables are in `cells_delta_plan.xz` and `cells_iceberg_plan.xz` (`make lake`).
 The states of JDBC connections are in `jdbc_states.json`, and the origin of a source with its settings in `source_origin_1.json`.
+A JDBC result that was truncated at the size limit is in `jdbc_truncated_result.json`.
 A Spark Connect step with captured changes is in `connect_step_changes_1.json`.
 Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/test_scala/test_frozen.py`).
 The configuration of a load job is in `load_job_1.json`.

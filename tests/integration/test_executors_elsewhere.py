@@ -90,6 +90,30 @@ def run(spark, env, config):
     assert running.value(job) == sum(range(50, 100))
 
 
+def test_executors_encode_jdbc_rows_and_a_lost_partition_is_computed_again(running: Running) -> None:
+    job = """
+import json
+from jobserver.driver.jvm import java_classes
+
+def fetch(spark, compiled, lose):
+    context = spark.sparkContext
+    frame = spark.range(0, 3000, 1, 3).selectExpr("id", "date'2026-01-02'")._jdf
+    rows = java_classes.new(context, compiled, frame, 2**20)
+    first = rows.piece()
+    (stored,) = (key for key, rdd in context._jsc.getPersistentRDDs().items() if rdd.name() == "JDBC result")
+    if lose:
+        context._jsc.sc().unpersistRDD(stored, True)
+    text = first + "".join(iter(rows.piece, ""))
+    rows.close()
+    return [json.loads(f"[{text[1:]}]"), stored in context._jsc.getPersistentRDDs()]
+
+def run(spark, env, config):
+    compiled = java_classes.compiled(spark.sparkContext, "JdbcRows")
+    return [fetch(spark, compiled, lose) for lose in (False, True)]
+"""
+    assert running.value(job) == [[[[n, "2026-01-02"] for n in range(3000)], False]] * 2
+
+
 def test_tasks_run_in_the_python_that_the_settings_name(running: Running) -> None:
     job = """
 import sys

@@ -163,6 +163,13 @@ def test_ports_for_spark_connect_that_the_servers_need_for_http_are_refused(tmp_
         cluster.start()
 
 
+def test_thrift_ports_that_overlap_with_those_of_spark_connect_are_refused(tmp_path):
+    port = free_row(5)
+    server = {"connect_port": port + 2, "thrift_port": port + 3}
+    with pytest.raises(LocalPartFailed, match=rf"{port + 3}\. Choose others with --thrift-port"):
+        cluster_in(tmp_path, servers=2, port=port, base={"server": server}).start()
+
+
 def test_busy_ports_are_refused_by_number_and_nothing_is_left_started(tmp_path):
     import socket
 

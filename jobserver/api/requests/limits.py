@@ -52,6 +52,8 @@ class ApiLimits:
     """Configuration that lies under that of every job."""
     redaction: Redaction = field(default_factory=Redaction)
     """The rule that decides which values are secrets."""
+    jdbc_default_context: str | None = None
+    """The context of JDBC clients that name none."""
     max_binaries: int = 100
     """Most binaries of one job."""
     max_sql: int = 1_000_000

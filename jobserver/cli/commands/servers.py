@@ -95,12 +95,31 @@ def up(
             help="Spark Connect port of the first server. The other servers use the following ports.",
         ),
     ] = None,
+    thrift_port: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=65500,
+            help="Binary JDBC port of the first server. The other servers use the following ports.",
+        ),
+    ] = None,
 ) -> None:
     """Run a local cluster of ZooKeeper and several servers until you press Ctrl-C."""
     from jobserver.cli import up
 
     parts = {"drills": drills, "mysql": mysql, "hdfs": hdfs, "tls": tls}
-    sys.exit(up.run(directory, servers, port, standby, config, connect_port=connect_port, **parts))
+    sys.exit(
+        up.run(
+            directory,
+            servers,
+            port,
+            standby,
+            config,
+            connect_port=connect_port,
+            thrift_port=thrift_port,
+            **parts,
+        )
+    )
 
 
 @app.command()

@@ -58,12 +58,13 @@ def in_jar(context: Any, jar: Path, full_name: str) -> Any:
     return _loader(context, jar, _thread_loader(context)).loadClass(full_name)
 
 
-def compiled_jar(context: Any, name: str, jar: Path) -> Path:
-    """Compile the file of that name into a jar, and return the jar's absolute path."""
-    classes = _compiler(context, name, _thread_loader(context)).getBytecodes()
+def compiled_jar(context: Any, name: str, jar: Path, *others: str) -> Path:
+    """Compile the file of that name, and any others, into a jar, and return the jar's absolute path."""
     with zipfile.ZipFile(jar, "w") as archive:
-        for class_name in classes:
-            archive.writestr(f"{class_name.replace('.', '/')}.class", bytes(classes[class_name]))
+        for source in (name, *others):
+            classes = _compiler(context, source, _thread_loader(context)).getBytecodes()
+            for class_name in classes:
+                archive.writestr(f"{class_name.replace('.', '/')}.class", bytes(classes[class_name]))
     return jar.absolute()
 
 

@@ -51,7 +51,8 @@ class OperationJob:
 class Endpoints:
     """Thread-safe."""
 
-    def __init__(self, spark: Spark, names: Names) -> None:
+    def __init__(self, spark: Spark, names: Names, result_limit: int) -> None:
+        self._result_limit = result_limit
         self._spark = spark
         self._names = names
         self._starting = threading.RLock()
@@ -64,7 +65,7 @@ class Endpoints:
         return self._jdbc() if name == JDBC else self._with_port(name)
 
     def _jdbc(self) -> JdbcEndpoint:
-        return self._once(JDBC, lambda: JdbcEndpoint(self._spark, self._names))
+        return self._once(JDBC, lambda: JdbcEndpoint(self._spark, self._names, self._result_limit))
 
     def _with_port(self, name: str) -> Listening:
         if name not in LISTENING:

@@ -161,7 +161,8 @@ def _add_executor_plugin(config: DriverConfig) -> None:
     """Have executors load `java_source/ScopedSerializers.java` when they start. Call it before the SparkContext exists."""
     handles.connect_gateway()
     jvm, name = handles.jvm(SparkContext), "ScopedSerializers"
-    jar = java_classes.compiled_jar(SparkContext, name, config.dir / "jobserver-plugin.jar")
+    # the tasks of JDBC statements need their encoder
+    jar = java_classes.compiled_jar(SparkContext, name, config.dir / "jobserver-plugin.jar", "JdbcEncoder")
     jvm.java.lang.Thread.currentThread().getContextClassLoader().addURL(jvm.java.net.URL(jar.as_uri()))
     for key, value in (("spark.jars", jar.as_uri()), ("spark.plugins", f"jobserver.{name}")):
         given = jvm.java.lang.System.getProperty(key)  # as SparkSubmit has resolved it

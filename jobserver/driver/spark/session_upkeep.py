@@ -22,11 +22,11 @@ JAVA_SOURCES = ("SessionParts", "SessionRelease", "SessionRefresh", "SqlSessionS
 """Each may use those before it."""
 
 
-def install(spark: Spark) -> None:
+def install(spark: Spark, sources: tuple[str, ...] = JAVA_SOURCES) -> None:
     """Put the classes on the class path. Call it once, before any session is handed out."""
     context = spark.context
     class_path = handles.jvm(context).java.lang.Thread.currentThread().getContextClassLoader()
-    for name in JAVA_SOURCES:
+    for name in sources:
         loader = java_classes.compiled(context, name).getClassLoader()
         if loader.getClass().getName() == "java.net.URLClassLoader":
             class_path.addURL(loader.getURLs()[0])

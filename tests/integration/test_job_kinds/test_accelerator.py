@@ -113,6 +113,8 @@ async def test_jdbc_statements_are_accelerated_unless_their_session_says_no(live
     client = await HiveClient(f"{live.cluster.url(live.ids[0])}/jdbc/{context}").open()
     assert await client.rows(TOTAL) == [(20,)]
     assert last_engine(live, context) == "duckdb"
+    assert await client.rows("select sum(price) from orders where id < 10 group by price") == [(20,)]
+    assert last_engine(live, context) == "duckdb"
     await client.rows("set spark.jobserver.accelerator = false")
     assert await client.rows(TOTAL) == [(20,)]
     assert last_engine(live, context) == "spark"

@@ -56,7 +56,7 @@ async def test_settings_reach_the_tasks_of_small_and_large_queries(client, size)
 
 
 async def test_named_data_is_listed_and_read_from_its_cache_under_all_its_names(client):
-    assert ("default", "") in await client.listing("GetSchemas")
+    assert ("default", "spark_catalog") in await client.listing("GetSchemas")
     assert [row[1:4] for row in await client.listing("GetTables", "def%", "rows_of%")] == [
         ("default", "rows of all", "VIEW")
     ]
