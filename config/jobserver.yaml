@@ -293,7 +293,7 @@ memory:
   # null, there is no limit.
   job_limit: null
 
-# Expiry of idle client sessions. Null disables a timeout. A change applies to sessions that are opened afterwards.
+# Client sessions and their expiry. Null disables a timeout. A change applies to sessions that are opened afterwards.
 sessions:
   # Time without a statement after which a Livy session ends, unless its client sets `idleTimeout`. If null,
   # it is `livy_max_idle_timeout`. Safe range: 10m to `null`.
@@ -302,6 +302,8 @@ sessions:
   livy_max_idle_timeout: null
   # Time without a call after which a JDBC connection is closed. Safe range: 10m to `null`.
   jdbc_idle_timeout: 1d
+  # Context for JDBC clients that do not name one. If null, such clients are rejected.
+  jdbc_default_context: null
   # Time without a call after which a Spark Connect session ends. Safe range: 10m to `null`.
   connect_idle_timeout: 1d
 

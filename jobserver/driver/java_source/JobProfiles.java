@@ -30,11 +30,24 @@ public final class JobProfiles extends SparkListener {
     static final int MAX_PLAN = 50000, MAX_PLANS = 250000, MAX_ERROR = 1000, MAX_NAME = 300;
     /** Milliseconds after which a record that belongs to no attempt is removed. */
     private static final long UNCLAIMED = 60000L;
+
     private static final String CONNECT_TAG = "SparkConnect_OperationTag_", OPERATION = "_Operation_";
     /** The metrics of a task in the order of `values`. The first three are measured in nanoseconds. */
     static final String[] METRICS = {
-        "taskSeconds", "cpuSeconds", "gcSeconds", "inputRows", "inputBytes", "outputRows", "outputBytes", "shuffleReadRows",
-        "shuffleReadBytes", "shuffleWriteRows", "shuffleWriteBytes", "memorySpillBytes", "diskSpillBytes"};
+        "taskSeconds",
+        "cpuSeconds",
+        "gcSeconds",
+        "inputRows",
+        "inputBytes",
+        "outputRows",
+        "outputBytes",
+        "shuffleReadRows",
+        "shuffleReadBytes",
+        "shuffleWriteRows",
+        "shuffleWriteBytes",
+        "memorySpillBytes",
+        "diskSpillBytes"
+    };
 
     private final SparkContext context;
     private final String prefix;
@@ -45,6 +58,7 @@ public final class JobProfiles extends SparkListener {
     private final Map queries = new HashMap(), jobs = new HashMap(), stages = new HashMap();
     /** Null on Spark 3.5, whose events lack the group. */
     private Method groupOfExecution;
+
     private ObjectMapper json;
 
     /** `prefix` begins the job groups of attempts. Joins the queue of Spark's own status listeners, which no job can block. */
@@ -74,7 +88,12 @@ public final class JobProfiles extends SparkListener {
 
     /** How many events Spark has dropped because the queue was full. */
     public long dropped() {
-        return this.context.listenerBus().metrics().metricRegistry().counter("queue.appStatus.numDroppedEvents").getCount();
+        return this.context
+                .listenerBus()
+                .metrics()
+                .metricRegistry()
+                .counter("queue.appStatus.numDroppedEvents")
+                .getCount();
     }
 
     /** JSON of the records that exist for these keys, one on each line. Without `details`, only their progress. */
@@ -106,7 +125,7 @@ public final class JobProfiles extends SparkListener {
         }
         // Usually their end events remove these, but Spark may have dropped those.
         for (Map running : new Map[] {this.queries, this.jobs, this.stages}) {
-            for (Iterator all = running.values().iterator(); all.hasNext();) {
+            for (Iterator all = running.values().iterator(); all.hasNext(); ) {
                 Work work = (Work) all.next();
                 if (work.record == null ? work.start < oldest : this.records.get(work.record.key) != work.record) {
                     all.remove();
@@ -196,7 +215,7 @@ public final class JobProfiles extends SparkListener {
         Job job = new Job();
         job.record = record;
         job.start = event.time();
-        for (scala.collection.Iterator all = event.stageInfos().iterator(); all.hasNext();) {
+        for (scala.collection.Iterator all = event.stageInfos().iterator(); all.hasNext(); ) {
             StageInfo info = (StageInfo) all.next();
             job.pending.put(Integer.valueOf(info.stageId()), info);
         }
@@ -226,7 +245,9 @@ public final class JobProfiles extends SparkListener {
         StageInfo info = event.stageInfo();
         Stage stage = (Stage) this.stages.get(info.stageId() + "." + info.attemptNumber());
         if (stage != null && stage.end == 0) {
-            stage.error = info.failureReason().isDefined() ? cut((String) info.failureReason().get(), MAX_ERROR) : null;
+            stage.error = info.failureReason().isDefined()
+                    ? cut((String) info.failureReason().get(), MAX_ERROR)
+                    : null;
             stage.end = timeOf(info.completionTime());
             stage.record.stageCounts.ended(stage.error == null);
             this.retire(stage);
@@ -260,8 +281,10 @@ public final class JobProfiles extends SparkListener {
 
     /** The properties that may name an attempt's group, as in NamedTables.java. */
     private Attempt recordOf(Properties properties) {
-        return properties == null ? null : this.recordIn(properties.getProperty("jobserver.job") + ","
-            + properties.getProperty("spark.job.tags") + "," + properties.getProperty("spark.jobGroup.id"));
+        return properties == null
+                ? null
+                : this.recordIn(properties.getProperty("jobserver.job") + "," + properties.getProperty("spark.job.tags")
+                        + "," + properties.getProperty("spark.jobGroup.id"));
     }
 
     /** A Spark Connect operation has no group; its key is the alias from `sessions/forwarded.py`. */
@@ -269,7 +292,9 @@ public final class JobProfiles extends SparkListener {
         for (String name : names.split(",")) {
             boolean operation = name.startsWith(CONNECT_TAG) && name.contains(OPERATION);
             if (operation || name.startsWith(this.prefix)) {
-                String key = operation ? "operation " + name.substring(name.lastIndexOf(OPERATION) + OPERATION.length()) : name;
+                String key = operation
+                        ? "operation " + name.substring(name.lastIndexOf(OPERATION) + OPERATION.length())
+                        : name;
                 if (!this.records.containsKey(key)) {
                     this.records.put(key, new Attempt(key));
                 }
@@ -414,7 +439,7 @@ public final class JobProfiles extends SparkListener {
             while (!ids.isEmpty()) {
                 StageInfo info = (StageInfo) this.pending.remove(ids.removeFirst());
                 if (info != null) {
-                    for (scala.collection.Iterator parents = info.parentIds().iterator(); parents.hasNext();) {
+                    for (scala.collection.Iterator parents = info.parentIds().iterator(); parents.hasNext(); ) {
                         ids.add(parents.next());
                     }
                 }
@@ -434,7 +459,8 @@ public final class JobProfiles extends SparkListener {
             this.id = event.executionId();
             this.start = event.time();
             this.description = JobProfiles.cut(event.description(), MAX_NAME);
-            this.accelerated = event.sparkPlanInfo() != null && "Accelerated".equals(event.sparkPlanInfo().nodeName());
+            this.accelerated = event.sparkPlanInfo() != null
+                    && "Accelerated".equals(event.sparkPlanInfo().nodeName());
             this.setPlan(event.physicalPlanDescription());
         }
 
@@ -444,10 +470,16 @@ public final class JobProfiles extends SparkListener {
         }
 
         void ended(SparkListenerSQLExecutionEnd event) {
-            String message = event.errorMessage().isDefined() ? (String) event.errorMessage().get() : "";
-            this.error = message.isEmpty() && event.executionFailure().isEmpty() ? null : JobProfiles.cut(message, MAX_ERROR);
+            String message = event.errorMessage().isDefined()
+                    ? (String) event.errorMessage().get()
+                    : "";
+            this.error = message.isEmpty() && event.executionFailure().isEmpty()
+                    ? null
+                    : JobProfiles.cut(message, MAX_ERROR);
             if (event.qe() != null) {
-                for (scala.collection.Iterator all = event.qe().tracker().phases().valuesIterator(); all.hasNext();) {
+                for (scala.collection.Iterator all =
+                                event.qe().tracker().phases().valuesIterator();
+                        all.hasNext(); ) {
                     QueryPlanningTracker.PhaseSummary phase = (QueryPlanningTracker.PhaseSummary) all.next();
                     this.planning.add(new long[] {phase.startTimeMs(), phase.endTimeMs()});
                     this.record.addSpan(this.record.planning, phase.startTimeMs(), phase.endTimeMs());
@@ -520,19 +552,28 @@ public final class JobProfiles extends SparkListener {
                 return;
             }
             long[] values = {
-                task.executorRunTime() * 1000000L, task.executorCpuTime(), task.jvmGCTime() * 1000000L,
-                task.inputMetrics().recordsRead(), task.inputMetrics().bytesRead(),
-                task.outputMetrics().recordsWritten(), task.outputMetrics().bytesWritten(),
-                task.shuffleReadMetrics().recordsRead(), task.shuffleReadMetrics().totalBytesRead(),
-                task.shuffleWriteMetrics().recordsWritten(), task.shuffleWriteMetrics().bytesWritten(),
-                task.memoryBytesSpilled(), task.diskBytesSpilled()};
+                task.executorRunTime() * 1000000L,
+                task.executorCpuTime(),
+                task.jvmGCTime() * 1000000L,
+                task.inputMetrics().recordsRead(),
+                task.inputMetrics().bytesRead(),
+                task.outputMetrics().recordsWritten(),
+                task.outputMetrics().bytesWritten(),
+                task.shuffleReadMetrics().recordsRead(),
+                task.shuffleReadMetrics().totalBytesRead(),
+                task.shuffleWriteMetrics().recordsWritten(),
+                task.shuffleWriteMetrics().bytesWritten(),
+                task.memoryBytesSpilled(),
+                task.diskBytesSpilled()
+            };
             for (int i = 0; i < values.length; i++) {
                 this.metrics[i] += values[i];
                 this.record.metrics[i] += values[i];
             }
             if (event.reason() instanceof org.apache.spark.Success$) {
                 this.millis.add(task.executorRunTime());
-                this.rows.add(task.inputMetrics().recordsRead() + task.shuffleReadMetrics().recordsRead());
+                this.rows.add(task.inputMetrics().recordsRead()
+                        + task.shuffleReadMetrics().recordsRead());
             }
         }
 
@@ -557,7 +598,10 @@ public final class JobProfiles extends SparkListener {
         final String key;
         final long created = System.currentTimeMillis();
         final Set running = new LinkedHashSet();
-        final List queries = new ArrayList(), stages = new ArrayList(), planning = new ArrayList(), execution = new ArrayList();
+        final List queries = new ArrayList(),
+                stages = new ArrayList(),
+                planning = new ArrayList(),
+                execution = new ArrayList();
         final Counts jobs = new Counts(), stageCounts = new Counts(), tasks = new Counts();
         final long[] metrics = new long[METRICS.length];
         long queryCount;
@@ -646,7 +690,8 @@ public final class JobProfiles extends SparkListener {
             }
             Map fields = new HashMap();
             fields.put("counts", new Object[] {
-                this.jobs.values(0L), this.stageCounts.values((long) pending.size()), this.tasks.values(pendingTasks)});
+                this.jobs.values(0L), this.stageCounts.values((long) pending.size()), this.tasks.values(pendingTasks)
+            });
             fields.put("activeStages", active);
             return fields;
         }

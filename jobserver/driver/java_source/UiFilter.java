@@ -18,28 +18,28 @@ import java.security.MessageDigest;
  * <p>For Spark 3.5, {@code java_classes.py} replaces the servlet package by its earlier name.
  */
 public class UiFilter implements Filter {
-  /** Not a Spark setting, because those reach executors and event logs. */
-  public static volatile String secret;
+    /** Not a Spark setting, because those reach executors and event logs. */
+    public static volatile String secret;
 
-  public void init(FilterConfig config) {}
+    public void init(FilterConfig config) {}
 
-  public void destroy() {}
+    public void destroy() {}
 
-  public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
-      throws IOException, ServletException {
-    if (isSecret(((HttpServletRequest) request).getHeader("X-Jobserver-Secret"))) {
-      chain.doFilter(request, response);
-      return;
+    public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
+            throws IOException, ServletException {
+        if (isSecret(((HttpServletRequest) request).getHeader("X-Jobserver-Secret"))) {
+            chain.doFilter(request, response);
+            return;
+        }
+        ((HttpServletResponse) response).setStatus(403);
+        response.setContentType("text/plain");
+        response.getWriter().println("Open this Spark UI at /contexts/NAME/ui/ on any job server.");
     }
-    ((HttpServletResponse) response).setStatus(403);
-    response.setContentType("text/plain");
-    response.getWriter().println("Open this Spark UI at /contexts/NAME/ui/ on any job server.");
-  }
 
-  private static boolean isSecret(String given) {
-    return given != null
-        && secret != null
-        && MessageDigest.isEqual(
-            given.getBytes(StandardCharsets.UTF_8), secret.getBytes(StandardCharsets.UTF_8));
-  }
+    private static boolean isSecret(String given) {
+        return given != null
+                && secret != null
+                && MessageDigest.isEqual(
+                        given.getBytes(StandardCharsets.UTF_8), secret.getBytes(StandardCharsets.UTF_8));
+    }
 }
