@@ -23,6 +23,8 @@ log = logging.getLogger(__name__)
 
 RECENT_JOBS = 64
 """Spark may log a job's secret after the job has ended, so the logs are also masked for this many ended jobs."""
+OLDER_SECRETS = 500
+"""The Spark UI shows a job for much longer. With it, the last so many secrets of all jobs are masked too."""
 LARGE_CONFIG = 65_536
 """Characters above which the configuration of an ended job is not kept in memory for that purpose."""
 
@@ -67,6 +69,7 @@ class DriverSecrets:
         self._context = self._latest = Masker(Redaction())
         self._running: set[JobSecrets] = set()
         self._ended: deque[JobSecrets] = deque(maxlen=RECENT_JOBS)
+        self._older: deque[str] = deque(maxlen=0)
 
     def configure(self, spark_conf: Mapping[str, str]) -> None:
         """Takes the rule and the first secrets from the settings with which the driver starts."""
@@ -76,6 +79,8 @@ class DriverSecrets:
             log.warning("masking secrets by the default rule, because Python rejects %s: %s", SETTING, error)
             rule = Redaction()
         self._context = self._latest = Masker(rule).including(spark_conf)
+        has_ui = spark_conf.get("spark.ui.enabled", "").strip().lower() == "true"
+        self._older = deque(maxlen=OLDER_SECRETS if has_ui else 0)
 
     @property
     def rule(self) -> Redaction:
@@ -94,6 +99,8 @@ class DriverSecrets:
 
     def end(self, job: JobSecrets) -> None:
         """Registers the end of a job."""
+        if self._older.maxlen:
+            self._older.extend(job.masker.secrets.difference(self._context.secrets, self._older.copy()))
         if job.size > LARGE_CONFIG:
             self._ended.append(JobSecrets(vars(job).get("masker", self._context)))
         else:
@@ -103,7 +110,7 @@ class DriverSecrets:
     def text(self, text: str) -> str:
         """Masks a text that belongs to no particular job, such as a log line."""
         jobs = (*self._running.copy(), *self._ended.copy())
-        secrets = self._context.secrets.union(*(job.masker.secrets for job in jobs))
+        secrets = self._context.secrets.union(self._older.copy(), *(job.masker.secrets for job in jobs))
         masker = self._latest
         names = self._context.names.union(*(job.masker.names for job in jobs))
         if (masker.secrets, masker.names) != (secrets, names):

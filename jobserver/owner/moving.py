@@ -10,6 +10,7 @@ election on it is an ordinary takeover, so a move that breaks there is survived 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
@@ -24,6 +25,8 @@ from jobserver.peers.questions import FLUSH_TIMEOUT, MakeReady, Move, Peers, Tak
 
 YOUNG_LIMIT = 2.0
 """Seconds that jobs which started during the move have to end with the gate closed, at most the grace."""
+PROFILES_WAIT = 0.15
+"""Most seconds for storing the last profiles, because clients are waiting."""
 END_TIMEOUT = 5.0
 """Seconds within which a driver confirms that it is going to end."""
 
@@ -103,7 +106,8 @@ class Mover:
 
     async def _end_driver(self) -> Event:
         """Ends the old driver of an owner that stays: nothing runs in it, all data is sealed, and the next driver is ready."""
-        await self.takeover.profiles.flush()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self.takeover.profiles.flush(), PROFILES_WAIT)
         await self.takeover.link.request(Request.SHUTDOWN, timeout=END_TIMEOUT, reason=MOVED)
         return DriverLost("it was shut down because its host is being drained")
 

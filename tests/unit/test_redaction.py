@@ -243,3 +243,11 @@ def test_only_its_owner_can_read_an_sqlite_database(tmp_path, exists):
     modes = {file.name: stat.S_IMODE(file.stat().st_mode) for file in tmp_path.iterdir()}
     engine.dispose()
     assert modes == dict.fromkeys(["meta.db", "meta.db-wal", "meta.db-shm"], 0o600)
+
+
+def test_with_the_spark_ui_a_secret_stays_masked_after_many_other_jobs():
+    driver = DriverSecrets()
+    driver.configure({"spark.ui.enabled": "true"})
+    for config in ({"token": SECRET}, *({"n": number} for number in range(1000))):
+        driver.end(driver.begin(json.dumps(config), None))
+    assert SECRET not in driver.text(f"Filter (k#1 = {SECRET})")

@@ -16,7 +16,9 @@ from jobserver.api.requests.calls import Call, of_context
 from jobserver.api.requests.parameters import Whole, Word
 from jobserver.api.requests.rejections import not_allowed
 from jobserver.api.routing import Route
-from jobserver.model.ownership import Kind, Level
+from jobserver.model import ContextRecord
+from jobserver.model.errors import NotFound
+from jobserver.model.ownership import Kind, Level, is_exempt
 from jobserver.model.redaction import Redaction
 from jobserver.service.diagnostics import DriverLog, DriverState
 
@@ -40,6 +42,8 @@ _DRIVER = record(
         "text": TEXT,
     }
 )
+MANAGES = Uses(Kind.CONTEXT, Level.MANAGE)
+"""Logs and Spark's pages show the jobs of all teams that use the context, so a lower grant is not enough."""
 _HEADERS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store"}
 
 
@@ -66,7 +70,7 @@ async def _log_in(call: Call) -> Answer | None:
             others=(PLAIN_TEXT,),
         )
     ],
-    access=Uses(Kind.CONTEXT, Level.READ),
+    access=MANAGES,
     parameters=[LINES, SOURCE, FORMAT],
     unauthenticated=_log_in,
 )
@@ -78,6 +82,7 @@ async def get_driver_log(call: Call) -> Answer:
     lines, source = LINES.read(call.query) or DEFAULT_LINES, SOURCE.read(call.query) or "spark"
     as_json = FORMAT.read(call.query) == "json"
     context = await of_context(call, call.name, call.service.diagnostics.context)
+    await _check_same_owner(call, context)
     found, warning = await call.service.diagnostics.logs(context, source)
     rule = call.limits.redaction
     logs = await asyncio.to_thread(lambda: [_shortened(log, lines, rule) for log in found])
@@ -86,6 +91,15 @@ async def get_driver_log(call: Call) -> Answer:
         return json_answer({"drivers": [_as_json(log) for log in logs], **warnings}, headers=_HEADERS)
     sections = [*(f"==> {text} <==\n" for text in warnings.values()), *map(_as_text, logs)]
     return text_answer("\n".join(sections) or "==> No driver log is available. <==\n", headers=_HEADERS)
+
+
+async def _check_same_owner(call: Call, context: ContextRecord) -> None:
+    """While another team creates a context under the name of an ended one, that team already owns the name."""
+    caller = call.caller
+    if context.state.final and not is_exempt(caller) and context.team not in (None, *caller.teams):
+        owner = await call.service.access.owner_of(Kind.CONTEXT, context.name)
+        if owner.team != context.team:
+            raise NotFound(f"can't find context with name {call.name}")
 
 
 def _shortened(log: DriverLog, lines: int, rule: Redaction) -> DriverLog:

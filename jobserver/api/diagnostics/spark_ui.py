@@ -11,10 +11,9 @@ from dataclasses import replace
 from urllib.parse import quote
 
 from jobserver.api import cors
-from jobserver.api.access_rules import Uses
 from jobserver.api.diagnostics import tickets
 from jobserver.api.diagnostics.browsers import is_navigation, redirect, to_web_ui
-from jobserver.api.diagnostics.logs import check_reads_jobs
+from jobserver.api.diagnostics.logs import MANAGES, check_reads_jobs
 from jobserver.api.diagnostics.rewriting import HEADERS, Target, redirect_target, sandboxed
 from jobserver.api.diagnostics.tickets import Purpose, Ticket
 from jobserver.api.envelopes import TEXT as PLAIN
@@ -27,7 +26,6 @@ from jobserver.api.requests.rejections import Rejected
 from jobserver.api.routing import Route
 from jobserver.model import ContextRecord
 from jobserver.model.errors import BadRequest, Forbidden
-from jobserver.model.ownership import Kind, Level, allows, is_exempt
 from jobserver.service.diagnostics import NoSparkUi, UiRequest, UiResponse, check_ui
 from jobserver.service.saved import note
 
@@ -35,7 +33,6 @@ COOKIE = "spark_ui"
 MAX_FORM = 8192
 """Bytes of a form that is posted to the Spark UI."""
 _PAGE = "page="
-_READS = Uses(Kind.CONTEXT, Level.READ)
 
 
 async def _with_cookie(call: Call) -> Answer | None:
@@ -57,7 +54,7 @@ async def _with_cookie(call: Call) -> Answer | None:
     "/contexts/{name}/ui",
     "contexts:read",
     [Response(302, "A redirect to the first page.", headers=("Location",))],
-    access=_READS,
+    access=MANAGES,
     any_query=True,
     errors=[409],
     subtree=True,
@@ -69,7 +66,7 @@ async def _with_cookie(call: Call) -> Answer | None:
     "contexts:read",
     [],
     name="post_to_spark_ui",
-    access=_READS,
+    access=MANAGES,
     any_query=True,
     subtree=True,
 )
@@ -88,7 +85,7 @@ async def spark_ui(call: Call) -> Answer:
     "/contexts/{name}/ui-ticket",
     "contexts:read",
     [Response(200, "A path that a browser must open within a minute.", record({"path": TEXT}))],
-    access=_READS,
+    access=MANAGES,
     errors=[409],
 )
 async def post_ui_ticket(call: Call) -> Answer:
@@ -151,10 +148,7 @@ async def _admitted(call: Call) -> tuple[ContextRecord, Ticket]:
     check_reads_jobs(call)
     caller = call.caller
     context = await of_context(call, call.name, call.service.diagnostics.context)
-    may_kill = "jobs:delete" in caller.permissions and (
-        is_exempt(caller)
-        or allows(caller, Level.MANAGE, await call.service.access.owner_of(Kind.CONTEXT, context.name))
-    )
+    may_kill = "jobs:delete" in caller.permissions
     return context, Ticket(Purpose.READ, context.id, caller.name, may_kill, tickets.expiry(_now(call)))
 
 
@@ -164,9 +158,7 @@ async def _forward(call: Call, context: ContextRecord, ticket: Ticket, target: T
         if not _changes(call, target):
             return _answer(call, ticket, target, await call.service.diagnostics.read_ui(context, request))
         if not ticket.may_kill:
-            raise Forbidden(
-                "killing in the Spark UI requires the jobs:delete permission and the manage grant for the context"
-            )
+            raise Forbidden("killing in the Spark UI requires the jobs:delete permission")
         if call.request.method == "POST":
             request = replace(request, method="POST", form=await _form(call))
         response = await call.service.diagnostics.send_to_ui(context, request)

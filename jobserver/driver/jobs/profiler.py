@@ -33,6 +33,8 @@ GRACE = 10.0
 """Seconds after an attempt's end at which its profile becomes final even if its Spark work has not ended."""
 SNAPSHOT_INTERVALS = (2.0, 60.0)
 """The shortest and longest time between two profiles of a running attempt. In between, it is a quarter of the attempt's age."""
+CLEANUP_INTERVAL = 600.0
+"""Most seconds between two removals of the JVM's old records. Refreshes of named objects leave some even if no job runs."""
 BATCH_WEIGHT = 500
 """So many ended attempts are prepared without a request, which frees their memory. A large configuration counts as several."""
 REPLY_SIZE, BACKLOG_SIZE = 2**19, 2**25
@@ -83,6 +85,7 @@ class Profiler:
         self._revision = 0
         self._dropped = 0
         self._weight = 0
+        self._cleaned = time.time()
 
     def install(self, spark: Spark, prefix: str) -> None:
         """Add the listener to Spark. `prefix` begins the job groups of this driver."""
@@ -127,7 +130,11 @@ class Profiler:
     def has_news(self) -> bool:
         """Whether the owner should request profiles."""
         now = time.time()
-        return bool(self._backlog) or any(_is_due(trace, now) for trace in self._traces.copy().values())
+        due = any(_is_due(trace, now) for trace in self._traces.copy().values())
+        return due or bool(self._backlog) or self._needs_cleanup(now)
+
+    def _needs_cleanup(self, now: float) -> bool:
+        return self.java is not None and now - self._cleaned > CLEANUP_INTERVAL
 
     def traced(self, job_id: str) -> list[int]:
         """The attempts of a job whose final profile is still to be prepared."""
@@ -153,10 +160,11 @@ class Profiler:
             now, traces, self._weight = time.time(), list(self._traces.copy().values()), 0
             wanted = {trace for trace in traces if everything or trace.ref.job_id == job_id}
             due = {trace: trace.ended for trace in traces if trace in wanted or _is_due(trace, now)}
-            if not due:
+            if not due and not self._needs_cleanup(now):
                 return
+            self._cleaned = now
             try:
-                done = self._add_all(due, wanted) if self.java.isEnabled() else self._skip_all(due)
+                done = self._add_all(due, wanted) if due and self.java.isEnabled() else self._skip_all(due)
                 for trace in done:
                     self._traces.pop(trace.ref, None)
                 live = self._traces.copy().values()

@@ -8,8 +8,10 @@ import pytest
 
 from checkpoint import driver_logs
 from jobserver.api.diagnostics import tickets
+from jobserver.model.ownership import Kind
 from jobserver.model.protocol import Refused
 from jobserver.model.redaction import MASK
+from jobserver.model.users import Caller
 from tests.contract.teams.conftest import login
 from tests.fakes.cluster import until
 from tests.fakes.known_jobs import KnownJobs
@@ -86,17 +88,34 @@ async def test_a_browser_logs_in_through_the_web_ui_and_gets_sandboxed_pages(req
         assert (await rest("GET", path, None, {"Cookie": browser["Cookie"]})).status == 401
 
 
-async def test_killing_needs_the_manage_grant_and_a_link_of_the_page(requests, world):
+async def test_a_team_that_may_only_run_jobs_in_a_context_sees_neither(requests, world):
+    for level, status in ("run", 403), ("manage", 200):
+        await world.first.grant("context", "sales-shop", level)
+        for method, path in ("GET", "log"), ("GET", "ui/jobs/"), ("POST", "ui-ticket"):
+            assert await world.first.status("bob", method, f"{CONTEXT}/{path}") == status, path
+
+
+async def test_claiming_the_name_of_an_ended_context_does_not_reveal_its_log(world):
+    await world.first.ok("ann", "DELETE", CONTEXT)
+    bob = Caller("bob", teams=("risk",), team="risk")
+    async with world.first.service.access.writing(bob, Kind.CONTEXT, "sales-shop", creates=True):
+        assert await world.first.status("bob", "GET", f"{CONTEXT}/log") == 404
+
+
+async def test_killing_needs_its_permission_and_a_link_of_the_page(requests, world):
     rest = world.second.rest
-    await world.first.grant("context", "sales-shop", "run")
-    ann, bob = await browser_of(world, "ann"), await browser_of(world, "bob")
-    (script, _, kill), (*_, bobs) = [links(await rest("GET", f"{UI}/jobs/", None, one)) for one in (ann, bob)]
+    token = (await world.first.ok("ann", "POST", "/tokens/t?permissions=contexts:read,jobs:read"))["token"]
+    ann, reader = await browser_of(world, "ann"), await browser_of(world, token)
+    (script, _, kill), (*_, readers) = [
+        links(await rest("GET", f"{UI}/jobs/", None, one)) for one in (ann, reader)
+    ]
     plain = f"{UI}/jobs/job/kill/?id=1"
     ticket = (await world.first.ok("ann", "POST", f"{CONTEXT}/ui-ticket"))["path"]
     requests.clear()
     for status, path, headers in [
-        (403, bobs, BROWSER),
+        (403, readers, BROWSER),
         (403, plain, login("bob")),
+        (403, plain, login(token)),
         (401, plain, ann),
         (403, plain, {**login("ann"), **BROWSER, "Sec-Fetch-Site": "cross-site"}),
         (403, script.replace("static/a.js", "jobs/job/kill/?id=1"), BROWSER),
