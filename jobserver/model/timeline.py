@@ -29,7 +29,7 @@ class Kind(StrEnum):
 
 OF_SERVERS = (Kind.JOINED, Kind.STOPPED, Kind.LOST)
 _JOBS = "jobs"
-_DIED = "the owner's process exited"
+_DIED = "the process of the context's server exited"
 _VANISHED = "the owner stopped, released the context, or lost its ZooKeeper session"
 
 
@@ -47,6 +47,11 @@ def cause_after(cause: str | None, event: Event) -> str | None:
         case OwnerSeen():
             return None
     return cause
+
+
+def is_server_loss(cause: str | None) -> bool:
+    """Whether a result of `cause_after` says that the previous owner went away without handing the context over."""
+    return cause in (_DIED, _VANISHED)
 
 
 def of_context(name: str, failover: Failover, source: str | None, cause: str | None) -> Operation:

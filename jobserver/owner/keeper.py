@@ -50,7 +50,7 @@ from jobserver.model import ContextRecord, ContextState, DriverRecord, ErrorInfo
 from jobserver.model.errors import ContextInitFailed, MoveRefused, OwnerUnavailable
 from jobserver.model.errors import Superseded as SupersededError
 from jobserver.model.protocol import ASLEEP, MOVED, Message, Request
-from jobserver.model.timeline import cause_after, of_context, with_suspects
+from jobserver.model.timeline import cause_after, is_server_loss, of_context, with_suspects
 from jobserver.owner.candidacy import Candidacy
 from jobserver.owner.driver_watch import DriverWatch
 from jobserver.owner.ending import ContextEnd
@@ -351,6 +351,7 @@ class ContextKeeper:
             job_ended=lambda job: self._job_ended(takeover, job),
             restarting=self._restarting,
             previous=previous,
+            server_lost=is_server_loss(self._cause),
         )
         return await takeover.grant()
 

@@ -51,6 +51,7 @@ from jobserver.owner.grant import Grant, grant
 from jobserver.owner.jobs.context_jobs import ContextJobs
 from jobserver.owner.jobs.outcomes import kill_error
 from jobserver.owner.jobs.recovery_plan import Held
+from jobserver.owner.jobs.suspects import SERVER_LOST
 from jobserver.owner.jobs.waiters import JobWaiters
 from jobserver.owner.memory_wait import POLL
 from jobserver.owner.parts import TakeoverParts
@@ -82,6 +83,7 @@ class Takeover:
         job_ended: Callable[[JobRecord], None],
         restarting: Callable[[ContextRecord], None],
         previous: Takeover | None,
+        server_lost: bool = False,
     ) -> None:
         self._context_id = context_id
         self._parts = parts
@@ -97,6 +99,7 @@ class Takeover:
         self._driver: DriverRecord | None = None
         self._link: DriverLink | None = None
         self._death: LastWord | None = None  # of the driver that is replaced, if this server heard it
+        self._server_lost = server_lost
         self._held: Held | None = None
         self._base: str | None = None
         self._saved: dict[str, int] = {}  # attempts by job whose progress is in the base
@@ -329,6 +332,8 @@ class Takeover:
             job_ended=self._job_ended,
         )
         why = None if self._death is None else self._death.why
+        if why is None and self._server_lost:
+            why = SERVER_LOST
         async with self._killing:  # recovery must not read a job whose kill is being written
             await answered(self._context_id, lambda: jobs.recover(self._held, self._saved, why))
         self._parts.reached(Point.PLANNED, self._context_id)

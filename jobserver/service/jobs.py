@@ -195,7 +195,9 @@ class Jobs:
             self._store.insert_job, record, queue_limit=self._queue_limit if limited else NO_LIMIT
         )
         job = await (
-            with_queue_room(self._owners, record.context_id, insert) if is_cell(record.spec) else insert()
+            with_queue_room(self._owners, self._store, record.context_id, insert)
+            if is_cell(record.spec)
+            else insert()
         )
         await self.tell_owner(job)
         return job
@@ -219,7 +221,7 @@ class Jobs:
     async def check_team_room(self, team: str | None, context_id: str | None = None) -> None:
         """Raises LimitReached if the team could not queue a job now. The insertion of the job checks this again."""
         if context_id is not None:
-            await with_queue_room(self._owners, context_id, partial(self.check_team_room, team))
+            await with_queue_room(self._owners, self._store, context_id, partial(self.check_team_room, team))
         elif team is not None and Limit.QUEUED_JOBS in (limits := self._store.limits.of(team)):
             used = await self._store.team_usage(team, TO_WAIT)
             if exceeds(limits, used, TO_WAIT):
@@ -286,7 +288,9 @@ class Jobs:
 
     async def _by_owner(self, new: NewJob, until: Until, deadline: float) -> Accepted:
         once = partial(self._by_owner_once, new, until, deadline)
-        return await with_queue_room(self._owners, new.record.context_id, once, seconds_left(deadline))
+        return await with_queue_room(
+            self._owners, self._store, new.record.context_id, once, seconds_left(deadline)
+        )
 
     async def _by_owner_once(self, new: NewJob, until: Until, deadline: float) -> Accepted:
         """Has the owner accept the job, as it can start it in the same write. If no owner answers, this server accepts it.

@@ -13,6 +13,7 @@ from ha.clock import now, seconds_left
 from jobserver.model.errors import LimitReached, OwnerUnavailable, Superseded
 from jobserver.peers.questions import IsSteady
 from jobserver.service.owners import Owners
+from jobserver.store.metadata import Metadata
 
 T = TypeVar("T")
 
@@ -22,11 +23,16 @@ RETRY_INTERVAL = 0.1
 
 
 async def with_queue_room(
-    owners: Owners, context_id: str, attempt: Callable[[], Awaitable[T]], timeout: float = 0.0
+    owners: Owners,
+    store: Metadata,
+    context_id: str,
+    attempt: Callable[[], Awaitable[T]],
+    timeout: float = 0.0,
 ) -> T:
     """Returns the result of `attempt`, which is retried after LimitReached unless the context runs normally.
 
-    Raises OwnerUnavailable if the context still does not run normally after `timeout` seconds.
+    After `timeout` seconds, it raises LimitReached if the context is still asleep, because that is no outage, and otherwise
+    OwnerUnavailable.
     """
     deadline = now() + (timeout or DEFAULT_TIMEOUT)
     while True:
@@ -36,6 +42,9 @@ async def with_queue_room(
             if await _is_steady(owners, context_id):
                 raise
             if seconds_left(deadline) <= 0:
+                context = await store.context(context_id)
+                if context is not None and context.asleep:
+                    raise
                 raise OwnerUnavailable(
                     "The context is starting, moving or failing over, and the team's queue is full until it can start "
                     "jobs again. The job was not accepted; retry the request."

@@ -1,9 +1,11 @@
 """Jobs that kill their driver, and the jobs that share it with them, in the simulated cluster."""
 
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 
+from jobserver.owner.jobs import suspects
 from tests.sim.scenario import Fault, Request, Scenario, What, scenario_of
 from tests.sim.simulation import run
 
@@ -49,8 +51,48 @@ def test_returned_attempts_carry_a_victim_through_later_failures():
 
 def test_a_culprit_is_found_even_if_a_long_job_uses_up_the_first_isolation():
     bad, victim = ended(job(0.0, "die 1"), job(0.5, "sleep 50"))
+    assert summary([bad, victim]) == [("ERROR", 3, ()), ("FINISHED", 3, ())]
+    assert "This job is the culprit" in bad.error.message
+
+
+def waited(record):
+    return (record.started_at - record.submitted_at).total_seconds()
+
+
+def test_a_slow_culprit_is_named_while_other_jobs_run_again():
+    victim, bad, late = ended(job(0.0, "sleep 90"), job(1.0, "die 40"), job(100.0, "sleep 30"))
+    assert summary([victim, bad, late]) == [("FINISHED", 3, (1, 2)), ("ERROR", 3, ()), ("FINISHED", 2, (1,))]
+    assert "This job is the culprit" in bad.error.message
+    assert waited(late) < 30
+
+
+def test_a_very_long_suspect_does_not_shut_out_another(monkeypatch):
+    monkeypatch.setattr(suspects, "SEPARATION", timedelta(seconds=40))
+    bad, victim = ended(job(0.0, "die 1"), job(0.5, "sleep 60"))
     assert summary([bad, victim]) == [("ERROR", 4, (3,)), ("FINISHED", 4, (1, 2, 3))]
     assert "This job is the culprit" in bad.error.message
+
+
+def test_a_culprit_with_many_attempts_holds_other_jobs_back_only_once():
+    probes = [job(at, "sleep 0.1") for at in (50.0, 85.0, 100.0, 115.0)]
+    victim, bad, first, *later = ended(job(0.0, "sleep 25"), job(1.0, "die 20", max_attempts=6), *probes)
+    assert summary([victim, bad]) == [("FINISHED", 3, (1, 2)), ("ERROR", 6, ())]
+    assert 10 < waited(first) < 30
+    assert max(map(waited, later)) < 10
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        (What.KILL_DRIVER, What.KILL_DRIVER, ("FINISHED", 3, (2,))),
+        (What.KILL_BOTH, What.KILL_DRIVER, ("ERROR", 2, ())),
+        (What.KILL_DRIVER, What.KILL_BOTH, ("ERROR", 2, ())),
+    ],
+)
+def test_a_lost_host_gives_no_extra_attempt(first, second, expected):
+    faults = (Fault(2.0, first, "c1", 1.0), Fault(25.0, second, "c1", 1.0))
+    jobs = ended(*[job(0.0, "sleep 30", max_attempts=2)] * 2, faults=faults)
+    assert summary(jobs) == [expected] * 2
 
 
 def test_each_further_culprit_costs_only_one_more_driver():

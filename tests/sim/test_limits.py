@@ -1,5 +1,7 @@
 """Team limits in the simulated cluster. A quarter of the seeds in `test_simulation.py` have limits, too."""
 
+from dataclasses import replace
+
 import pytest
 
 from jobserver.owner.jobs.team_slots import RETRY_INTERVAL
@@ -83,6 +85,13 @@ def test_jobs_that_pile_up_during_a_failover_or_move_are_not_rejected(fault):
     report = run(quiet(requests, max_jobs=8, faults=(fault,), queued_jobs=1))
     assert (report.broken, report.limited, report.failed_requests, report.moves) == ((), (), (), 1)
     assert [one.state for one in report.jobs] == ["FINISHED"] * 120
+
+
+def test_a_full_queue_is_reported_as_a_limit_if_a_context_does_not_wake_in_time():
+    full = [job(number / 100, "ann", main="sleep 30") for number in range(2)]
+    late = Request(15.0, "s1", "c2", "sleep 1", False, 0.01, user="amy")
+    report = run(replace(quiet([*full, late], ("c1", "c2"), 1, queued_jobs=1), idle_timeout=2.0))
+    assert (report.broken, report.limited, report.failed_requests) == ((), ("queued_jobs",), ())
 
 
 def test_a_job_that_must_run_alone_holds_another_team_back_only_for_the_isolation_timeout():

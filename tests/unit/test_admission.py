@@ -64,6 +64,25 @@ def test_suspects_run_first_and_alone():
     assert (admission.isolating, taken(admission)) == (False, ["quiet", "later"])
 
 
+def test_accused_jobs_wait_for_each_other_after_other_jobs_are_admitted():
+    admission = Admission(max_jobs=8)
+    for job in ("third", "second", "first", "victim", "quiet"):
+        admission.arrive(job)
+    admission.isolate(["first", "second", "victim", "third"], frozenset({"first", "second", "third"}))
+    assert taken(admission) == ["first"]
+    admission.admit_others()
+    assert (admission.isolating, taken(admission), admission.admit("new")) == (
+        False,
+        ["victim", "quiet"],
+        True,
+    )
+    assert admission.holds_back("second")
+    admission.release("first")
+    assert taken(admission) == ["second"]
+    admission.isolate(())
+    assert (taken(admission), admission.waiting) == (["third"], 0)
+
+
 def test_all_slots_are_used_again_when_the_isolation_ends():
     admission = Admission(max_jobs=4)
     for job in "abc":

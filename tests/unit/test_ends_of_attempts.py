@@ -13,7 +13,7 @@ from jobserver.model.errors import StoreUnavailable
 from jobserver.model.protocol import Request
 from jobserver.model.team_limits import TeamLimits
 from jobserver.owner import writes
-from jobserver.owner.jobs.context_jobs import ContextJobs
+from jobserver.owner.jobs.context_jobs import ContextJobs, JobsSettings
 from jobserver.owner.jobs.waiters import JobWaiters
 from jobserver.owner.writes import FencedWrites
 from jobserver.peers.questions import Until
@@ -102,7 +102,7 @@ def jobs_on(store: Store, link: Link, waiters: JobWaiters, max_jobs: int = 2) ->
         link,  # type: ignore[arg-type]
         store,  # type: ignore[arg-type]
         waiters,
-        SimpleNamespace(max_jobs=max_jobs),  # type: ignore[arg-type]
+        JobsSettings(max_jobs=max_jobs),
         binary_path=lambda ref: None,
         superseded=lambda why: None,
         job_ended=lambda job: None,

@@ -11,7 +11,7 @@ import pytest
 from jobserver.model import AttemptOutcome, AttemptRef, Fence, JobRecord, JobSpec, JobState, OutcomeKind
 from jobserver.model.protocol import Request
 from jobserver.model.team_limits import TeamLimits
-from jobserver.owner.jobs.context_jobs import ContextJobs
+from jobserver.owner.jobs.context_jobs import ContextJobs, JobsSettings
 from jobserver.owner.jobs.waiters import JobWaiters
 from jobserver.owner.writes import FencedWrites
 
@@ -64,7 +64,7 @@ def jobs_on(store: Store, told: list[Told]) -> ContextJobs:
         link,  # type: ignore[arg-type]
         store,  # type: ignore[arg-type]
         JobWaiters(),
-        SimpleNamespace(max_jobs=2),  # type: ignore[arg-type]
+        JobsSettings(max_jobs=2),
         binary_path=lambda ref: None,
         superseded=lambda why: None,
         job_ended=lambda job: None,

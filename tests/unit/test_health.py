@@ -143,7 +143,9 @@ async def test_a_watch_looks_at_once_and_again_whatever_it_meets(
 
 
 def vitals_of(files: FileStore, watch: WriteWatch, *storage_troubles: str | None) -> Vitals:
-    keepers = [SimpleNamespace(watch=SimpleNamespace(storage_trouble=text)) for text in storage_troubles]
+    keepers = [
+        SimpleNamespace(watch=SimpleNamespace(storage_trouble=text), jobs=None) for text in storage_troubles
+    ]
     registry = SimpleNamespace(owned=lambda: keepers)
     store = SimpleNamespace(find_jobs=AsyncMock(return_value=[]), write_trouble=AsyncMock(return_value=None))
     coordination = SimpleNamespace(link=Link.CONNECTED, servers={})

@@ -8,7 +8,17 @@ import pytest
 from jobserver.model import JobRecord, JobSpec, JobState, OnFailover
 from jobserver.model.history import JobMove
 from jobserver.owner.jobs.recovery_plan import Fail, Rerun, plan
-from jobserver.owner.jobs.suspects import Death, Evidence, examine, isolation, refunds
+from jobserver.owner.jobs.suspects import (
+    CULPRIT,
+    DIED,
+    SERVER_LOST,
+    Death,
+    Evidence,
+    Schedule,
+    examine,
+    isolation,
+    refunds,
+)
 from jobserver.store.rows import spec_of
 from tests.frozen import FOLDER
 
@@ -68,19 +78,21 @@ def test_attempts_are_not_returned_twice():
     ("case", "now"),
     [
         (Case().add("a", 3, running=True), 40),
-        (Case().add("a", 2, 3, running=True).add("b", running=True), 40),
-        (Case().add("a", 2, 3, running=True).add("put back by an owner that failed", 4), 50),
+        (Case().add("a", 2, 3, running=True).add("b", 2, 3, running=True), 40),
+        (Case().add("a", 2, 3, running=True).add("put back by an owner that failed", 2, 3, 4), 50),
         (Case().add("a", 2, 3, running=True), 3625),
         (Case().add("a", 2, 3, running=True, reason="The context moved to server s2"), 40),
         (Case().add("a", 2, 3, running=True, returned_attempts=(1, 2)), 100),
+        (Case().add("a", 2, 3, running=True, reason=f"{DIED} 1 ({SERVER_LOST})"), 40),
     ],
     ids=[
         "one death",
-        "not alone",
+        "two suspects",
         "interrupted recovery",
         "an old death",
         "planned moves",
         "a former victim",
+        "lost hosts",
     ],
 )
 def test_nobody_is_the_culprit_without_proof(case, now):
@@ -90,10 +102,17 @@ def test_nobody_is_the_culprit_without_proof(case, now):
 def test_a_suspect_that_loses_its_last_attempt_among_others_gets_one_more_once():
     case = Case().add("last", 3, running=True, max_attempts=2).add("not last", 3, running=True)
     case.add("single", running=True, max_attempts=1)
-    case.add("again", 2, 3, running=True, max_attempts=2, returned_attempts=(2,))
+    for name in ("again", "again too"):
+        case.add(name, 2, 3, running=True, max_attempts=2, returned_attempts=(2,))
     case.add("never", running=True, on_failover=OnFailover.FAIL)
     assert case.returned() == {"last": (2,)}
     assert Case().add("alone", 3, running=True, max_attempts=2).returned() == {}
+
+
+def test_deaths_that_are_far_apart_give_no_extra_attempt():
+    case = Case().add("a", 3, running=True, max_attempts=2).add("b", 3, running=True, max_attempts=2)
+    later = 30 + 33 * 60
+    assert refunds(case.jobs, case.examined(later), case.evidence(later)) == []
 
 
 def test_a_culprit_cannot_use_returned_attempts():
@@ -124,10 +143,29 @@ def test_errors_name_only_jobs_that_their_readers_may_see():
     assert "caused by a job of another team." in theirs.error.message
 
 
-def test_the_newest_suspect_runs_first_and_the_time_counts_from_the_latest_death():
-    case = Case().add("old", 2, 3).add("new", 2, 3).add("no suspect", 3)
-    assert isolation(case.jobs, case.evidence(42), 30.0) == (["new", "old"], 18.0)
-    assert isolation(case.jobs, case.evidence(3625), 30.0) == ([], 0.0)
+def test_the_only_suspect_among_running_jobs_is_the_culprit():
+    case = Case().add("bad", 2, 3, running=True).add("new", running=True).add("put back", 3, 4)
+    case.add("single", running=True, max_attempts=1).add("never", running=True, on_failover=OnFailover.FAIL)
+    assert case.examined().culprit.id == "bad"
+    assert case.returned()["new"] == (1,)
+    assert not {"single", "never"} & set(case.returned())
+    assert examine(case.jobs, case.evidence(), server_lost=True).culprit is None
+
+
+def test_the_newest_suspect_runs_first_and_further_deaths_do_not_extend_the_timeout():
+    case = Case().add("old", 2, 3, 4).add("new", 2, 3, 4).add("no suspect", 3)
+    expected = Schedule(("new", "old"), frozenset({"new", "old"}), 18.0, 598.0)
+    assert isolation(case.jobs, case.evidence(42), 30.0) == expected
+    assert isolation(case.jobs, case.evidence(3635), 30.0) == Schedule()
+    assert isolation(case.jobs, case.evidence(42), 0.0) == Schedule()
+
+
+def test_a_proven_culprit_runs_last_and_its_victims_are_not_accused():
+    case = (
+        Case().add("victim", 2, 3, returned_attempts=(1, 2)).add("bad", 2, 3, reason=f"{DIED} 2. {CULPRIT}")
+    )
+    schedule = isolation(case.jobs, case.evidence(), 30.0)
+    assert (schedule.order, schedule.accused) == (("victim", "bad"), {"bad"})
 
 
 def test_the_stored_form_of_returned_attempts_stays_readable():

@@ -3,6 +3,7 @@
 At most `max_jobs` run, and users take turns: a free slot goes to the user with the fewest running jobs, and among those to the
 one who has waited longest. Priority, and then arrival, orders the jobs of one user. Jobs whose team is at its limit are skipped.
 During an isolation, the suspects run first and one at a time, so that another death of the driver ends no other job.
+After `admit_others`, only the accused among them still wait for their turn.
 """
 
 from __future__ import annotations
@@ -53,6 +54,9 @@ class Admission:
         self._waiting_since: dict[str, int] = {}
         self._ticks = count()
         self._suspects: list[str] = []
+        self._accused: frozenset[str] = frozenset()
+        self._alone = False
+        self._held: set[str] = set()  # accused jobs whose turn has not come; the heaps treat them as obsolete
 
     def arrive(self, job_id: str, *, priority: int = 0, by: Submitter = _NOBODY) -> None:
         """Puts a job into the queue, unless it is known."""
@@ -73,7 +77,7 @@ class Admission:
 
     def next(self) -> str | None:
         """The job that gets a slot now, or None. The slot is taken until `release` or `requeue`."""
-        if self._suspects:
+        if self.isolating:
             chosen = None if self.running else self._entries[self._suspects[0]]
         else:
             chosen = self._first() if self._free() else None
@@ -82,14 +86,27 @@ class Admission:
         self._occupy(chosen)
         return chosen.job_id
 
-    def isolate(self, suspects: Iterable[str]) -> None:
+    def isolate(self, suspects: Iterable[str], accused: frozenset[str] = frozenset()) -> None:
         """Runs these jobs alone and in this order, before all others. An empty list ends the isolation."""
-        self._suspects = [job_id for job_id in suspects if job_id in self._entries]
+        known = [job_id for job_id in suspects if job_id in self._entries]
+        # an accused job that an earlier owner has started keeps its turn
+        self._suspects = sorted(known, key=lambda job_id: not (job_id in accused and job_id in self.running))
+        self._accused, self._alone = accused, True
+        self._hold_accused()
+
+    def admit_others(self) -> None:
+        """Lets all jobs start again, except that an accused job still waits for the suspects before it."""
+        self._alone = False
+        self._hold_accused()
+
+    def holds_back(self, job_id: str) -> bool:
+        """Whether a waiting job cannot start because of the isolation."""
+        return self.isolating or job_id in self._held
 
     @property
     def isolating(self) -> bool:
         """Whether a suspect that has not ended holds the other jobs back."""
-        return bool(self._suspects)
+        return self._alone and bool(self._suspects)
 
     def requeue(self, job_id: str) -> None:
         """Returns a job that got a slot but could not start to its place in the queue."""
@@ -105,6 +122,7 @@ class Admission:
             return
         if job_id in self._suspects:
             self._suspects.remove(job_id)
+            self._hold_accused()
         user = entry.by.user
         if job_id in self.running:
             self._vacate(entry)
@@ -138,6 +156,17 @@ class Admission:
         self._waiting_since.setdefault(by.user, tick)
         return entry
 
+    def _hold_accused(self) -> None:
+        before = self._held
+        self._held = (
+            set() if self._alone else set(self._accused.intersection(self._suspects[1:]) - self.running)
+        )
+        for job_id in sorted(before - self._held):
+            if entry := self._entries.get(job_id):
+                heapq.heappush(self._queues.setdefault(entry.by, []), entry)
+        for job_id in self._held:
+            self._drop_obsolete(self._entries[job_id].by)
+
     def _first(self) -> _Entry | None:
         heads = [queue[0] for by, queue in self._queues.items() if self._has_room(by)]
         return min(heads, key=self._place, default=None)
@@ -149,7 +178,7 @@ class Admission:
         return by.team is None or self._team_has_room(by.team, self._slots_of_team[by.team])
 
     def _free(self) -> bool:
-        return not self._suspects and len(self.running) < self.max_jobs
+        return not self.isolating and len(self.running) < self.max_jobs
 
     def _occupy(self, entry: _Entry) -> None:
         self.running.add(entry.job_id)
@@ -165,7 +194,9 @@ class Admission:
     def _drop_obsolete(self, by: Submitter) -> None:
         queue = self._queues.get(by, [])
         while queue and (
-            self._entries.get(queue[0].job_id) is not queue[0] or queue[0].job_id in self.running
+            self._entries.get(queue[0].job_id) is not queue[0]
+            or queue[0].job_id in self.running
+            or queue[0].job_id in self._held
         ):
             heapq.heappop(queue)
         if not queue:

@@ -1,38 +1,50 @@
-"""The time limit of an isolation, in which the jobs that may have killed a driver run alone."""
+"""The time limits of an isolation, in which the jobs that may have killed a driver run alone, and then apart from each other."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 from ha.clock import seconds_left
 from jobserver.owner.jobs.admission import Admission
+from jobserver.owner.jobs.suspects import Schedule
 
 
 class Isolation:
-    """One per epoch. It calls `start_next` when the time is over."""
+    """One per epoch. It calls `start_next` when a phase ends."""
 
     def __init__(self, admission: Admission, start_next: Callable[[], None]) -> None:
         self._admission = admission
         self._start_next = start_next
         self._timer: asyncio.TimerHandle | None = None
 
-    def begin(self, suspects: Sequence[str], seconds: float) -> None:
-        """Isolates these jobs, in this order, for at most so many seconds in total."""
-        if suspects and seconds > 0:
-            self.close()
-            self._admission.isolate(suspects)
-            self._timer = asyncio.get_running_loop().call_later(seconds, self._expire)
+    def begin(self, schedule: Schedule) -> None:
+        """Isolates the suspects of the schedule."""
+        if schedule.apart <= 0:
+            return
+        self.close()
+        self._admission.isolate(schedule.order, schedule.accused)
+        loop = asyncio.get_running_loop()
+        end = loop.time() + schedule.apart
+        if schedule.alone > 0:
+            self._timer = loop.call_later(schedule.alone, self._admit_others, end)
+        else:
+            self._admit_others(end)
 
     @property
     def seconds_left(self) -> float:
-        """The time until the isolation ends at the latest."""
+        """The time until the current phase ends at the latest."""
         return 0.0 if self._timer is None else seconds_left(self._timer.when())
 
     def close(self) -> None:
         """Cancels the timer."""
         if self._timer is not None:
             self._timer.cancel()
+
+    def _admit_others(self, end: float) -> None:
+        self._admission.admit_others()
+        self._timer = asyncio.get_running_loop().call_at(end, self._expire)
+        self._start_next()
 
     def _expire(self) -> None:
         self._admission.isolate(())

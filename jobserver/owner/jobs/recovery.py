@@ -10,7 +10,15 @@ from jobserver.model.cells import SAVED
 from jobserver.model.protocol import Request
 from jobserver.owner.jobs.outcomes import Outcomes
 from jobserver.owner.jobs.recovery_plan import Accept, Attached, Deliver, Fail, Held, Plan, Queue, Rerun, plan
-from jobserver.owner.jobs.suspects import SUSPECT_AFTER, Death, Evidence, examine, isolation, refunds
+from jobserver.owner.jobs.suspects import (
+    SERVER_LOST,
+    SUSPECT_AFTER,
+    Death,
+    Evidence,
+    examine,
+    isolation,
+    refunds,
+)
 from jobserver.owner.jobs.table import JobTable
 from jobserver.owner.jobs.time_limits import TimeLimits
 from jobserver.owner.jobs.waiters import JobWaiters
@@ -45,7 +53,7 @@ class JobRecovery:
     ) -> None:
         """Decides every unfinished job. `saved`: attempts by job whose progress the base holds. Raises Superseded."""
         if held is None:
-            unfinished = await self._examine_death(unfinished)
+            unfinished = await self._examine_death(unfinished, why == SERVER_LOST)
         for decision in plan(unfinished, held, why, self.death):
             await self.carry_out(decision)
         known = {job.id for job in unfinished}
@@ -57,10 +65,10 @@ class JobRecovery:
                 # it has ended, and its driver died before it was told so
                 self._outcomes.tell_ended(job_id, attempt)
 
-    async def _examine_death(self, unfinished: list[JobRecord]) -> list[JobRecord]:
+    async def _examine_death(self, unfinished: list[JobRecord], server_lost: bool) -> list[JobRecord]:
         """Returns the jobs after giving attempts back. That is written first, because the culprit's end removes the proof."""
         evidence = await self._evidence(job for job in unfinished if job.deaths)
-        self.death = examine(unfinished, evidence)
+        self.death = examine(unfinished, evidence, server_lost)
         refunded = {
             job.id: job
             for job in refunds(unfinished, self.death, evidence)
@@ -71,7 +79,7 @@ class JobRecovery:
     async def isolate_suspects(self, timeout: float) -> None:
         """Lets the jobs that may have killed earlier drivers run alone. Call it after `decide_all`."""
         jobs = [job for job in self._table.rows.values() if job.deaths >= SUSPECT_AFTER]
-        self._table.isolation.begin(*isolation(jobs, await self._evidence(jobs), timeout))
+        self._table.isolation.begin(isolation(jobs, await self._evidence(jobs), timeout))
 
     async def _evidence(self, jobs: Iterable[JobRecord]) -> Evidence:
         return Evidence({job.id: await self._writes.history(job.id) for job in jobs}, self._writes.now())

@@ -15,6 +15,10 @@ from jobserver.model.history import JobMove
 
 DIED = "The driver died during attempt"
 """The start of the reason in a history entry for a death. All versions write it."""
+SERVER_LOST = "its server also failed or released the context"
+"""The cause in such a reason if the driver disappeared together with the context's owner, as it does when a host fails."""
+CULPRIT = "This job is the culprit"
+"""The verdict in such a reason for the job that was found to be the cause."""
 ERROR_CLASS = "jobserver.DriverDied"
 SUSPECT_AFTER = 2
 """The number of recent deaths after which a job is isolated."""
@@ -22,6 +26,10 @@ RECENT = timedelta(hours=1)
 """Older deaths do not count as evidence."""
 EARLY = timedelta(minutes=1)
 """The time from the start of an attempt to its recovery within which a death counts as early."""
+SEPARATION = timedelta(minutes=10)
+"""The time after the latest death for which accused jobs wait for each other."""
+CLOSE = SEPARATION + timedelta(minutes=5)
+"""The longest gap between two deaths that justifies an extra attempt. It includes a wait for an endless job."""
 MOST_NAMED = 10
 """The maximum number of job IDs in an error message."""
 
@@ -43,6 +51,10 @@ class Evidence:
             and self.now - move.at < RECENT
         ]
 
+    def unexplained(self, job: JobRecord) -> list[JobMove]:
+        """Returns the recent deaths that a job may have caused, oldest first."""
+        return [death for death in self.deaths(job) if SERVER_LOST not in (death.reason or "")]
+
     def start(self, job: JobRecord, attempt: int) -> JobMove | None:
         """Returns the start of one of the job's attempts."""
         moves = self.histories.get(job.id, ())
@@ -55,6 +67,7 @@ class Death:
 
     running: tuple[JobRecord, ...] = ()
     culprit: JobRecord | None = None
+    server_lost: bool = False
 
     def is_culprit(self, job: JobRecord) -> bool:
         """Whether this job is the proven cause."""
@@ -63,15 +76,28 @@ class Death:
     def explanation(self, job: JobRecord) -> str:
         """Returns the text to append to the error of a job that was running, which is empty if there is nothing to add."""
         if self.is_culprit(job):
-            return ". This job is the culprit: after repeated driver failures, the driver died while it ran alone"
+            return f". {CULPRIT}: after repeated driver failures, the driver died while no other suspect was running"
         others = [one for one in self.running if one.id != job.id]
         if not others:
             return ""
         return f". The suspects are the jobs that were running: this job and {_named(others, job)}"
 
 
-def examine(unfinished: Sequence[JobRecord], evidence: Evidence) -> Death:
-    """Examines the jobs that a dead driver has left. A suspect that was running alone is the culprit."""
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """How the suspects run. For `alone` seconds, they run in this `order` and no other job starts.
+
+    For `apart` seconds, each of the `accused` waits for the suspects before it.
+    """
+
+    order: tuple[str, ...] = ()
+    accused: frozenset[str] = frozenset()
+    alone: float = 0.0
+    apart: float = 0.0
+
+
+def examine(unfinished: Sequence[JobRecord], evidence: Evidence, server_lost: bool = False) -> Death:
+    """Examines the jobs that a dead driver has left. If only one suspect was running, it is the culprit."""
     running = [job for job in unfinished if job.state is JobState.RUNNING]
     # An owner that failed during recovery may already have put some of the interrupted jobs back.
     starts = [start.epoch or 0 for job in running if (start := evidence.start(job, job.attempt))]
@@ -82,8 +108,20 @@ def examine(unfinished: Sequence[JobRecord], evidence: Evidence) -> Death:
         and starts
         and any((death.epoch or 0) > max(starts) for death in evidence.deaths(job))
     ]
-    proven = len(running) == 1 and _deaths_against(running[0], evidence) >= SUSPECT_AFTER
-    return Death(tuple(running), running[0] if proven else None)
+    # An interrupted recovery has recorded this death for some jobs, and it must not make them suspects.
+    accused = [job for job in running if _is_accused(job, _earlier(job, evidence))] or running
+    proven = not server_lost and len(accused) == 1 and _deaths_against(accused[0], evidence) >= SUSPECT_AFTER
+    return Death(tuple(running), accused[0] if proven else None, server_lost)
+
+
+def _earlier(job: JobRecord, evidence: Evidence) -> list[JobMove]:
+    return [death for death in evidence.unexplained(job) if death.attempt < job.attempt]
+
+
+def _is_accused(job: JobRecord, deaths: Sequence[JobMove]) -> bool:
+    """Whether these deaths make the job a suspect, and no culprit accounts for all of them."""
+    returned = job.spec.returned_attempts
+    return len(deaths) >= SUSPECT_AFTER and any(death.attempt not in returned for death in deaths)
 
 
 def _deaths_against(job: JobRecord, evidence: Evidence) -> int:
@@ -93,18 +131,20 @@ def _deaths_against(job: JobRecord, evidence: Evidence) -> int:
     """
     returned, start = job.spec.returned_attempts, evidence.start(job, job.attempt)
     relapsed = job.attempt - 1 in returned and start is not None and evidence.now - start.at < EARLY
-    return sum(relapsed or death.attempt not in returned for death in evidence.deaths(job))
+    return sum(relapsed or death.attempt not in returned for death in _earlier(job, evidence))
 
 
 def refunds(unfinished: Iterable[JobRecord], death: Death, evidence: Evidence) -> list[JobRecord]:
     """Returns the jobs that get attempts back, as they are to be stored. Repeating this gives nothing back twice."""
     if death.culprit is None:
         return [_returned(job, [job.attempt]) for job in death.running if _gets_a_trial(job, death, evidence)]
-    epochs = {move.epoch for move in evidence.deaths(death.culprit)}
+    epochs = {move.epoch for move in evidence.unexplained(death.culprit)}
     victims = []
     for job in unfinished:
         lost = {move.attempt for move in evidence.deaths(job) if move.epoch in epochs}
-        if not death.is_culprit(job) and not lost.issubset(job.spec.returned_attempts):
+        if job.state is JobState.RUNNING:
+            lost.add(job.attempt)
+        if _may_rerun(job) and not death.is_culprit(job) and not lost.issubset(job.spec.returned_attempts):
             message = (
                 f"The driver failures that interrupted this job were caused by {_named([death.culprit], job)}. "
                 "The interrupted attempts do not count against max_attempts"
@@ -113,15 +153,23 @@ def refunds(unfinished: Iterable[JobRecord], death: Death, evidence: Evidence) -
     return victims
 
 
+def _may_rerun(job: JobRecord) -> bool:
+    return job.spec.on_failover is OnFailover.RERUN and job.spec.max_attempts > 1
+
+
 def _gets_a_trial(job: JobRecord, death: Death, evidence: Evidence) -> bool:
-    """Whether a suspect that has lost its last attempt among other jobs gets one more, to run alone. This happens only once."""
+    """Whether a suspect that has lost its last attempt among other jobs gets one more, to run alone. This happens only once.
+
+    The extra attempt can repeat side effects, so the last two deaths must look like the work of a job.
+    """
     return (
         len(death.running) > 1
         and job.state is JobState.RUNNING
-        and job.spec.on_failover is OnFailover.RERUN
+        and not death.server_lost
+        and _may_rerun(job)
         and job.attempt >= job.spec.max_attempts
         and not job.spec.returned_attempts
-        and len(evidence.deaths(job)) + 1 >= SUSPECT_AFTER
+        and any(evidence.now - earlier.at < CLOSE for earlier in evidence.unexplained(job))
     )
 
 
@@ -130,24 +178,37 @@ def _returned(job: JobRecord, attempts: Iterable[int]) -> JobRecord:
     return replace(job, spec=replace(job.spec, returned_attempts=returned))
 
 
-def isolation(jobs: Iterable[JobRecord], evidence: Evidence, timeout: float) -> tuple[list[str], float]:
-    """Returns the IDs of the suspects in the order in which they run alone, and the seconds that are left for all of them.
+def isolation(jobs: Iterable[JobRecord], evidence: Evidence, timeout: float) -> Schedule:
+    """Returns the schedule of the suspects. A `timeout` of 0 disables isolation.
 
-    The time counts from the latest death, so a change of owner does not extend it. The newest job is the most likely cause and
-    goes first. A job whose interrupted attempt outlasted the timeout goes last, because it would use up the time of the others.
+    The timeout counts from the death that made a job a suspect, so neither further deaths nor a change of owner extend it.
     """
-    last = {job.id: (job, deaths[-1]) for job in jobs if len(deaths := evidence.deaths(job)) >= SUSPECT_AFTER}
-    if not last:
-        return [], 0.0
+    suspects = [job for job in jobs if len(evidence.deaths(job)) >= SUSPECT_AFTER]
+    if not suspects or timeout <= 0:
+        return Schedule()
+    accused = frozenset(job.id for job in suspects if _is_accused(job, evidence.unexplained(job)))
+    since = {job.id: evidence.deaths(job)[SUSPECT_AFTER - 1].at for job in suspects}
+    began = max((since[job_id] for job_id in accused), default=min(since.values()))
+    latest = max(evidence.deaths(job)[-1].at for job in suspects)
+    suspects.sort(key=lambda job: _place(job, job.id in accused, evidence, timeout))
+    alone = timeout - max(0.0, (evidence.now - began).total_seconds())
+    apart = (SEPARATION - max(timedelta(), evidence.now - latest)).total_seconds()
+    return Schedule(tuple(job.id for job in suspects), accused, alone, max(alone, apart))
 
-    def place(job_id: str) -> tuple[bool, timedelta, str]:
-        job, death = last[job_id]
-        start = evidence.start(job, death.attempt)
-        outlasted = start is not None and (death.at - start.at).total_seconds() >= timeout
-        return outlasted, evidence.now - job.submitted_at, job_id
 
-    passed = (evidence.now - max(death.at for _, death in last.values())).total_seconds()
-    return sorted(last, key=place), min(timeout, timeout - passed)
+def _place(
+    job: JobRecord, accused: bool, evidence: Evidence, timeout: float
+) -> tuple[bool, bool, float, timedelta, str]:
+    """Accused jobs go first, and a proven culprit last.
+
+    Among equals, a job whose interrupted attempt ran for longer goes later, because it would use up the time of the others.
+    Then the newest job is the most likely cause.
+    """
+    deaths = evidence.deaths(job)
+    proven = any(CULPRIT in (death.reason or "") for death in deaths)
+    start = evidence.start(job, deaths[-1].attempt)
+    ran = 0.0 if start is None else max(0.0, (deaths[-1].at - start.at).total_seconds())
+    return proven, not accused, ran // timeout, evidence.now - job.submitted_at, job.id
 
 
 def _named(jobs: Sequence[JobRecord], reader: JobRecord) -> str:

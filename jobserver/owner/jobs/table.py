@@ -80,7 +80,7 @@ class JobTable:
             return waiting.for_team(team) if team is not None and self.teams.throttles(team) else None
         if self.turns.holds_back(job.id):
             return waiting.FOR_SESSION
-        if admission.isolating:
+        if admission.holds_back(job.id):
             return waiting.for_isolation(self.isolation.seconds_left)
         if team is not None and len(admission.running) < admission.max_jobs:
             return waiting.for_team(team)
