@@ -143,9 +143,11 @@ class UsersFile:
         user = self._users.get(name)
         if user is not None and digest in self._right:
             return user.caller
-        async with self._hashing:
-            known = NOBODY if user is None else user.password
-            right = await asyncio.to_thread(known.matches, password)
+        known = NOBODY if user is None else user.password
+        await self._hashing.acquire()
+        hashing = asyncio.create_task(asyncio.to_thread(known.matches, password), name="password-hash")
+        hashing.add_done_callback(lambda _: self._hashing.release())
+        right = await asyncio.shield(hashing)  # the thread outlives a canceled login, so it keeps its slot
         # the file may have changed while the password was hashed
         if user is None or not right or self._users.get(name) is not user:
             return None
