@@ -12,7 +12,8 @@ from aiohttp import web
 from jobserver.api.connections import listening
 from jobserver.api.metrics import COUNTERS
 from jobserver.api.requests.limits import ApiLimits
-from jobserver.api.requests.principals import UsersFile
+from jobserver.api.requests.principals import Everybody, UsersFile
+from jobserver.api.requests.principals import credentials as user_and_password
 from jobserver.daemon.encryption import Encryption
 from jobserver.daemon.http_api import http_app
 from jobserver.daemon.thrift_port import thrift_port
@@ -155,7 +156,7 @@ async def test_a_disconnect_ends_the_session_and_kills_the_statement_that_it_wai
         await HiveClient(ports.cluster.urls[1]).call("GetInfo", {1: client.session, 2: 13})
 
 
-async def test_the_login_and_every_call_need_valid_credentials_and_the_permission(ports, tmp_path):
+async def test_the_login_and_every_call_need_valid_credentials_and_the_permission(ports, tmp_path, caplog):
     (file := tmp_path / "users.yaml").write_text(users(root=["*"], reader=["jobs"], nobody=["jobs:read"]))
     service = ports.cluster.first.service
     port = await ports.listen(principals=(principals := UsersFile(file, tokens=service.tokens)))
@@ -170,6 +171,9 @@ async def test_the_login_and_every_call_need_valid_credentials_and_the_permissio
             with pytest.raises(HiveError, match=reason):
                 await (refused := await ports.connect(port)).log_in(user, password)
             assert await refused.is_disconnected()
+            assert f"refused the Thrift login of user '{user}' from 127.0.0.1" in caplog.messages[-1]
+            assert reason in caplog.messages[-1]
+            assert password not in caplog.text
         reader, root = await ports.client(port, "reader", token), await ports.client(port, "root", "root's")
         handle = await reader.start("select")
         with pytest.raises(HiveError, match="root has no such connection"):
@@ -249,6 +253,35 @@ async def test_silent_connections_make_room_and_authenticated_ones_are_limited(p
     with pytest.raises(HiveError, match=r"api\.max_connections"):
         await ports.client(port)
     assert await (await clients[0].open(CTX)).rows("select") == ROWS
+
+
+class StalledLogins(Everybody):
+    """Never finishes checking the user `slow`."""
+
+    pending = 0
+
+    async def admit(self, headers, permission):
+        if user_and_password(headers["Authorization"])[0] == "slow":
+            self.pending += 1
+            try:
+                await asyncio.Event().wait()
+            finally:
+                self.pending -= 1
+        return await super().admit(headers, permission)
+
+
+async def test_a_pending_login_makes_room_and_is_canceled_when_its_connection_closes(ports):
+    port = await ports.listen(principals=(logins := StalledLogins()), api={"max_connections": 16})
+    waiting = [await ports.connect(port) for _ in range(16)]
+    for each in waiting:
+        each.writer.write(login("slow", "wrong"))
+    await eventually(lambda: logins.pending == 16)
+    assert await (await ports.client(port)).rows("select") == ROWS
+    assert await waiting[0].is_disconnected()
+    assert logins.pending == 15
+    for each in waiting:
+        each.writer.close()
+    await eventually(lambda: logins.pending == 0)
 
 
 async def test_a_stopping_server_lets_open_operations_finish_and_keeps_the_sessions(ports):

@@ -48,7 +48,7 @@ class Client:
 
     def __init__(self, port: Port, link: Link) -> None:
         self.link = link
-        self.has_sent_credentials = False
+        self.is_authenticated = False
         self._port = port
         self._headers: dict[str, str] = {}
         self._caller: Caller | None = None
@@ -60,8 +60,10 @@ class Client:
         """Serves the connection until it is closed, and then ends the sessions that the client has left open."""
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._serve())
+                serving = tasks.create_task(self._serve())
                 await self.link.closed.wait()
+                if not self.is_authenticated:
+                    serving.cancel()
                 await self._end_sessions()  # this also ends a call that is waiting for a statement
             await self._end_sessions()  # the last call may have opened one
         finally:
@@ -70,7 +72,7 @@ class Client:
     def leave(self) -> None:
         """Closes the connection as soon as the client has no open operation."""
         self._leaving = True
-        if not self.has_sent_credentials:
+        if not self.is_authenticated:
             self.link.abort()
         elif self._idle is not None and not self._idle.expired():
             self._idle.reschedule(self._idle_deadline())
@@ -103,7 +105,7 @@ class Client:
             raise sasl.login_refusal(f"The login did not arrive within {LOGIN_TIMEOUT:g} seconds.") from error
         if self._port.tls_only and not self.link.encrypted:
             raise sasl.login_refusal(TLS_ONLY)
-        self.has_sent_credentials, began = True, time.perf_counter()
+        began = time.perf_counter()
         self._headers["Authorization"] = (
             f"Basic {base64.b64encode(given.user + b':' + given.password).decode()}"
         )
@@ -111,7 +113,11 @@ class Client:
             await self._authenticate()
         except JobServerError as error:
             self._count(error.http_status, began)
-            raise sasl.login_refusal(self._port.jdbc.limits.redaction.text(error.message)) from error
+            masked = self._port.jdbc.limits.redaction.text
+            user, reason = masked(given.user.decode(errors="replace"))[:100], masked(error.message)
+            log.warning("refused the Thrift login of user %r from %s: %s", user, self.link.address, reason)
+            raise sasl.login_refusal(reason) from error
+        self.is_authenticated = True
         self.link.decoder.accept()
         await self.link.write(sasl.ACCEPTED)
 

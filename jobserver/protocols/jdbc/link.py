@@ -43,6 +43,7 @@ class Link(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self.encrypted = transport.get_extra_info("ssl_object") is not None
+        self.address: str = (transport.get_extra_info("peername") or ["an unknown address"])[0]
         with contextlib.suppress(OSError):  # the client has already disconnected
             tcp = transport.get_extra_info("socket")
             tcp.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

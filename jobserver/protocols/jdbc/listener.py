@@ -94,11 +94,11 @@ class Listener:
         self._evicted.discard(client)
 
     def _make_room(self) -> bool:
-        """At the limit, the oldest client that has sent no credentials is disconnected, so that such clients block nobody."""
+        """At the limit, the oldest client that is not yet authenticated is disconnected, so that such clients block nobody."""
         if len(self._clients) - len(self._evicted) < self._max_connections:
             return True
         for client in self._clients:
-            if not client.has_sent_credentials and client not in self._evicted:
+            if not client.is_authenticated and client not in self._evicted:
                 self._evicted.add(client)
                 client.link.abort()
                 return True
