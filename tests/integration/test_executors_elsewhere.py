@@ -114,6 +114,34 @@ def run(spark, env, config):
     assert running.value(job) == [[[[n, "2026-01-02"] for n in range(3000)], False]] * 2
 
 
+def test_a_lost_partition_of_jdbc_rows_is_an_error_if_it_could_get_other_rows(running: Running) -> None:
+    job = """
+from py4j.protocol import Py4JJavaError
+from jobserver.driver.jvm import java_classes
+
+def fetch(spark, compiled, key):
+    context = spark.sparkContext
+    frame = spark.range(0, 3000, 1, 2).selectExpr("id", f"{key} as k").repartition(2, "k")
+    rows = java_classes.new(context, compiled, frame._jdf, 2**20)
+    first = rows.piece()
+    (stored,) = (key for key, rdd in context._jsc.getPersistentRDDs().items() if rdd.name() == "JDBC result")
+    context._jsc.sc().unpersistRDD(stored, True)
+    try:
+        return (first + "".join(iter(rows.piece, ""))).count("[")
+    except Py4JJavaError as error:
+        return error.java_exception.getMessage()
+    finally:
+        rows.close()
+
+def run(spark, env, config):
+    compiled = java_classes.compiled(spark.sparkContext, "JdbcRows")
+    return [fetch(spark, compiled, key) for key in ("id", "rand()")]
+"""
+    count, error = running.value(job)
+    assert count == 3000
+    assert "could duplicate or omit rows" in error
+
+
 def test_tasks_run_in_the_python_that_the_settings_name(running: Running) -> None:
     job = """
 import sys

@@ -163,19 +163,24 @@ public final class JdbcEncoder implements Serializable {
         }
     }
 
-    /** Converts a partition of InternalRows to chunks. It stops after `maxRows` rows, or when it has more than `maxBytes`. */
+    /**
+     * Converts a partition of InternalRows to chunks. It stops after `maxRows` rows, or when it has more than `maxBytes` after the
+     * first `offset` rows, all of which the query might skip.
+     */
     public static final class Encode implements FlatMapFunction {
         private static final long serialVersionUID = 1L;
 
         final JdbcEncoder encoder;
         final scala.Function1 toRow;
         final long maxBytes;
+        final long offset;
         final long maxRows;
 
-        public Encode(JdbcEncoder encoder, scala.Function1 toRow, long maxBytes, long maxRows) {
+        public Encode(JdbcEncoder encoder, scala.Function1 toRow, long maxBytes, long offset, long maxRows) {
             this.encoder = encoder;
             this.toRow = toRow;
             this.maxBytes = maxBytes;
+            this.offset = offset;
             this.maxRows = maxRows;
         }
 
@@ -207,21 +212,22 @@ public final class JdbcEncoder implements Serializable {
     static final class Chunks implements Iterator {
         private final Encode task;
         private final Iterator rows;
-        private long bytes;
+        private final Size size;
 
         Chunks(Encode task, Iterator rows) {
             this.task = task;
             this.rows = rows;
+            this.size = new Size(task.offset);
         }
 
         public boolean hasNext() {
-            return this.bytes <= this.task.maxBytes && this.rows.hasNext();
+            return this.size.bytesAfterOffset <= this.task.maxBytes && this.rows.hasNext();
         }
 
         public Object next() {
             try {
                 byte[] chunk = Chunk.of(this.task.encoder.piece(this.rows));
-                this.bytes += Chunk.bytes(chunk);
+                this.size.add(chunk);
                 return chunk;
             } catch (Exception error) {
                 return JdbcEncoder.rethrow(error);
@@ -229,16 +235,43 @@ public final class JdbcEncoder implements Serializable {
         }
     }
 
-    /** Returns the bytes and the rows of a partition of chunks. */
+    /** The size of a partition. */
+    public static final class Size implements Serializable {
+        private static final long serialVersionUID = 1L;
+
+        private final long offset;
+        public long rows;
+        public long bytes;
+        /** The bytes of the chunks that start after the partition's first `offset` rows. */
+        public long bytesAfterOffset;
+
+        Size(long offset) {
+            this.offset = offset;
+        }
+
+        void add(byte[] chunk) {
+            if (this.rows >= this.offset) {
+                this.bytesAfterOffset += Chunk.bytes(chunk);
+            }
+            this.bytes += Chunk.bytes(chunk);
+            this.rows += Chunk.rows(chunk);
+        }
+    }
+
+    /** Returns the Size of a partition of chunks. */
     public static final class Measure extends scala.runtime.AbstractFunction1 implements Serializable {
         private static final long serialVersionUID = 1L;
 
+        private final long offset;
+
+        public Measure(long offset) {
+            this.offset = offset;
+        }
+
         public Object apply(Object partition) {
-            long[] size = new long[2];
+            Size size = new Size(this.offset);
             for (scala.collection.Iterator all = (scala.collection.Iterator) partition; all.hasNext(); ) {
-                byte[] chunk = (byte[]) all.next();
-                size[0] += Chunk.bytes(chunk);
-                size[1] += Chunk.rows(chunk);
+                size.add((byte[]) all.next());
             }
             return size;
         }

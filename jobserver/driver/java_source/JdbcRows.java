@@ -12,6 +12,7 @@ package jobserver;
 import java.lang.invoke.MethodHandle;
 import java.lang.invoke.MethodHandles;
 import java.lang.invoke.MethodType;
+import java.lang.reflect.InvocationTargetException;
 import java.util.ArrayList;
 import java.util.Iterator;
 import java.util.List;
@@ -49,21 +50,20 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
     /** How often a partition is computed again if its executor is lost before the driver has read it. */
     private static final int RETRIES = 3;
 
-    /** Small enough that sums with SURPLUS times this value do not overflow. */
-    private static final long UNLIMITED = 1L << 56;
+    private static final long UNLIMITED = Long.MAX_VALUE;
 
     private static final ClassTag OBJECTS = ClassTag$.MODULE$.AnyRef();
 
     private final Dataset frame;
     private final JdbcEncoder encoder;
-    private long maxBytes;
+    private final long maxBytes;
     /** The query's LIMIT and OFFSET as positions among the rows of all partitions. */
     private long firstRow = 0L, endRow = UNLIMITED;
 
     private Iterator collected;
     private RDD chunks;
-    /** By partition: its bytes and rows, or null if it is not stored. */
-    private long[][] sizes;
+    /** By partition: its size, or null if it is not stored. */
+    private JdbcEncoder.Size[] sizes;
 
     private long storedBytes, storedRows;
     private int nextPartition;
@@ -119,10 +119,22 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         if (this.frame.isLocal() || most.isDefined() && ((Number) most.get()).longValue() <= FEW) {
             return true;
         }
-        SparkPlan plan = this.frame.queryExecution().executedPlan(); // see AcceleratedExec.scala
-        return plan.nodeName().equals("Accelerated")
-                && Boolean.TRUE.equals(
-                        plan.getClass().getMethod("prefetch", new Class[0]).invoke(plan, new Object[0]));
+        return Boolean.TRUE.equals(this.callAccelerator("prefetch"));
+    }
+
+    /** Calls a method of the query's plan in AcceleratedExec.scala. Returns null if the query is not accelerated. */
+    private Object callAccelerator(String method) {
+        SparkPlan plan = this.frame.queryExecution().executedPlan();
+        if (!plan.nodeName().equals("Accelerated")) {
+            return null;
+        }
+        try {
+            return plan.getClass().getMethod(method, new Class[0]).invoke(plan, new Object[0]);
+        } catch (InvocationTargetException error) {
+            return JdbcEncoder.rethrow(error.getCause());
+        } catch (ReflectiveOperationException error) {
+            throw new IllegalStateException(error);
+        }
     }
 
     /** Runs `apply` as an SQL execution, which passes the session's settings to tasks and informs Spark's listeners. */
@@ -149,17 +161,20 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         ExpressionEncoder rows = ExpressionEncoder$.MODULE$.apply(this.frame.schema());
         rows = rows.resolveAndBind(rows.resolveAndBind$default$1(), rows.resolveAndBind$default$2());
         JavaRDD internal = new JavaRDD(this.withoutLimit().execute(), OBJECTS);
-        JdbcEncoder.Encode encode =
-                new JdbcEncoder.Encode(this.encoder, rows.createDeserializer(), this.maxBytes, this.endRow);
+        JdbcEncoder.Encode encode = new JdbcEncoder.Encode(
+                this.encoder, rows.createDeserializer(), this.maxBytes, this.firstRow, this.endRow);
         this.chunks = internal.mapPartitions(encode).rdd();
         this.chunks.setName("JDBC result").persist(StorageLevel.DISK_ONLY());
-        this.sizes = new long[this.chunks.getNumPartitions()][];
+        this.sizes = new JdbcEncoder.Size[this.chunks.getNumPartitions()];
     }
 
     /** Takes over a final LIMIT or OFFSET. As an RDD, Spark's would read all partitions and lose their order in a shuffle. */
     private SparkPlan withoutLimit() {
         LogicalPlan query = this.frame.queryExecution().optimizedPlan();
-        SparkPlan plan = this.frame.queryExecution().executedPlan();
+        SparkPlan plan = (SparkPlan) this.callAccelerator("remainingPlan");
+        if (plan == null) {
+            plan = this.frame.queryExecution().executedPlan();
+        }
         SparkPlan top = plan;
         if (plan instanceof AdaptiveSparkPlanExec && (query instanceof GlobalLimit || query instanceof Offset)) {
             top = ((AdaptiveSparkPlanExec) plan).finalPhysicalPlan();
@@ -170,9 +185,6 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         CollectLimitExec limit = (CollectLimitExec) top;
         this.firstRow = limit.offset();
         this.endRow = limit.limit() < 0 ? UNLIMITED : (long) limit.limit();
-        if (this.firstRow > 0) { // the size of the skipped rows is unknown
-            this.maxBytes = UNLIMITED;
-        }
         return (SparkPlan) limit.children().apply(0);
     }
 
@@ -196,8 +208,11 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         if (this.storedBytes > this.maxBytes || this.storedRows >= this.endRow) {
             long bytes = 0L, rows = 0L;
             for (int i = 0; i < this.sizes.length; i++) {
-                bytes += this.sizes[i] == null ? 0L : this.sizes[i][0];
-                rows += this.sizes[i] == null ? 0L : this.sizes[i][1];
+                JdbcEncoder.Size size = this.sizes[i];
+                if (size != null) { // `bytes` is a lower bound that excludes all skipped rows
+                    bytes += rows >= this.firstRow ? size.bytes : size.bytesAfterOffset;
+                    rows += size.rows;
+                }
                 if (bytes > this.maxBytes || rows >= this.endRow) {
                     return i + 1;
                 }
@@ -206,30 +221,32 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         return this.sizes.length;
     }
 
-    /** Runs one job until the needed ones among its partitions are stored, or until it has stored too much. */
+    /** Runs one job until the needed ones among its partitions are stored, or until it has stored too much and has unneeded ones. */
     private void store(List partitions) throws InterruptedException {
         Completions done = new Completions();
         SimpleFutureAction job = this.chunks
                 .context()
                 .submitJob(
                         this.chunks,
-                        new JdbcEncoder.Measure(),
+                        new JdbcEncoder.Measure(this.firstRow),
                         JavaConverters.asScalaIterator(partitions.iterator()).toList(),
                         done,
                         new NoResult());
         long enough = this.storedBytes + SURPLUS * this.maxBytes;
         int running = partitions.size();
+        int last = ((Integer) partitions.get(running - 1)).intValue();
         try {
-            for (int waiting = 0; waiting < partitions.size() && this.storedBytes <= enough; ) {
+            for (int waiting = 0; waiting < partitions.size(); ) {
                 int partition = ((Integer) partitions.get(waiting)).intValue();
                 if (this.sizes[partition] != null) {
                     waiting++;
-                } else if (partition >= this.needed()) {
+                } else if (this.needed() <= (this.storedBytes > enough ? last : partition)) {
                     return;
                 } else {
                     Object[] task = done.next(job);
                     this.record(
-                            ((Integer) partitions.get(((Integer) task[0]).intValue())).intValue(), (long[]) task[1]);
+                            ((Integer) partitions.get(((Integer) task[0]).intValue())).intValue(),
+                            (JdbcEncoder.Size) task[1]);
                     running--;
                 }
             }
@@ -240,10 +257,10 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         }
     }
 
-    private void record(int partition, long[] size) {
+    private void record(int partition, JdbcEncoder.Size size) {
         this.sizes[partition] = size;
-        this.storedBytes += size[0];
-        this.storedRows += size[1];
+        this.storedBytes += size.bytes;
+        this.storedRows += size.rows;
     }
 
     private byte[] nextChunk() {
@@ -266,7 +283,7 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
             if (this.sizes[partition] == null) {
                 this.execute();
             }
-            if (this.sizes[partition][1] == 0L) {
+            if (this.sizes[partition].rows == 0L) {
                 return null;
             }
             RDDBlockId id = new RDDBlockId(this.chunks.id(), partition);
@@ -274,11 +291,28 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
             if (block.isDefined()) {
                 return ((BlockResult) block.get()).data();
             }
-            this.storedBytes -= this.sizes[partition][0];
-            this.storedRows -= this.sizes[partition][1];
+            if (!this.isRepeatable()) {
+                throw new IllegalStateException(
+                        "A part of the result was lost with its executor. The query is not "
+                                + "deterministic, so computing that part again could duplicate or omit rows. Run the statement again.");
+            }
+            this.storedBytes -= this.sizes[partition].bytes;
+            this.storedRows -= this.sizes[partition].rows;
             this.sizes[partition] = null;
         }
         throw new IllegalStateException("Executors were lost repeatedly before partition " + partition + " was read.");
+    }
+
+    /**
+     * Whether a recomputed partition fits the others. Spark does not mark the shuffle of `DISTRIBUTE BY rand()` as indeterminate,
+     * so any nondeterministic query with a shuffle counts as such.
+     */
+    private boolean isRepeatable() {
+        String level = String.valueOf(this.chunks.outputDeterministicLevel());
+        return this.sizes.length == 1
+                || level.equals("DETERMINATE")
+                || level.equals("UNORDERED")
+                        && this.frame.queryExecution().optimizedPlan().deterministic();
     }
 
     /** Neither Janino nor reflection can find a method of SparkEnv: on Spark 4.3, one has a parameter of a missing class. */

@@ -151,6 +151,21 @@ async def test_jdbc_statements_are_accelerated_unless_their_session_says_no(live
     assert last_engine(live, context) == "spark"
 
 
+async def test_a_jdbc_statement_that_falls_back_to_spark_applies_its_offset_in_order(live, context):
+    client = await HiveClient(f"{live.cluster.url(live.ids[0])}/jdbc/{context}").open()
+    await client.rows("set spark.sql.adaptive.coalescePartitions.enabled = false")
+    await client.rows("set spark.sql.shuffle.partitions = 4")
+    numbers = "select a.id * 10000 + b.id * 100 + c.id as n from orders a, orders b, orders c where a.id < 11"
+    handle = await client.start(f"{numbers} order by n desc offset 10")
+    assert await client.fetch(handle, 100) == [(n,) for n in range(109_989, 109_889, -1)]
+    job = live.get(f"/jobs?context={context}&limit=1")[0]
+    profile = live.eventually(lambda: live.get(f"/jobs/{job['jobId']}/profile"), lambda it: it["complete"])
+    reason = "it needs more than 100000 rows from the accelerator"
+    assert profile["engine"] == {"name": "spark", "accelerated": 0, "spark": 1, "reasons": [reason]}
+    last = max(profile["stages"], key=lambda stage: stage["id"])
+    assert last["tasks"]["total"] == 4, "a shuffle into one partition can change the order"
+
+
 @pytest.mark.skipif(version("pyspark").startswith("3."), reason="Spark Connect needs pyspark 4")
 async def test_spark_connect_queries_are_accelerated(live, context):
     client = Client(min(live.cluster.connect_ports.values()), context=context)

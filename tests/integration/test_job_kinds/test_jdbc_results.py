@@ -49,13 +49,15 @@ async def test_the_error_of_a_task_fails_the_statement_with_its_message(client):
     assert "\tat " not in failure.value.args[0]
 
 
-async def test_an_endless_result_has_its_first_rows_and_fails_only_at_the_limit(client):
-    handle = await client.start("select id, repeat('x', 200000) from range(0, 1000000000000, 1, 1000)")
+@pytest.mark.parametrize("offset", [0, 700])  # the skipped rows alone exceed the limit
+async def test_an_endless_result_has_its_first_rows_and_fails_only_at_the_limit(client, offset):
+    endless = "select id, repeat('x', 200000) from range(0, 1000000000000, 1, 1000)"
+    handle = await client.start(f"{endless} offset {offset}")
     fetched = []
     with pytest.raises(HiveError, match=r"contexts\.result_limit.*54000"):  # noqa: PT012
         while page := await client.fetch(handle):
             fetched += [row[0] for row in page]
-    assert fetched == list(range(128 * 2**20 // 200_010))
+    assert fetched == list(range(offset, offset + 128 * 2**20 // 200_010))
     await client.call("CloseOperation", {1: handle})
 
 

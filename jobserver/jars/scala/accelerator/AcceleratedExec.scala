@@ -8,7 +8,7 @@ import org.apache.spark.rdd.RDD
 import org.apache.spark.sql.catalyst.InternalRow
 import org.apache.spark.sql.catalyst.expressions.Attribute
 import org.apache.spark.sql.catalyst.plans.QueryPlan
-import org.apache.spark.sql.catalyst.plans.logical.{Aggregate, GlobalLimit, LogicalPlan}
+import org.apache.spark.sql.catalyst.plans.logical.{Aggregate, GlobalLimit, LocalRelation, LogicalPlan}
 import org.apache.spark.sql.execution.{LeafExecNode, QueryExecution, SparkPlan}
 
 /** What an AcceleratedExec runs. It is no case class, so Spark's rules do not look into it. */
@@ -59,6 +59,9 @@ final case class AcceleratedExec(output: Seq[Attribute], @transient work: Work) 
     work.prefetched.set(results)
     results.isSuccess && work.isWhole
   }
+
+  /** Replaces the action after `prefetch` (`JdbcRows.java`): reports the engine, and returns what is left for Spark to run. */
+  def remainingPlan(): SparkPlan = run(rows => planOnSpark(LocalRelation(output, rows.toIndexedSeq)), identity)
 
   /**
    * Spark Connect and Arrow results collect through an RDD, and Spark has no other way to tell. A DataFrame keeps that RDD
