@@ -59,7 +59,7 @@ def serve(ours: socket.socket, floor: socket.socket) -> None:
     """Runs both applications in one process, until it is terminated."""
 
     async def run() -> None:
-        service: Any = SimpleNamespace(jobs=InstantJobs(), vitals=None)  # the other parts are not asked
+        service: Any = SimpleNamespace(jobs=InstantJobs(), vitals=None, monitoring=None)
         plain = web.Application()
         plain.router.add_post("/jobs", bare)
         for app, listener in ((make_app(service), ours), (plain, floor)):

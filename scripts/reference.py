@@ -103,7 +103,7 @@ def metrics_page() -> str:
     store, vitals = AsyncMock(now=MagicMock()), AsyncMock(**{"health.return_value": Health()})
     monitoring = Monitoring(Activity(), Sources("s1", store, idle, idle, idle, vitals, dict, "warm", bool))
     asyncio.run(monitoring.refresh())
-    metrics = Metrics(Vitals("s1", idle, idle, idle, idle, idle, idle), monitoring)
+    metrics = Metrics(Vitals("s1", idle, idle, idle, idle, idle, idle), monitoring=monitoring)
     metrics.answered(None, "GET", 200, 0.0)
     rows = ["| Name | Type | Labels | Description |", "|---|---|---|---|"]
     for family in sorted(text_string_to_metric_families(metrics.prometheus().decode()), key=lambda f: f.name):

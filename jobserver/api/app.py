@@ -85,7 +85,7 @@ def make_app(
     app[ROUTER] = router
     if isinstance(principals, UsersFile):
         app[login.COMPANY_LOGIN] = principals.company
-    app[COUNTERS] = Metrics(service.vitals, service.monitoring, (one.route for one in router.endpoints))
+    app[COUNTERS] = Metrics(service.vitals, (one.route for one in router.endpoints), service.monitoring)
     api = _Api(router, service, bounds, app[COUNTERS], principals or Everybody())
     app.on_shutdown.append(api.end_lasting)
     for path in ("/jobs", "/{path:(?s:.*)}"):  # the busiest path is found without a pattern

@@ -189,10 +189,12 @@ def _flat(block: Mapping[str, Any], prefix: str) -> dict[str, Any]:
     return flat
 
 
-def shown(view: ContextView, name: str, data: Mapping[str, Any] | None, ui_url: str) -> dict[str, Any]:
+def shown(
+    view: ContextView, name: str, data: Mapping[str, Any] | None, ui_url: str | None = None
+) -> dict[str, Any]:
     """A context under the name that the client uses: the keys of existing clients in their order, then ours.
 
-    `data` sums up its named objects; None where that is not known.
+    `data` sums up its named objects; None where that is not known. `ui_url` replaces the driver's own address of its Spark UI.
     """
     record = view.record
     value: dict[str, Any] = {
@@ -206,7 +208,7 @@ def shown(view: ContextView, name: str, data: Mapping[str, Any] | None, ui_url: 
     if driver is not None and driver.application_id is not None:
         value["applicationId"] = driver.application_id
         if driver.ui_url is not None:
-            value["url"] = ui_url
+            value["url"] = ui_url or driver.ui_url
     objects = dict(data or {})
     sleep = {"asleep": record.asleep, "keptAwakeBy": objects.pop(KEPT_AWAKE_BY, [])}
     return value | {**_ours(view), "data": objects or None, **sleep, "sparkUi": "url" in value}

@@ -47,7 +47,9 @@ _READS = frozenset({"GET", "HEAD", "OPTIONS"})
 class Metrics:
     """One per server. `vitals` and `monitoring` are read when the metrics are requested."""
 
-    def __init__(self, vitals: Vitals, monitoring: Monitoring, routes: Iterable[Route] = ()) -> None:
+    def __init__(
+        self, vitals: Vitals, routes: Iterable[Route] = (), monitoring: Monitoring | None = None
+    ) -> None:
         self.requests = self.internal_errors = 0
         self._reads = self._writes = self._failed = 0
         self._vitals = vitals
@@ -132,7 +134,7 @@ COUNTERS = web.AppKey("api_counters", Metrics)
 class _ServiceMetrics(Collector):
     """The metrics that `Vitals` and `Monitoring` provide, for Prometheus."""
 
-    def __init__(self, vitals: Vitals, monitoring: Monitoring) -> None:
+    def __init__(self, vitals: Vitals, monitoring: Monitoring | None) -> None:
         self._vitals = vitals
         self._monitoring = monitoring
 
@@ -147,7 +149,8 @@ class _ServiceMetrics(Collector):
         for engine in (DUCKDB, SPARK):
             queries.add_metric((engine,), self._vitals.named_data_queries()[engine])
         yield queries
-        yield from self._monitoring.collect()
+        if self._monitoring is not None:
+            yield from self._monitoring.collect()
 
     def describe(self) -> Iterable[Metric]:
         """Names nothing before it is asked: the parts of the server may not be there yet."""
