@@ -46,14 +46,16 @@ async def test_compressed_messages_are_expanded(compress):
     assert await read(call(LargeMessages(8 * MIB), *map(compress, messages), compressed=True)) == messages
 
 
-@pytest.mark.parametrize("data", [b"", b"plain", gzip.compress(b"abc")[:-1], gzip.compress(b"abc") + b"x"])
+@pytest.mark.parametrize(
+    "data", [b"", b"plain", gzip.compress(b"abc", mtime=0)[:-1], gzip.compress(b"abc", mtime=0) + b"x"]
+)
 async def test_invalid_compressed_data_is_rejected(data):
     with pytest.raises(BadRequest, match="cannot be decompressed"):
         await read(call(LargeMessages(MIB), data, compressed=True))
 
 
 async def test_decompression_stops_at_the_limit():
-    requests = call(LargeMessages(2 * MIB), gzip.compress(bytes(64 * MIB), 1), compressed=True)
+    requests = call(LargeMessages(2 * MIB), gzip.compress(bytes(64 * MIB), 1, mtime=0), compressed=True)
     tracemalloc.start()
     try:
         with pytest.raises(TooLarge, match=r"api\.max_connect_message"):
@@ -65,7 +67,7 @@ async def test_decompression_stops_at_the_limit():
 
 async def test_the_limit_of_an_upload_applies_to_its_expanded_size():
     with pytest.raises(TooLarge, match=r"api\.max_body"):
-        await read(call(LargeMessages(MIB), *[gzip.compress(bytes(MIB))] * 21, compressed=True))
+        await read(call(LargeMessages(MIB), *[gzip.compress(bytes(MIB), mtime=0)] * 21, compressed=True))
 
 
 async def test_large_messages_take_turns_and_never_delay_small_ones():
