@@ -153,7 +153,10 @@ class OneServer:
         """The ids of the jobs that run, in the order of their submission, once there are so many."""
 
         def found() -> list[str]:
-            return [job.id for job in self.store.jobs.values() if job.state is JobState.RUNNING]
+            # the row is written before the driver gets the job, and `finish` needs the driver to have it
+            given = {attempt.job_id for driver in self.cluster.launcher.living() for attempt in driver.jobs}
+            running = (job.id for job in self.store.jobs.values() if job.state is JobState.RUNNING)
+            return [job_id for job_id in running if job_id in given]
 
         await until(lambda: len(found()) == count, f"{count} jobs run")
         return found()
