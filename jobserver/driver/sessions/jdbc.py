@@ -39,7 +39,6 @@ class JdbcEndpoint:
 
     def __init__(self, spark: Spark, names: Names, result_limit: int) -> None:
         self._result_limit = result_limit
-        session_upkeep.install(spark, ("JdbcEncoder",))  # where the tasks of a local master find it
         self._spark = spark
         self._names = names
         self._rows = java_classes.compiled(spark.context, "JdbcRows")

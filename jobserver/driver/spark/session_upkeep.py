@@ -18,15 +18,18 @@ from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
-JAVA_SOURCES = ("SessionParts", "SessionRelease", "SessionRefresh", "SqlSessionState")
-"""Each may use those before it."""
+JAVA_SOURCES = ("SessionParts", "SessionRelease", "SessionRefresh", "SqlSessionState", "JdbcEncoder")
+"""Each may use those before it. The tasks of a local master need the last."""
 
 
-def install(spark: Spark, sources: tuple[str, ...] = JAVA_SOURCES) -> None:
-    """Put the classes on the class path. Call it once, before any session is handed out."""
+def install(spark: Spark) -> None:
+    """Put the classes on the class path. Call it once, before any session is handed out.
+
+    Later, the calling thread may have a class loader that tasks do not see.
+    """
     context = spark.context
     class_path = handles.jvm(context).java.lang.Thread.currentThread().getContextClassLoader()
-    for name in sources:
+    for name in JAVA_SOURCES:
         loader = java_classes.compiled(context, name).getClassLoader()
         if loader.getClass().getName() == "java.net.URLClassLoader":
             class_path.addURL(loader.getURLs()[0])
