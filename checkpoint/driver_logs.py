@@ -110,6 +110,7 @@ def load(files: FileStore, context_id: str) -> list[Excerpt]:
 
 def origin_of(plain: dict[str, object]) -> Origin:
     """Returns the origin in a JSON object. Keys of later releases are ignored. Raises KeyError."""
+    # the values of JSON have no static type
     return Origin(**{field.name: plain[field.name] for field in fields(Origin)})  # type: ignore[arg-type]
 
 

@@ -32,7 +32,7 @@ class Readiness:
         coordination: Coordination,
         peers: Peers,
         fits_pool: Callable[[ContextRecord], bool],
-        hot_need: Callable[[ContextRecord], int],
+        hot_need: Callable[[ContextRecord], int] = lambda _context: 0,
     ) -> None:
         self._coordination = coordination
         self._peers = peers

@@ -69,7 +69,9 @@ DRIVER = Statement(update(contexts).where(*_OWN).values(driver=bindparam("text")
 FAILOVER = Statement(update(contexts).where(*_OWN).values(last_failover=bindparam("text")))
 
 
-def create(record: ContextRecord, memory: int | None, restored_from: str | None = None) -> Change[bool]:
+def create(
+    record: ContextRecord, restored_from: str | None = None, *, memory: int | None = None
+) -> Change[bool]:
     """Creates the context with its fence at epoch 0. False when its id is taken, or its name by a living context.
 
     A context that starts from another's checkpoint needs the bytes that the other needs, as the classes of its objects are in
@@ -87,7 +89,7 @@ def create_limited(
 ) -> Change[bool | None]:
     """Like `create`, for a team with limits. The result is None if the team has no room."""
     first = Step(_CREATE_LIMITED, {**context_values(record), "driver_memory": memory, **lock.values})
-    steps = (first, _fence_if_created(record), *create(record, memory, restored_from).steps[2:])
+    steps = (first, _fence_if_created(record), *create(record, restored_from, memory=memory).steps[2:])
     return Change(steps, lambda counts: counts[0] == 1 or None, never, lock)
 
 

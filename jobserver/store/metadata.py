@@ -191,7 +191,7 @@ class Metadata:
         created = await self._database.write_repeated(
             contexts.create_limited(record, memory, restored_from, lock)
             if lock
-            else contexts.create(record, memory, restored_from)
+            else contexts.create(record, restored_from, memory=memory)
         )
         if created:
             return

@@ -54,7 +54,7 @@ async def test_an_endless_result_has_its_first_rows_and_fails_only_at_the_limit(
     endless = "select id, repeat('x', 200000) from range(0, 1000000000000, 1, 1000)"
     handle = await client.start(f"{endless} offset {offset}")
     fetched = []
-    with pytest.raises(HiveError, match=r"contexts\.result_limit.*54000"):  # noqa: PT012
+    with pytest.raises(HiveError, match=r"contexts\.result_limit.*54000"):  # noqa: PT012 - any page may fail
         while page := await client.fetch(handle):
             fetched += [row[0] for row in page]
     assert fetched == list(range(offset, offset + 128 * 2**20 // 200_010))

@@ -36,7 +36,7 @@ def skewed(spark, env, config):
     spark.conf.set("spark.sql.windowExec.buffer.spill.threshold", "5000")
     rows = spark.range(0, 20_000, 1, 4).selectExpr("id", "if(id < 19000, 0, id) as k").repartition(3, "k")
     rows.selectExpr("id", "count(*) over (partition by k) as n").write.parquet(config["folder"])
-    time.sleep(0.3)
+    time.sleep(0.3)  # time outside Spark
 
 def frame(spark, env, config):
     return spark.range(0, 77, 1, 2).selectExpr("id % 2 as k").distinct()
