@@ -54,16 +54,19 @@ TURN = Statement(
 others. A stop that is being committed waits for this, or this for the stop."""
 
 _UNFINISHED = ", ".join(f"'{state.value}'" for state in sorted(UNFINISHED_JOB_STATES))
-COUNT = Statement(
-    text(
-        "SELECT COUNT(*) INTO @:unfinished FROM jobs"
-        f" WHERE context_id = :this_context AND state IN ({_UNFINISHED})"
-    )
+_OF_CONTEXT = f"FROM jobs WHERE context_id = :this_context AND state IN ({_UNFINISHED})"
+_OF_TEAM = (
+    f"FROM jobs FORCE INDEX (ix_jobs_team_state) WHERE team = :limited_team AND state IN ({_UNFINISHED})"
 )
+COUNT = Statement(text(f"SELECT COUNT(*) INTO @:unfinished {_OF_CONTEXT}"))
 """Stores the number of the context's unfinished jobs in a session variable, for all acceptances of a packet. Runs after TURN.
 
 Not SET: InnoDB locks what that reads. Then the end of each of these jobs would wait for the acceptances' commit, or they for it.
 """
+COUNT_WITH_TEAM = Statement(
+    text(f"SELECT COUNT(*), (SELECT COUNT(*) {_OF_TEAM}) INTO @:unfinished, @:team_jobs {_OF_CONTEXT}")
+)
+"""Like COUNT, and also stores the number of the team's unfinished jobs. The team's lock is taken before TURN."""
 
 
 def _insert(
@@ -125,10 +128,11 @@ def _accepting(
 
 @dataclass(frozen=True, slots=True)
 class Insertions:
-    """The statements that insert a job of one kind: alone, and after a packet's COUNT."""
+    """The statements that insert a job of one kind: alone, and after a packet's `count`."""
 
     alone: Statement
     counted: Statement
+    count: Statement = COUNT
 
 
 INSERT = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES)
@@ -144,10 +148,9 @@ WAITING = Insertions(INSERT, INSERT_COUNTED)
 BEGUN = Insertions(INSERT_STARTED, INSERT_STARTED_COUNTED)
 ENDED = Insertions(INSERT_ENDED, INSERT_ENDED_COUNTED)
 
-_MAY_WAIT = quotas.room(Limit.QUEUED_JOBS)
-INSERT_LIMITED = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES, _MAY_WAIT)
+INSERT_LIMITED = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES, quotas.room(Limit.QUEUED_JOBS))
 INSERT_LIMITED_COUNTED = _insert(
-    _INSERTED, ACCEPTING_CONTEXT_STATES, quotas.counted(Limit.QUEUED_JOBS, _MAY_WAIT), counted=True
+    _INSERTED, ACCEPTING_CONTEXT_STATES, quotas.surely_room(Limit.QUEUED_JOBS), counted=True
 )
 _MAY_RUN = quotas.room_to_run("changed_at")
 INSERT_STARTED_LIMITED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contexts.c.id), _MAY_RUN)
@@ -155,9 +158,9 @@ INSERT_STARTED_LIMITED_COUNTED = _insert(
     _STARTED,
     {ContextState.RUNNING},
     fenced(contexts.c.id),
-    quotas.counted(Limit.RUNNING_JOBS, _MAY_RUN),
+    quotas.surely_room(Limit.RUNNING_JOBS),
     counted=True,
 )
 
-WAITING_LIMITED = Insertions(INSERT_LIMITED, INSERT_LIMITED_COUNTED)
-BEGUN_LIMITED = Insertions(INSERT_STARTED_LIMITED, INSERT_STARTED_LIMITED_COUNTED)
+WAITING_LIMITED = Insertions(INSERT_LIMITED, INSERT_LIMITED_COUNTED, COUNT_WITH_TEAM)
+BEGUN_LIMITED = Insertions(INSERT_STARTED_LIMITED, INSERT_STARTED_LIMITED_COUNTED, COUNT_WITH_TEAM)

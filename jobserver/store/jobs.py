@@ -32,7 +32,6 @@ from jobserver.store.guards import among, context_in, fence_values, fenced
 from jobserver.store.insertions import (
     BEGUN,
     BEGUN_LIMITED,
-    COUNT,
     ENDED,
     TURN,
     WAITING,
@@ -179,7 +178,7 @@ def _insertion(
     # hashed, as names of session variables ignore case and accents
     unfinished = hashlib.blake2b(context.encode(), digest_size=16).hexdigest()
     known = {**values, **conditions, **(lock.values if lock else {}), "unfinished": unfinished}
-    insertion = Step(ways.alone, known, turn=(TURN, COUNT), after_turn=ways.counted)
+    insertion = Step(ways.alone, known, turn=(TURN, ways.count), after_turn=ways.counted)
     steps = (insertion, *[history.record(values["id"], move, inserted=moves[-1].state) for move in moves])
     return Change(steps, changed_one, lock=lock)
 

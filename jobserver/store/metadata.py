@@ -300,8 +300,7 @@ class Metadata:
         """
         check_insertable(record)
         acceptance = jobs.accept(record, queue_limit, self._server, latest, self.limits)
-        if await self._database.write_repeated(self._with_needs(acceptance, record, callback_url)):
-            self._needed.learn(record)
+        if await self._accept(acceptance, record, callback_url):
             return record
         # in a new transaction: the one that met the duplicate key may not see its row
         if (existing := await self._submitted_before(record)) is not None:
@@ -339,8 +338,7 @@ class Metadata:
         acceptance = jobs.accept_started(
             fence, record, queue_limit, at, self._server, latest, kept_answer, self.limits
         )
-        if await self._database.write_repeated(self._with_needs(acceptance, record, callback_url)):
-            self._needed.learn(record)
+        if await self._accept(acceptance, record, callback_url):
             begun = record.moved(JobState.RUNNING, attempt=1, started_at=at)
             if kept_answer is None:
                 return begun
@@ -351,13 +349,20 @@ class Metadata:
             record, queue_limit=queue_limit, callback_url=callback_url, latest=latest
         )
 
-    def _with_needs(
-        self, acceptance: Change[bool], record: JobRecord, callback_url: str | None
-    ) -> Change[bool]:
-        """Adds to an acceptance, in its transaction, the callback of the job and the bytes that its context needs."""
+    async def _accept(self, acceptance: Change[bool], record: JobRecord, callback_url: str | None) -> bool:
+        """Writes an acceptance in one transaction with the job's callback and the bytes that its context needs.
+
+        Near a team's limit, the first try may reject a job that fits (`quotas.surely_room`), so a second one counts exactly.
+        """
         told = () if callback_url is None else (callbacks.add(record.id, callback_url, record.submitted_at),)
         needs = [binaries.need(record.id, digest) for digest in sorted(self._needed.unknown(record))]
-        return acceptance.then(*told, *needs)
+        change = acceptance.then(*told, *needs)
+        accepted = await self._database.write_repeated(change)
+        if not accepted and change.lock is not None:
+            accepted = await self._database.write_repeated(change.exact())
+        if accepted:
+            self._needed.learn(record)
+        return accepted
 
     async def _submitted_before(self, record: JobRecord) -> JobRecord | None:
         if (key := record.idempotency_key) is not None:

@@ -19,7 +19,6 @@ from sqlalchemy import (
     Table,
     and_,
     bindparam,
-    case,
     func,
     insert,
     literal_column,
@@ -46,13 +45,6 @@ _LOCK = Statement(
     text("INSERT INTO team_locks (team) VALUES (:limited_team) ON DUPLICATE KEY UPDATE team = team")
 )
 """Turns are taken in the order of their texts, so all servers lock teams before contexts."""
-_COUNT_JOBS = Statement(
-    text(
-        "SELECT COUNT(*) INTO @:team_jobs FROM jobs"
-        " WHERE team = :limited_team AND state IN ('QUEUED', 'RESTARTING', 'RUNNING')"
-    )
-)
-"""Counts without locking, like `insertions.COUNT`. A team that is well below its limits needs no other count."""
 
 
 def _jobs_in(states: Collection[JobState]) -> Select[Any]:
@@ -97,9 +89,13 @@ def room_to_run(now: str = "at") -> ColumnElement[bool]:
     return and_(room(Limit.RUNNING_JOBS), uncontested)
 
 
-def counted(limit: Limit, exact: ColumnElement[bool]) -> ColumnElement[bool]:
-    """Evaluates `exact` only if the count under the lock is near the limit. In an INSERT, InnoDB locks the rows it counts."""
-    return case((text(f"@:team_jobs + :ahead_of_lock < :most_{limit}"), true()), else_=exact)
+def surely_room(limit: Limit) -> ColumnElement[bool]:
+    """True if a new job fits even when all of the team's jobs in `insertions.COUNT_WITH_TEAM` count against this limit.
+
+    It implies `room` and `room_to_run`: if any of those jobs is queued, a second slot is free. It replaces them in the first
+    try, because the database prepares their subqueries even if it does not evaluate them, which costs more than the lock.
+    """
+    return and_(true(), text(f"@:team_jobs + :ahead_of_lock <= :most_{limit}"))
 
 
 def insertion(table: Table, condition: ColumnElement[bool]) -> Statement:
@@ -130,7 +126,7 @@ def guard(team: str | None, limits: TeamLimits | None, needed: Amounts) -> Lock 
     """Returns the lock for a request, with the parameters of its conditions, or None if no limit applies to it."""
     if team is None or limits is None or needed.keys().isdisjoint(limits.of(team)):
         return None
-    return Lock((_LOCK, _COUNT_JOBS), values(team, limits, needed))
+    return Lock((_LOCK,), values(team, limits, needed))
 
 
 def usage(team: str, limits: TeamLimits, wanted: Collection[Limit]) -> Work[Amounts]:

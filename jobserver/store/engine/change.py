@@ -7,7 +7,7 @@ instead, so that no transaction stays open between two messages.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from sqlalchemy import ColumnElement, Connection, Insert, Table, bindparam, insert, select
@@ -30,8 +30,8 @@ class Step(NamedTuple):
     changes tells nothing. These are statements of their own, because one that waits for a lock may have read the other rows
     before.
 
-    `after_turn` is then run in the place of `statement`. Its value `ahead` says how many steps of the same turn come before it in
-    the packet. A step without `after_turn` uses its turn only to get its lock in the order that all packets follow.
+    `after_turn` is then run in the place of `statement`. Its value `ahead` says how many earlier steps of the packet lock the
+    same row. A step without `after_turn` uses its turn only to get its lock in the order that all packets follow.
     """
 
     statement: Statement
@@ -71,6 +71,12 @@ class Change(Generic[T]):
     def then(self, *steps: Step) -> Change[T]:
         """The same change with more steps behind it."""
         return Change((*self.steps, *steps), self.conclude, self.duplicate, self.lock) if steps else self
+
+    def exact(self) -> Change[T]:
+        """The same change under the same locks, with each step's own statement instead of its `after_turn`."""
+        return replace(
+            self, steps=tuple(one._replace(after_turn=one.after_turn and one.statement) for one in self.steps)
+        )
 
     def __call__(self, connection: Connection | PlainConnection, late: Late | None = None) -> T:
         """Runs the steps in the connection's transaction.

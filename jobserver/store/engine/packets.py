@@ -146,7 +146,7 @@ def _packets(
 
 
 def _part(place: int, change: Change[Any], dialect: Dialect, ahead: Counter[Turn]) -> _Part:
-    """Writes the change out, and counts its turns in `ahead`."""
+    """Writes the change out, and counts its turns in `ahead` by their first statement, which takes the lock."""
     texts: list[str] = []
     lock = change.lock
     locking = tuple(one.written_out(dialect, lock.values, _literals) for one in lock.turn) if lock else ()
@@ -159,10 +159,10 @@ def _part(place: int, change: Change[Any], dialect: Dialect, ahead: Counter[Turn
         if step.after_turn is not None:
             statement, values = (
                 step.after_turn,
-                {**values, "ahead": ahead[turn], "ahead_of_lock": ahead[locking]},
+                {**values, "ahead": ahead[turn[:1]], "ahead_of_lock": ahead[locking[:1]]},
             )
         texts.append(statement.written_out(dialect, values, _literals))
-    ahead.update(turns)
+    ahead.update({turn[:1] for turn in turns})
     return _Part(place, change, tuple(texts), frozenset(turns))
 
 

@@ -123,6 +123,24 @@ async def test_new_jobs_start_then_wait_then_are_rejected(servers, store, fences
     assert hit.state is JobState.FINISHED
 
 
+async def test_a_job_starts_in_a_free_slot_although_its_team_has_a_full_queue(store, other, fences, limit):
+    limit(running_jobs=2, queued_jobs=2)
+    for name in "ab":
+        await other.insert_job(job(name, "c1"), queue_limit=9)
+    for name in "cd":
+        new = await store.insert_started_job(fences[0], job(name), queue_limit=9, at=after(1))
+        assert new.state is JobState.RUNNING
+
+
+async def test_a_queue_limit_counts_jobs_with_and_without_team_limits_together(store, fences, limit):
+    limit(queued_jobs=99)
+    jobs = [job(f"j{n}", team="sales" if n % 2 else "risk") for n in range(30)]
+    ends = await asyncio.gather(
+        *(store.insert_job(one, queue_limit=9) for one in jobs), return_exceptions=True
+    )
+    assert Counter(type(one).__name__ for one in ends) == {"JobRecord": 9, "QueueFull": 21}
+
+
 async def test_the_last_slot_is_left_to_a_context_that_has_been_waiting(store, other, fences, limit):
     limit(running_jobs=2)
     for name, where in (("a", "c0"), ("b", "c0"), ("theirs", "c1")):
