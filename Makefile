@@ -3,11 +3,17 @@
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
-PYTEST := $(BIN)/python -m pytest -rs
+PYTEST := $(BIN)/python -m pytest -rs --durations=15
 # For suites in which a single test takes many minutes.
 LONG_PYTEST := $(PYTEST) --timeout=3600
+# The processes share the test files, in the order of tests/conftest.py.
+PROCESSES ?= 2
+PARALLEL_PYTEST = $(PYTEST) --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder
+# Where PYTHONDONTWRITEBYTECODE is set, each of the hundreds of processes that tests start would otherwise compile the code again.
+COMPILE := $(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
+NOT_EXTENDED := -m 'not extended'
 
-.PHONY: setup demo drill fences quick test release-check scala parity differential accelerator spark35 lake bench-lake sim reuse deployment hosts hadoop s3 login spark-ui monitoring clients check format bench package lock settings pictures clean
+.PHONY: setup setup-spark35 demo drill fences quick test spark extended release-check scala parity differential accelerator spark35 lake bench-lake sim reuse deployment hosts hadoop s3 login spark-ui monitoring clients check format bench package lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -28,16 +34,16 @@ drill: setup
 fences: setup
 	$(LONG_PYTEST) tests/fences $(PART)
 
-# Scala and Java jobs, their named objects and Scala sessions. They take five minutes, so CI runs them after `make test`.
+# Scala and Java jobs, their named objects and Scala sessions. CI runs them after `make test`.
 SCALA_TESTS := tests/integration/test_scala
 scala: setup
-	$(PYTEST) $(SCALA_TESTS) $(PART)
+	$(PYTEST) $(NOT_EXTENDED) $(SCALA_TESTS) $(PART)
 
-# Comparisons with plain Spark: the tests, and a fixed sample of the differential suite. CI runs them after `make test`.
+# Comparisons with plain Spark: the tests, and a fixed sample of the SQL functions. CI runs them after `make test`.
 SAME_AS_SPARK := tests/integration/test_same_as_spark
 parity: setup
 	$(PYTEST) $(SAME_AS_SPARK) tests/accelerator $(PART)
-	@$(MAKE) --no-print-directory differential SEED=1 FUNCTIONS=100 DOCTESTS=20 EXAMPLES=5 SEQUENCES=1
+	@$(MAKE) --no-print-directory differential SEED=1 ONLY=functions FUNCTIONS=40
 
 # The same programs on plain Spark and through each way in; see docs/differences.md. FUNCTIONS, DOCTESTS, EXAMPLES and SEQUENCES
 # set the size of each part. Some parts: ONLY="doctests examples"
@@ -51,23 +57,38 @@ COMPARISONS ?= 20000
 accelerator: setup
 	$(BIN)/python -m tests.accelerator --seed $(SEED) --queries $(COMPARISONS)
 
-# All other tests. Two processes share the files, in the order of tests/conftest.py. The code is compiled first: where PYTHONDONTWRITEBYTECODE is
-# set, each of the hundreds of processes that tests start would compile it anew.
-TESTS ?= $(wildcard tests/unit tests/contract tests/sim tests/integration) --ignore=$(SCALA_TESTS) --ignore=$(SAME_AS_SPARK)
-PROCESSES ?= 2
+# Jobs, drivers, HDFS, the web UI, the release archive and `jobserver up` on real Spark. CI runs them after `make test`.
+SPARK_TESTS := $(addprefix tests/integration/test_,bad_jobs cells_on_spark.py driver driver_rehearsals.py \
+  executors_elsewhere.py frozen_cluster.py hdfs_cluster.py job_kinds main_job.py object_strategies.py package.py page \
+  spark_for_another_user.py up.py)
+spark: TESTS ?= $(NOT_EXTENDED) $(SPARK_TESTS)
+spark: setup
+	@$(COMPILE)
+	$(PARALLEL_PYTEST) $(TESTS) $(PART)
+
+# All other tests, including failovers and the manual's examples on real Spark. Many mostly wait, so three processes fit two cores.
+test: TESTS ?= $(NOT_EXTENDED) tests/unit tests/contract tests/sim tests/integration \
+  $(addprefix --ignore=,$(SPARK_TESTS) $(SCALA_TESTS) $(SAME_AS_SPARK))
+test: PROCESSES = 3
 test: setup
-	@$(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
-	$(PYTEST) --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder $(TESTS)
+	@$(COMPILE)
+	$(PARALLEL_PYTEST) $(TESTS)
+
+# Slow tests whose behavior a test in CI also covers. The argument of each marker names that test.
+extended: setup
+	@$(COMPILE)
+	$(PARALLEL_PYTEST) -m extended tests/integration $(PART)
 
 # The unit tests in random order, without a JVM. To repeat an order: PART=--random-order-seed=N
 quick: setup
-	@$(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
+	@$(COMPILE)
 	$(PYTEST) --verbosity=0 --numprocesses $(PROCESSES) --dist loadfile --random-order tests/unit $(PART)
 
 # The suites that CI does not run. `make hosts` needs root. RELEASED is the commit of the previous release.
 RELEASED := b4d756d
 release-check:
 	$(MAKE) quick
+	$(MAKE) extended
 	$(MAKE) deployment FROM=$(RELEASED)
 	$(MAKE) spark35 ALL=1
 	$(MAKE) lake
@@ -82,12 +103,16 @@ release-check:
 	$(MAKE) differential
 
 # Spark tests on Spark 3.5, in a separate environment. Java 17 is required. ALL=1 adds the slower ones, which CI does not run.
-SPARK35 := 3.5.9
-ON_SPARK := cells_on_spark.py driver executors_elsewhere.py scala same_as_spark \
-  $(if $(ALL),driver_rehearsals.py job_kinds main_job.py failover object_strategies.py hdfs_cluster.py)
+SPARK35 := VENV=.venv-spark35 SPARK=3.5.9
+SPARK35_CORE := cells_on_spark.py driver same_as_spark/test_session_state.py scala/test_frozen.py scala/test_kinds.py
+SPARK35_ALL := cells_on_spark.py driver same_as_spark scala driver_rehearsals.py executors_elsewhere.py failover hdfs_cluster.py \
+  job_kinds main_job.py object_strategies.py
+SPARK35_TESTS := $(if $(ALL),$(SPARK35_ALL:%=tests/integration/test_%) tests/accelerator,$(SPARK35_CORE:%=tests/integration/test_%))
+setup-spark35:
+	@$(MAKE) --no-print-directory setup $(SPARK35)
+
 spark35:
-	@$(MAKE) --no-print-directory test VENV=.venv-spark35 SPARK=$(SPARK35) \
-	  TESTS="$(ON_SPARK:%=tests/integration/test_%) tests/accelerator"
+	@$(MAKE) --no-print-directory spark $(SPARK35) TESTS="$(SPARK35_TESTS)"
 
 # The recipes of docs/data-sources.md, in a separate environment with a PySpark that Delta Lake and Iceberg support. The first run
 # downloads 750 MB of jars. One part: PART="-k delta"

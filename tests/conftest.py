@@ -26,19 +26,21 @@ from tests.mysql import MySqlServer
 
 IMAGE = "JOBSERVER_MARIADB_IMAGE"
 MYSQL = "JOBSERVER_MYSQL"
-BUSY = ("documents", "drills", "failover", "faults", "surviving_jobs", "up", "up_mysql")
+BUSY = ("up_mysql", "failover", "faults", "drills", "surviving_jobs", "documents")
 """Files, and folders of files, that start driver after driver, or have clients at work all the time: two of them at once would
-starve each other."""
+starve each other. Those that need idle cores come last."""
 COMPUTING = (
-    "bad_jobs",
     "job_kinds",
     "scala",
+    "same_as_spark",
+    "bad_jobs",
     "hdfs_cluster",
     "page",
     "driver",
     "main_job",
     "driver_rehearsals",
     "package",
+    "up",
     "object_strategies",
     "cells_on_spark",
     "executors_elsewhere",
@@ -50,32 +52,33 @@ COMPUTING = (
 _used: list[str] = []
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     """Tests and their servers must not reach the developer's own Hadoop cluster or Kerberos realm."""
+    config.addinivalue_line(
+        "markers", "extended(covered_by): a slow test that `make extended` runs instead of CI"
+    )
     for name in list(os.environ):
         if name in ("HADOOP_CONF_DIR", "YARN_CONF_DIR") or name.startswith("KRB5"):
             del os.environ[name]
 
 
-def share_of(nodeid: str) -> str:
-    """The name of the tests that go to one process with this one: its file, as a rule.
-
-    Files in a folder that is named as a test is share what it has started, and two files share an HDFS.
-    """
+def name_of(nodeid: str) -> str:
+    """The test's file, or its folder if that is named like a test, because its files share fixtures."""
     file = Path(nodeid.partition("::")[0])
     unit = file.parent if file.parent.name.startswith("test_") else file
-    if unit.parent.name != "integration":
-        return str(unit)
-    name = unit.stem.removeprefix("test_")
+    return unit.stem.removeprefix("test_") if unit.parent.name == "integration" else str(unit)
+
+
+def share_of(nodeid: str) -> str:
+    """The name of the tests that go to one process with this one. Two files share an HDFS."""
+    name = name_of(nodeid)
     return "busy" if name in BUSY else "hdfs" if name in ("hdfs_race", "hdfs_store") else name
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Fast layers first. Then the busy tests, beside those that mostly wait, so that no core is idle. Short ones last."""
-    places = {"busy": 1} | {name: place for place, name in enumerate(COMPUTING, 3)}
-    items.sort(
-        key=lambda item: places.get(share_of(item.nodeid), 2 if "tests/integration/" in item.nodeid else 0)
-    )
+    """`BUSY` starts first, as it takes longest. Other processes run the fast layers, then the tests that mostly wait."""
+    places = {name: place for place, name in (*enumerate(BUSY, -len(BUSY)), *enumerate(COMPUTING, 2))}
+    items.sort(key=lambda item: places.get(name_of(item.nodeid), int("tests/integration/" in item.nodeid)))
 
 
 def pytest_collection_finish() -> None:
@@ -109,7 +112,9 @@ def pytest_testnodedown(node: Any) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """What the databases of this run came from, if it had any."""
+    """What the databases of this run came from, if it had any. A parallel run would not mention deselected tests."""
+    if terminalreporter.config.getoption("markexpr") == "not extended":
+        terminalreporter.write_line("Tests marked `extended` were left out. `make extended` runs them.")
     for line in sorted(set(_used)):
         terminalreporter.write_line(line)
 

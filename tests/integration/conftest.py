@@ -17,8 +17,9 @@ from jobserver.local.java import find_java
 from jobserver.local.ports import busy_ports, free_ports
 from jobserver.local.up import LocalCluster, Plan
 
+QUICK_JVM = "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m"
 SHORT_LIVED = {
-    "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m",
+    "spark.driver.extraJavaOptions": QUICK_JVM,
     "spark.sql.extensions.test.loadFromCp": "false",
     "spark.sql.ui.explainMode": "simple",
 }

@@ -250,6 +250,7 @@ class TestTroubleOfHdfs:
         hdfs.wait_serving()
         healed(live, jobs, context)
 
+    @pytest.mark.extended("test_a_namenode_that_is_down_and_comes_back")
     def test_a_datanode_that_was_killed_and_started_again(
         self, live: Live, hdfs: LocalHdfs, jobs: str, context: str
     ) -> None:
@@ -261,6 +262,7 @@ class TestTroubleOfHdfs:
         hdfs.wait_serving()
         healed(live, jobs, context)
 
+    @pytest.mark.extended("test_hdfs_store.py, test_a_folder_that_the_user_may_not_write")
     def test_safe_mode(self, live: Live, hdfs: LocalHdfs, jobs: str, context: str) -> None:
         dfsadmin(live, hdfs, "-safemode", "enter")
         try:
@@ -269,6 +271,7 @@ class TestTroubleOfHdfs:
             dfsadmin(live, hdfs, "-safemode", "leave")
         healed(live, jobs, context)
 
+    @pytest.mark.extended("test_hdfs_store.py, test_a_folder_that_the_user_may_not_write")
     def test_a_full_quota(self, live: Live, hdfs: LocalHdfs, jobs: str, context: str) -> None:
         dfsadmin(live, hdfs, "-setQuota", "1", root_of(live))
         try:

@@ -39,6 +39,7 @@ def value(client: DriverClient, uploads: Uploads, main: str) -> Any:
     return json.loads(event["result"])
 
 
+@pytest.mark.extended("test_hdfs_cluster.py::TestForAnotherUser")
 def test_spark_works_for_the_named_user_and_so_does_the_next_driver(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

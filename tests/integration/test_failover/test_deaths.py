@@ -101,7 +101,11 @@ def test_what_a_forwarding_server_dies_with_is_answered_by_another_and_nobody_el
     ]
 
 
-@pytest.mark.parametrize("which", ["pid", "jvm_pid"], ids=["python", "jvm"])
+@pytest.mark.parametrize(
+    "which",
+    ["pid", pytest.param("jvm_pid", marks=pytest.mark.extended("test_same_as_spark/test_catalog.py"))],
+    ids=["python", "jvm"],
+)
 def test_a_dead_driver_is_replaced_with_its_named_data_and_its_jobs_run_again(
     live: Live, code: str, truth: Any, load: Load, which: str
 ) -> None:
@@ -120,7 +124,11 @@ def test_a_dead_driver_is_replaced_with_its_named_data_and_its_jobs_run_again(
     assert wait_until(lambda: not any(identify(each.pid) == each for each in members), 15), members
 
 
-@pytest.mark.parametrize("which", ["pid", "jvm_pid"], ids=["python", "jvm"])
+@pytest.mark.parametrize(
+    "which",
+    [pytest.param("pid", marks=pytest.mark.extended("test_faults.py")), "jvm_pid"],
+    ids=["python", "jvm"],
+)
 def test_a_frozen_driver_is_ended_and_replaced(
     live: Live, code: str, truth: Any, load: Load, which: str
 ) -> None:
