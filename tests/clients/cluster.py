@@ -7,11 +7,16 @@ from base64 import b64encode
 
 from jobserver.local.processes import identify
 from jobserver.model.users import PasswordHash
+from tests.integration.conftest import QUICK_JVM, REHEARSAL_ROUNDS
 from tests.integration.live_cluster import Live
 
 PASSWORD = "secret"
 USERS = {"admin": ["*"], "ann": ["jobs", "contexts"], "bob": ["jobs", "contexts"], "reader": ["jobs:read"]}
 PATIENCE = 180.0
+DRIVER = {
+    "rehearsal_rounds": REHEARSAL_ROUNDS,
+    "spark_conf": {"spark.driver.extraJavaOptions": QUICK_JVM, "spark.sql.shuffle.partitions": "2"},
+}
 
 SALES = """
 def load(spark, env, config):

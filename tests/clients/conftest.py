@@ -8,16 +8,12 @@ from jobserver.cli.db import upgrade_url
 from jobserver.local.ports import free_row
 from jobserver.local.up import LocalCluster, Plan
 from tests.clients.balancer import Balancer
-from tests.clients.cluster import PATIENCE, SALES, Shared, users_file
+from tests.clients.cluster import DRIVER, PATIENCE, SALES, Shared, users_file
 from tests.clients.environments import program
 from tests.clients.interpreter import Interpreter
 from tests.integration.leftovers import no_process_left
 
 SERVERS = 2
-SPARK = {
-    "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m",
-    "spark.sql.shuffle.partitions": "2",
-}
 
 
 @pytest.fixture(scope="session")
@@ -28,7 +24,7 @@ def shared(tmp_path_factory):
     settings = {
         "server": {"connect_port": port + SERVERS, "thrift_port": port + 2 * SERVERS},
         "access": {"users_file": str(users_file(folder))},
-        "driver": {"spark_conf": SPARK},
+        "driver": DRIVER,
         "ha": {"standby": "cold"},
     }
     plan = Plan(folder, SERVERS, port, settings)

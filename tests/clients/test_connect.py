@@ -5,7 +5,7 @@ import pytest
 from jobserver.cli.db import upgrade_url
 from jobserver.local.ports import LOOPBACK, free_row
 from jobserver.local.up import LocalCluster, Plan
-from tests.clients.cluster import PATIENCE
+from tests.clients.cluster import DRIVER, PATIENCE
 from tests.clients.interpreter import ClientError
 from tests.fakes.proxy import Proxies
 from tests.integration.live_cluster import Live
@@ -199,7 +199,7 @@ def test_what_dies_with_the_driver_is_told_once(live, shop, python):
 
 def test_over_tls_a_session_goes_on_after_a_planned_move_and_a_sleep(client, tmp_path):
     first = free_row(4)
-    settings = {"server": {"connect_port": first + 2}, "ha": {"standby": "cold"}}
+    settings = {"server": {"connect_port": first + 2}, "ha": {"standby": "cold"}, "driver": DRIVER}
     with LocalCluster(
         Plan(tmp_path / "tls", 2, first, settings, tls=True), prepare_database=upgrade_url
     ) as cluster:
