@@ -1,332 +1,103 @@
-"""Decides what a client sends, to which server, and what it repeats. Pure: each conversation is a generator that yields
-requests and pauses, and is given the answers.
+"""Turns the client's operations into requests. Pure: each operation is a *conversation*, a generator that yields requests and
+pauses, and receives the responses.
 
-When a server does not answer or is busy, the next one is asked, until the client's patience ends. If an answer is lost, the
-request may have been carried out. So only requests are repeated that do no harm the second time: reads, deletes, uploads, and
-submissions, which always have a key.
+A request whose response was lost may have been executed. Only idempotent requests are therefore retried: reads, deletes, uploads,
+and submissions, which always have a key. Programs can also import the names of the underlying modules from here.
 """
 
 from __future__ import annotations
 
-import base64
 import json
-import re
-from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
-from urllib.parse import quote, unquote, urlencode, urlsplit, urlunsplit
+from typing import Any, BinaryIO
+from urllib.parse import quote, urlencode
 
+from jobserver.client.authentication import Credentials, Server, Token, server_of
+from jobserver.client.messages import (
+    LATER,
+    PIECE,
+    UNSENT,
+    Conversation,
+    FileBody,
+    Pause,
+    Refused,
+    Response,
+    Send,
+    checked,
+    untrusted,
+)
+from jobserver.client.retries import LONGEST_PAUSE, PAUSE, Requester
+from jobserver.client.work import (
+    ARROW,
+    FINAL,
+    JSON,
+    PARQUET,
+    TYPES,
+    EndedJob,
+    Work,
+    ended,
+    laid_over,
+    upload_names,
+)
 from jobserver.model.errors import BadRequest, CallerError, TimedOut, Unavailable
 from jobserver.model.loads import load_options
 
-PAUSE = 0.2
-"""Seconds of pause after all servers were asked."""
-LONGEST_PAUSE = 2.0
+__all__ = [
+    "ARROW",
+    "CONNECTING",
+    "FINAL",
+    "JSON",
+    "LATER",
+    "LONGEST_PAUSE",
+    "MOVE_TIME",
+    "PARQUET",
+    "PAUSE",
+    "PICTURE_TIME",
+    "PIECE",
+    "POLL",
+    "POLL_WITH_PROGRESS",
+    "SLOWEST_UPLOAD",
+    "TYPES",
+    "UNSENT",
+    "CallerError",
+    "Conversation",
+    "Conversations",
+    "Credentials",
+    "EndedJob",
+    "FileBody",
+    "Pause",
+    "Refused",
+    "Response",
+    "Send",
+    "Server",
+    "Token",
+    "Unavailable",
+    "Work",
+    "checked",
+    "ended",
+    "laid_over",
+    "server_of",
+    "untrusted",
+    "upload_names",
+]
+
+
 POLL = 20.0
 """Seconds that a server is asked to wait for the end of a job; after that it is asked again."""
 POLL_WITH_PROGRESS = 1.0
 CONNECTING = 2.5
 """Seconds that a server may take to accept a connection. A machine that is off never does."""
-LATER = (429, 503)
-"""Statuses that mean "not now": the next server is asked, or the same one later."""
 MOVE_TIME = 120.0
 """Seconds that a switchover may take besides its grace: a new driver has to start."""
 PICTURE_TIME = 5.0
 """Seconds that a server may take to describe the cluster, besides the usual."""
 SLOWEST_UPLOAD = 2**20
 """Bytes a second that a server gets and stores at least."""
-PIECE = 2**20
-"""Bytes of a download that are in memory at the same time."""
-JSON = "application/json"
-ARROW = "application/vnd.apache.arrow.stream"
-"""The media type of results in the Arrow IPC stream format."""
-PARQUET = "application/vnd.apache.parquet"
-"""The media type of results in the Parquet format."""
-FINAL = ("FINISHED", "ERROR", "KILLED")
-TYPES = {
-    ".whl": "application/python-wheel",
-    ".egg": "application/python-egg",
-    ".zip": "application/zip",
-    ".py": "text/x-python",
-    ".jar": "application/java-archive",
-}
-"""The endings of files of code, and their content types."""
-
-_TLS_ADVICE = (
-    "The server must have TLS enabled and a certificate for that host name. Specify its CA bundle with --ca "
-    "or JOBSERVER_CA, or with ca= in Python"
-)
-_OPENING = re.compile(r"(?>\s|#.*|//.*)*+\{")
-"""The brace that opens a whole configuration, behind comments."""
-
-T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class FileBody:
-    """A request body that is read from a file, from its start for each request. `progress` receives the share that was sent."""
-
-    path: Path
-    size: int
-    progress: Callable[[Mapping[str, Any]], None] | None = None
-
-    def __iter__(self) -> Iterator[bytes]:
-        """Raises BadRequest, because another server cannot help if the file is unreadable or changes."""
-        try:
-            with self.path.open("rb") as file:
-                while (piece := file.read(PIECE)) and file.tell() <= self.size:
-                    # Checked before the last piece, so that a server never receives a complete request for a partial file.
-                    if file.tell() == self.size != self.path.stat().st_size:
-                        raise BadRequest(f"{self.path} changed while it was being uploaded")
-                    yield piece
-                    if self.progress is not None:
-                        self.progress(
-                            {"fraction": file.tell() / self.size, "message": f"Uploading {self.path.name}"}
-                        )
-                if file.tell() != self.size:
-                    raise BadRequest(f"{self.path} changed while it was being uploaded")
-        except OSError as error:
-            raise BadRequest(f"cannot read {self.path}: {error.strerror}") from error
-
-
-@dataclass(frozen=True, slots=True)
-class Send:
-    """Send this request to this server, and return the Response, or None if there was none.
-
-    `into`: a file for the body of a 200, written from its beginning on; the Response then has no body.
-    """
-
-    url: str
-    method: str
-    path: str
-    body: bytes | FileBody = b""
-    headers: Mapping[str, str] = field(default_factory=dict)
-    timeout: float = 30.0
-    into: BinaryIO | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Pause:
-    """Wait so many seconds."""
-
-    seconds: float
-
-
-@dataclass(frozen=True, slots=True)
-class Response:
-    """A complete answer. Names of headers are in lower case."""
-
-    status: int
-    body: bytes
-    headers: Mapping[str, str] = field(default_factory=dict)
-
-    def json(self) -> Any:
-        """The value of the body. Raises Unavailable if it is not JSON: then no job server has answered."""
-        try:
-            return json.loads(self.body)
-        except ValueError as error:
-            raise Unavailable(
-                f"the response is not JSON, so it did not come from a job server: {self.body[:200]!r}"
-            ) from error
-
-
-UNSENT = Response(0, b"")
-"""Returned instead of a Response if the server could not be connected to, so that nothing was sent. After None, the request
-may have been carried out."""
-
-
-def untrusted(why: object) -> Response:
-    """Like UNSENT, for a server with which no TLS connection can be made. Waiting does not help."""
-    return Response(UNSENT.status, str(why).encode())
-
-
-@dataclass(frozen=True, slots=True)
-class Token:
-    """An API token for authentication, as an alternative to `Credentials`.
-
-    `text` is the token that `jobserver token create` prints. Raises `BadRequest` if its format is invalid.
-    """
-
-    text: str = field(repr=False)
-
-    def __post_init__(self) -> None:
-        if not re.fullmatch(r"[!-~]+", self.text.strip()):
-            raise BadRequest(
-                "invalid token format: expected a single word, as printed by `jobserver token create`"
-            )
-
-    def headers(self) -> dict[str, str]:
-        """Returns the `Authorization` header for bearer authentication (RFC 6750)."""
-        return {"Authorization": f"Bearer {self.text.strip()}"}
-
-
-@dataclass(frozen=True, slots=True)
-class Credentials:
-    """A user name and password for HTTP Basic authentication."""
-
-    name: str
-    password: str = field(repr=False)
-
-    def headers(self) -> dict[str, str]:
-        """Returns the `Authorization` header for HTTP Basic authentication (RFC 7617)."""
-        text = f"{self.name}:{self.password}".encode()
-        return {"Authorization": f"Basic {base64.b64encode(text).decode()}"}
-
-
-@dataclass(frozen=True, slots=True)
-class Server:
-    """The address of a server without credentials, and the headers that carry them."""
-
-    url: str
-    headers: Mapping[str, str] = field(default_factory=dict, repr=False)
-
-
-Conversation = Generator[Send | Pause, Response | None, T]
-
-
-class Refused(CallerError):
-    """The server rejected the request, and a retry will not help.
-
-    * `status`: The HTTP status code.
-    * `title`: The `status` field of the response body.
-    * `message`: The server's error message.
-    """
-
-    def __init__(self, status: int, title: str, message: str) -> None:
-        super().__init__(message)
-        self.status = status
-        self.title = title
-
-
-@dataclass(frozen=True, slots=True)
-class EndedJob:
-    """The outcome of a job that has ended.
-
-    * `id`: The job ID.
-    * `status`: `FINISHED`, `ERROR` or `KILLED`.
-    * `value`: The job's result if the status is `FINISHED`.
-    * `error`: For any other status, the error details, such as `message`, `errorClass` and `stack`.
-    * `warnings`: Warnings about the job, such as Spark settings that had no effect.
-    * `engine`: Which engine ran the job's queries on named DataFrames, or `None` if it ran no such query. The keys are
-      `name` (`duckdb`, `spark` or `mixed`), the query counts `accelerated` and `spark`, and the `reasons` why queries
-      were not accelerated.
-    """
-
-    id: str
-    status: str
-    value: Any = None
-    error: Mapping[str, Any] | None = None
-    warnings: tuple[str, ...] = ()
-    engine: Mapping[str, Any] | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Work:
-    """A job to submit: either an entry point in uploaded binaries, or a SQL statement.
-
-    * `main`: The entry point, such as `package.module:function` or `package.module.Class`. Use `module:__main__` to
-      run a script, whose output becomes the job's log.
-    * `binaries`: The names of the uploaded binaries that the job needs.
-    * `sql`: A SQL statement to run instead of `main`.
-    * `context`: The name of a running context. By default, a new context is created for this job.
-    * `config`: The job configuration, as a mapping or as a HOCON or JSON string. A script receives the list under the
-      key `arguments` as its command-line arguments.
-    * `parameters`: Additional query parameters for `POST /jobs`.
-    * `accept`: The media type in which a DataFrame result is stored: JSON (the default), `ARROW` or `PARQUET`.
-    * `accelerate`: Set to `False` to have Spark run all of the job's queries, without the accelerator or the result
-      cache.
-    """
-
-    main: str | None = None
-    binaries: Sequence[str] = ()
-    sql: str | None = None
-    context: str | None = None
-    config: Mapping[str, Any] | str = field(default_factory=dict)
-    parameters: Mapping[str, Any] = field(default_factory=dict)
-    accept: str = JSON
-    accelerate: bool = True
-
-
-class Conversations:
-    """Conversations with the servers at these addresses; a text is one address.
-
-    `now`: a clock in seconds that never goes back. `patience`: seconds for which each request looks for a server that
-    answers.
-    """
-
-    def __init__(
-        self,
-        servers: Sequence[str],
-        now: Callable[[], float],
-        patience: float = 60.0,
-        credentials: Credentials | Token | None = None,
-        team: str | None = None,
-    ) -> None:
-        addresses = [servers] if isinstance(servers, str) else servers
-        self._servers = [server_of(address, credentials) for address in addresses]
-        if team:
-            if not re.fullmatch(r"[!-~]+", team):
-                raise BadRequest(f"{team!r} is not the name of a team")
-            self._servers = [Server(each.url, {**each.headers, "X-Team": team}) for each in self._servers]
-        if not self._servers:
-            raise BadRequest("at least one server URL is required, such as http://127.0.0.1:8090")
-        self._now = now
-        self._patience = patience
-        self._at = 0
-
-    def request(
-        self,
-        method: str,
-        path: str,
-        body: bytes | FileBody = b"",
-        headers: Mapping[str, str] | None = None,
-        *,
-        repeatable: bool = True,
-        later: Collection[int] = LATER,
-        wait: float = 0.0,
-        into: BinaryIO | None = None,
-    ) -> Conversation[Response]:
-        """The first answer that does not mean "later". Every server is asked at least once, even if the patience is short.
-
-        `repeatable`: whether the request is sent again if its answer was lost. `later`: the statuses after which it is sent
-        again. `wait`: seconds that the server may take, besides the usual. `into`: see Send.
-
-        Raises Refused and TimedOut, and Unavailable if no server answers in time.
-        """
-        # An upload may take longer than the retry timeout, which therefore starts at its first failure.
-        deadline = None if isinstance(body, FileBody) else self._now() + self._patience
-        trouble, asked = "no request was sent", 0
-        distrusted: set[int] = set()
-        while True:
-            server = self._servers[self._at]
-            left = max(self._patience if deadline is None else deadline - self._now(), 1.0)
-            sent = {**server.headers, **(headers or {})}
-            response = yield Send(server.url, method, path, body, sent, wait + min(left, 30.0), into)
-            if response is not None and response.status not in (UNSENT.status, *later):
-                return checked(response)
-            if response is None and not repeatable:
-                raise Unavailable(
-                    f"{server.url} did not respond, so the outcome of {method} {path} is unknown"
-                )
-            if deadline is None:
-                deadline = self._now() + self._patience
-            heard = None if response is UNSENT else response
-            trouble = f"{server.url} is not responding" if heard is None else _sentence(heard)
-            if heard is not None and heard.status == UNSENT.status:
-                trouble = f"cannot establish a TLS connection to {server.url}: {trouble}. {_TLS_ADVICE}"
-                distrusted.add(self._at)
-                if len(distrusted) == len(self._servers):
-                    raise Unavailable(trouble)
-            self._at = (self._at + 1) % len(self._servers)
-            asked += 1
-            pause = _retry_after(response) if asked % len(self._servers) == 0 else 0.0
-            if asked >= len(self._servers) and self._now() + pause >= deadline:
-                raise Unavailable(
-                    f"no server was available within {self._patience:g} s; last error: {trouble}"
-                )
-            if pause > 0:
-                yield Pause(pause)
+class Conversations(Requester):
+    """The operations of the REST API."""
 
     def upload(self, name: str, data: bytes, kind: str) -> Conversation[None]:
         """Uploads code. `kind`: an ending in `TYPES`; raises BadRequest for any other."""
@@ -495,6 +266,8 @@ class Conversations:
         """Withdraws a token."""
         yield from self.request("DELETE", f"/tokens/{_quoted(token_id)}")
 
+    withdraw_token = revoke_token  # its name in 0.1.0
+
     def change_access(
         self, method: str, kind: str, part: str, name: str, **query: str | None
     ) -> Conversation[Any]:
@@ -513,53 +286,6 @@ class Conversations:
         return (yield from self.request("GET", f"/jobs/{_quoted(job_id)}/profile{query}")).json()
 
 
-def laid_over(text: str, values: Mapping[str, str]) -> str:
-    """A configuration in HOCON or JSON with more keys, which win. Keys and values are HOCON."""
-    opening = _OPENING.match(text)
-    if (
-        opening and "}" in text
-    ):  # HOCON may leave out the braces around the whole text, and only then goes on behind it
-        text = text[opening.end() :].rpartition("}")[0]
-    return text + "".join(f"\n{key} = {value}" for key, value in values.items())
-
-
-def upload_names(file: Path, name: str | None) -> tuple[str, ...]:
-    """The names under which a file is uploaded: the first is its name from now on.
-
-    A wheel is called as its distribution. It has the name of its file, too: programs know it by that one, and there each
-    version stays beside the others.
-    """
-    if name is not None:
-        return (name,)
-    if file.suffix.lower() != ".whl":
-        return (file.stem,)
-    return tuple(dict.fromkeys((file.stem.partition("-")[0], file.stem)))
-
-
-def ended(job: Mapping[str, Any]) -> EndedJob:
-    """The end of a job, from its JSON."""
-    warnings, engine = tuple(job.get("warnings", ())), job.get("engine")
-    if job["status"] == "FINISHED":
-        return EndedJob(job["jobId"], "FINISHED", job.get("result"), warnings=warnings, engine=engine)
-    return EndedJob(job["jobId"], job["status"], error=job.get("result"), warnings=warnings, engine=engine)
-
-
-def server_of(address: str, credentials: Credentials | Token | None = None) -> Server:
-    """The server at an address. Raises BadRequest.
-
-    Credentials in the address (`http://name:password@host:8090`) win over the others.
-    """
-    parts = urlsplit(address)
-    if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise BadRequest(
-            f"'{parts.hostname or address}' is not a valid server URL; expected a URL such as http://127.0.0.1:8090"
-        )
-    if parts.username is not None:
-        credentials = Credentials(unquote(parts.username), unquote(parts.password or ""))
-    plain = urlunsplit(parts._replace(netloc=parts.netloc.rpartition("@")[2]))
-    return Server(plain.rstrip("/"), {} if credentials is None else credentials.headers())
-
-
 def _quoted(name: str) -> str:
     return quote(name, safe="")
 
@@ -575,37 +301,3 @@ def _milliseconds(seconds: float) -> str:
 
 def _text(value: Any) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
-
-
-def checked(response: Response) -> Response:
-    """The response, unless it is an error. Raises Refused, TimedOut, Unavailable."""
-    if response.status < 400:
-        return response
-    sentence = _sentence(response)
-    if response.status in LATER:
-        raise Unavailable(sentence)
-    if response.status >= 500:
-        raise TimedOut(sentence)
-    raise Refused(response.status, _title(response), sentence)
-
-
-def _sentence(response: Response) -> str:
-    """The sentence in a refusal. It is in one of two places."""
-    try:
-        body = json.loads(response.body)
-        result = f"{body['result']}: {body['detail']}" if "detail" in body else body["result"]
-    except (ValueError, KeyError, TypeError):
-        return response.body.decode(errors="replace")[:500] or f"the server returned HTTP {response.status}"
-    return str(result.get("message") if isinstance(result, dict) else result)
-
-
-def _title(response: Response) -> str:
-    try:
-        return str(json.loads(response.body)["status"])
-    except (ValueError, KeyError, TypeError):
-        return "ERROR"
-
-
-def _retry_after(response: Response | None) -> float:
-    text = "" if response is None else response.headers.get("retry-after", "")
-    return min(float(text), LONGEST_PAUSE) if text.isdecimal() else PAUSE

@@ -1,0 +1,117 @@
+"""Decides which server receives a request, and when the request is retried. Pure.
+
+If a server is busy or does not respond, the next one is tried until the retry timeout expires.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import BinaryIO
+
+from jobserver.client.authentication import Credentials, Server, Token, server_of
+from jobserver.client.messages import (
+    LATER,
+    UNSENT,
+    Conversation,
+    FileBody,
+    Pause,
+    Response,
+    Send,
+    checked,
+    error_message,
+)
+from jobserver.model.errors import BadRequest, Unavailable
+
+PAUSE = 0.2
+"""Seconds of pause after all servers were asked."""
+LONGEST_PAUSE = 2.0
+_TLS_ADVICE = (
+    "The server must have TLS enabled and a certificate for that host name. Specify its CA bundle with --ca "
+    "or JOBSERVER_CA, or with ca= in Python"
+)
+
+
+class Requester:
+    """Sends each request to the first of these servers that responds. `servers` can also be a single URL.
+
+    `now`: a monotonic clock in seconds. `patience`: the retry timeout of each request, in seconds.
+    """
+
+    def __init__(
+        self,
+        servers: Sequence[str],
+        now: Callable[[], float],
+        patience: float = 60.0,
+        credentials: Credentials | Token | None = None,
+        team: str | None = None,
+    ) -> None:
+        addresses = [servers] if isinstance(servers, str) else servers
+        self._servers = [server_of(address, credentials) for address in addresses]
+        if team:
+            if not re.fullmatch(r"[!-~]+", team):
+                raise BadRequest(f"{team!r} is not the name of a team")
+            self._servers = [Server(each.url, {**each.headers, "X-Team": team}) for each in self._servers]
+        if not self._servers:
+            raise BadRequest("at least one server URL is required, such as http://127.0.0.1:8090")
+        self._now = now
+        self._patience = patience
+        self._at = 0
+
+    def request(
+        self,
+        method: str,
+        path: str,
+        body: bytes | FileBody = b"",
+        headers: Mapping[str, str] | None = None,
+        *,
+        repeatable: bool = True,
+        later: Collection[int] = LATER,
+        wait: float = 0.0,
+        into: BinaryIO | None = None,
+    ) -> Conversation[Response]:
+        """The first answer that does not mean "later". Every server is asked at least once, even if the patience is short.
+
+        `repeatable`: whether the request is sent again if its answer was lost. `later`: the statuses after which it is sent
+        again. `wait`: seconds that the server may take, besides the usual. `into`: see Send.
+
+        Raises Refused and TimedOut, and Unavailable if no server answers in time.
+        """
+        # An upload may take longer than the retry timeout, which therefore starts at its first failure.
+        deadline = None if isinstance(body, FileBody) else self._now() + self._patience
+        trouble, asked = "no request was sent", 0
+        distrusted: set[int] = set()
+        while True:
+            server = self._servers[self._at]
+            left = max(self._patience if deadline is None else deadline - self._now(), 1.0)
+            sent = {**server.headers, **(headers or {})}
+            response = yield Send(server.url, method, path, body, sent, wait + min(left, 30.0), into)
+            if response is not None and response.status not in (UNSENT.status, *later):
+                return checked(response)
+            if response is None and not repeatable:
+                raise Unavailable(
+                    f"{server.url} did not respond, so the outcome of {method} {path} is unknown"
+                )
+            if deadline is None:
+                deadline = self._now() + self._patience
+            heard = None if response is UNSENT else response
+            trouble = f"{server.url} is not responding" if heard is None else error_message(heard)
+            if heard is not None and heard.status == UNSENT.status:
+                trouble = f"cannot establish a TLS connection to {server.url}: {trouble}. {_TLS_ADVICE}"
+                distrusted.add(self._at)
+                if len(distrusted) == len(self._servers):
+                    raise Unavailable(trouble)
+            self._at = (self._at + 1) % len(self._servers)
+            asked += 1
+            pause = _retry_after(response) if asked % len(self._servers) == 0 else 0.0
+            if asked >= len(self._servers) and self._now() + pause >= deadline:
+                raise Unavailable(
+                    f"no server was available within {self._patience:g} s; last error: {trouble}"
+                )
+            if pause > 0:
+                yield Pause(pause)
+
+
+def _retry_after(response: Response | None) -> float:
+    text = "" if response is None else response.headers.get("retry-after", "")
+    return min(float(text), LONGEST_PAUSE) if text.isdecimal() else PAUSE
