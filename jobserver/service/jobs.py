@@ -9,8 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from dataclasses import dataclass
-from datetime import datetime
 from functools import partial
 from typing import Any
 
@@ -20,14 +18,9 @@ from jobserver.model import (
     ContextRecord,
     ContextState,
     JobRecord,
-    JobSpec,
     JobState,
     ListedJob,
     NamedContext,
-    OnFailover,
-    Pool,
-    ResultFormat,
-    SqlQuery,
 )
 from jobserver.model.cells import is_cell
 from jobserver.model.errors import (
@@ -46,10 +39,8 @@ from jobserver.model.history import JobMove
 from jobserver.model.ids import new_id
 from jobserver.model.lifecycle import UNFINISHED_JOB_STATES
 from jobserver.model.listing import JobQuery
-from jobserver.model.proxy_users import own_context_name, with_proxy_user
 from jobserver.model.setting_rules import SettingRules
 from jobserver.model.team_limits import TO_WAIT, Limit, exceeds, rejection
-from jobserver.model.written_numbers import as_json
 from jobserver.owner.registry import OwnerMoved
 from jobserver.peers.questions import Accepted, Follow, Kill, NewJob, Submit, Until
 from jobserver.peers.ways import NoWay
@@ -57,8 +48,19 @@ from jobserver.service.binaries import Binaries
 from jobserver.service.known_names import KnownNames
 from jobserver.service.owners import Owners
 from jobserver.service.queue_room import with_queue_room
+from jobserver.service.submission import (
+    LONGEST_NAME,
+    Submission,
+    Submitted,
+    context_settings,
+    job_record,
+    job_spec,
+)
 from jobserver.store.acceptance import check_same_digest
 from jobserver.store.metadata import Metadata
+
+__all__ = ["LONGEST_NAME", "LOOK_AGAIN", "Jobs", "Submission", "Submitted", "context_settings"]
+
 
 LOOK_AGAIN = 0.25
 """Seconds to wait for news of owners before SQL is read again."""
@@ -70,75 +72,6 @@ KILL_WAIT = 10.0
 """Seconds that a kill waits for an owner."""
 NO_LIMIT = 2**31 - 1
 """A length that no queue reaches."""
-LONGEST_NAME = 255
-"""Longest name of a context, in characters."""
-
-
-@dataclass(frozen=True, slots=True)
-class Submission:
-    """What a client asks for with POST /jobs.
-
-    `binaries`: names of uploads, or addresses; none with `sql`. `context` None: the job gets one of its own, whose Spark works
-    for `proxy_user`. `wait_seconds`: longest wait for the end (`sync`), or for the acceptance. `time_limit`: of one attempt, in
-    seconds.
-    """
-
-    main_class: str
-    binaries: tuple[str, ...]
-    config: Mapping[str, Any]
-    context: str | None
-    sync: bool
-    wait_seconds: float
-    max_attempts: int = 3
-    on_failover: str = "rerun"
-    priority: int = 0
-    pool: Pool = Pool.INTERACTIVE
-    time_limit: float | None = None
-    sql: SqlQuery | None = None
-    result_format: ResultFormat = ResultFormat.JSON
-    callback_url: str | None = None
-    principal: str = "anonymous"
-    idempotency_key: str | None = None
-    request_digest: str | None = None
-    proxy_user: str | None = None
-    reuse: bool = True
-    accelerate: bool = True
-    job_id: str | None = None
-    """The ID of a new job in a named context, if the caller has chosen it."""
-    team: str | None = None
-    saved_query: str | None = None
-    inherited: tuple[tuple[str, ...], ...] = ()
-
-    @property
-    def own_settings(self) -> dict[str, Any]:
-        """The settings of the job's own context."""
-        return with_proxy_user(context_settings(self.config), self.proxy_user)
-
-    def own_context(self, context_id: str) -> str:
-        """The name of the job's own context."""
-        name = f"{context_id}-{self.main_class}"
-        return own_context_name(self.principal, self.proxy_user, name)[:LONGEST_NAME]
-
-
-def context_settings(config: Mapping[str, Any]) -> Mapping[str, Any]:
-    """`spark.context-settings` of a posted configuration. JSON may hold it as one key."""
-    spark = config.get("spark")
-    within = spark.get("context-settings") if isinstance(spark, Mapping) else None
-    settings = config.get("spark.context-settings", within)
-    return settings if isinstance(settings, Mapping) else {}
-
-
-@dataclass(frozen=True, slots=True)
-class Submitted:
-    """The job as it is in SQL after the wait: ended, or accepted.
-
-    `outcome_kind`: how it ended, if it has (a value of OutcomeKind).
-    """
-
-    job: JobRecord
-    outcome_kind: str | None = None
-
-
 NewContext = Callable[[str, dict[str, Any], str | None, str], Awaitable[ContextRecord]]
 """Inserts a context, given its name, settings, team and creator."""
 Start = Callable[[ContextRecord], None]
@@ -281,9 +214,9 @@ class Jobs:
         latest: BinaryRef | None = None,
     ) -> NewJob:
         """The job as it would be inserted. `found`: the latest uploads of the names. Raises as `Binaries.refs_of`."""
-        spec = _spec(submission, await self._binaries.refs_of(submission.binaries, found))
+        spec = job_spec(submission, await self._binaries.refs_of(submission.binaries, found))
         spec = await self._binaries.beside(spec, context.settings)
-        record = _record(job_id, submission, spec, context, self._store.now())
+        record = job_record(job_id, submission, spec, context, self._store.now())
         return NewJob(record, self._queue_limit, submission.callback_url, latest)
 
     async def _by_owner(self, new: NewJob, until: Until, deadline: float) -> Accepted:
@@ -453,46 +386,6 @@ class Jobs:
         jobs = sorted(unfinished, key=lambda job: job.state is JobState.RUNNING)
         ends = await asyncio.gather(*(kill(job.id) for job in jobs))
         return [job.id for job, end in zip(jobs, ends, strict=True) if end is JobState.KILLED]
-
-
-def _spec(submission: Submission, binaries: tuple[BinaryRef, ...]) -> JobSpec:
-    return JobSpec(
-        main_class=submission.main_class,
-        binaries=binaries,
-        config=as_json(submission.config),
-        max_attempts=submission.max_attempts,
-        on_failover=OnFailover(submission.on_failover),
-        priority=submission.priority,
-        pool=submission.pool,
-        time_limit=submission.time_limit,
-        sql=submission.sql,
-        result_format=submission.result_format,
-        reuse=submission.reuse,
-        accelerate=submission.accelerate,
-        inherited=submission.inherited,
-    )
-
-
-def _record(
-    job_id: str,
-    submission: Submission,
-    spec: JobSpec,
-    context: ContextRecord | NamedContext,
-    at: datetime,
-) -> JobRecord:
-    return JobRecord(
-        id=job_id,
-        context_id=context.id,
-        context_name=context.name,
-        spec=spec,
-        state=JobState.QUEUED,
-        submitted_at=at,
-        principal=submission.principal,
-        idempotency_key=submission.idempotency_key,
-        request_digest=submission.request_digest,
-        team=submission.team,
-        saved_query=submission.saved_query,
-    )
 
 
 def _killed_or_refused(job: JobRecord, first: bool) -> JobRecord:

@@ -1,0 +1,133 @@
+"""A request to run a job, and the job record that it becomes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from jobserver.model import (
+    BinaryRef,
+    ContextRecord,
+    JobRecord,
+    JobSpec,
+    JobState,
+    NamedContext,
+    OnFailover,
+    Pool,
+    ResultFormat,
+    SqlQuery,
+)
+from jobserver.model.proxy_users import own_context_name, with_proxy_user
+from jobserver.model.written_numbers import as_json
+
+LONGEST_NAME = 255
+"""Longest name of a context, in characters."""
+
+
+@dataclass(frozen=True, slots=True)
+class Submission:
+    """What a client asks for with POST /jobs.
+
+    `binaries`: names of uploads, or addresses; none with `sql`. `context` None: the job gets one of its own, whose Spark works
+    for `proxy_user`. `wait_seconds`: longest wait for the end (`sync`), or for the acceptance. `time_limit`: of one attempt, in
+    seconds.
+    """
+
+    main_class: str
+    binaries: tuple[str, ...]
+    config: Mapping[str, Any]
+    context: str | None
+    sync: bool
+    wait_seconds: float
+    max_attempts: int = 3
+    on_failover: str = "rerun"
+    priority: int = 0
+    pool: Pool = Pool.INTERACTIVE
+    time_limit: float | None = None
+    sql: SqlQuery | None = None
+    result_format: ResultFormat = ResultFormat.JSON
+    callback_url: str | None = None
+    principal: str = "anonymous"
+    idempotency_key: str | None = None
+    request_digest: str | None = None
+    proxy_user: str | None = None
+    reuse: bool = True
+    accelerate: bool = True
+    job_id: str | None = None
+    """The ID of a new job in a named context, if the caller has chosen it."""
+    team: str | None = None
+    saved_query: str | None = None
+    inherited: tuple[tuple[str, ...], ...] = ()
+
+    @property
+    def own_settings(self) -> dict[str, Any]:
+        """The settings of the job's own context."""
+        return with_proxy_user(context_settings(self.config), self.proxy_user)
+
+    def own_context(self, context_id: str) -> str:
+        """The name of the job's own context."""
+        name = f"{context_id}-{self.main_class}"
+        return own_context_name(self.principal, self.proxy_user, name)[:LONGEST_NAME]
+
+
+def context_settings(config: Mapping[str, Any]) -> Mapping[str, Any]:
+    """`spark.context-settings` of a posted configuration. JSON may hold it as one key."""
+    spark = config.get("spark")
+    within = spark.get("context-settings") if isinstance(spark, Mapping) else None
+    settings = config.get("spark.context-settings", within)
+    return settings if isinstance(settings, Mapping) else {}
+
+
+@dataclass(frozen=True, slots=True)
+class Submitted:
+    """The job as it is in SQL after the wait: ended, or accepted.
+
+    `outcome_kind`: how it ended, if it has (a value of OutcomeKind).
+    """
+
+    job: JobRecord
+    outcome_kind: str | None = None
+
+
+def job_spec(submission: Submission, binaries: tuple[BinaryRef, ...]) -> JobSpec:
+    """The job that a submission describes, with these versions of its binaries."""
+    return JobSpec(
+        main_class=submission.main_class,
+        binaries=binaries,
+        config=as_json(submission.config),
+        max_attempts=submission.max_attempts,
+        on_failover=OnFailover(submission.on_failover),
+        priority=submission.priority,
+        pool=submission.pool,
+        time_limit=submission.time_limit,
+        sql=submission.sql,
+        result_format=submission.result_format,
+        reuse=submission.reuse,
+        accelerate=submission.accelerate,
+        inherited=submission.inherited,
+    )
+
+
+def job_record(
+    job_id: str,
+    submission: Submission,
+    spec: JobSpec,
+    context: ContextRecord | NamedContext,
+    at: datetime,
+) -> JobRecord:
+    """The row of a new, queued job that was submitted at the time `at`."""
+    return JobRecord(
+        id=job_id,
+        context_id=context.id,
+        context_name=context.name,
+        spec=spec,
+        state=JobState.QUEUED,
+        submitted_at=at,
+        principal=submission.principal,
+        idempotency_key=submission.idempotency_key,
+        request_digest=submission.request_digest,
+        team=submission.team,
+        saved_query=submission.saved_query,
+    )
