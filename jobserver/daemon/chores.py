@@ -59,13 +59,14 @@ async def retain(
                 log.exception("unexpected error during retention cleanup; it will be retried")
 
 
-async def clear_disk(folders: Path, files: FileStore, interval: float) -> None:
-    """Removes Spark's files and saves the logs of drivers that were killed while their server was unavailable."""
+async def clear_disk(folders: Path, interval: float, files: FileStore | None = None) -> None:
+    """Removes Spark's files of drivers that were killed while their server was unavailable, and saves their logs in `files`."""
     while True:
         try:
             for name in await asyncio.to_thread(remove_local_files, folders):
                 log.info("removed the temporary Spark files of driver %s", name)
-            await asyncio.to_thread(save_final_logs, folders, files)
+            if files is not None:
+                await asyncio.to_thread(save_final_logs, folders, files)
         except OSError as error:
             log.warning("could not remove the files of stopped drivers: %s", error)
         await asyncio.sleep(interval)

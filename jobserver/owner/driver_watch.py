@@ -30,9 +30,9 @@ class DriverWatch:
         context_id: str,
         times: KeeperTimes,
         give_up: Callable[[Takeover, str], None],
-        activity: Activity,
+        activity: Activity | None = None,
     ) -> None:
-        self._activity = activity
+        self._activity = activity or Activity()
         self._counted: Mapping[str, int] | None = None
         self.memory: Mapping[str, int] = {}
         self._context_id = context_id
