@@ -10,6 +10,24 @@ groups:
         annotations:
           summary: Server {{ $labels.instance }} does not respond.
           runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
+      # With service discovery, a deleted server has no `up` series, so JobServerDown cannot report it.
+      - alert: JobServerAbsent
+        expr: absent(up{job="jobserver"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus has no target in the scrape job jobserver, so no server is monitored.
+          runbook_url: docs/troubleshooting.md#servers-are-missing-from-prometheus
+      # The median ignores extra servers during a rollout, and accepts a deliberate reduction after three hours.
+      - alert: JobServerTargetsMissing
+        expr: |
+          count by (job) (up{job="jobserver"})
+            < quantile_over_time(0.5, count by (job) (up{job="jobserver"})[6h:1m])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus has fewer servers to scrape than usual ({{ $value }}).
+          runbook_url: docs/troubleshooting.md#servers-are-missing-from-prometheus
       - alert: JobServerDatabaseUnavailable
         expr: jobserver_database_up == 0
         for: 1m

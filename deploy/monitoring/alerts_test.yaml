@@ -16,6 +16,44 @@ tests:
               summary: Server h1 does not respond.
               runbook_url: docs/troubleshooting.md#a-server-or-dependency-is-unavailable
       - {eval_time: 6m, alertname: JobServerDown, exp_alerts: []}
+  - name: the servers are scraped under another job name for ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="jobserver",instance="h1"}', values: 1 stale _x8 1x1}
+      - {series: 'up{job="kubernetes-pods",instance="h1"}', values: 1x11}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: JobServerAbsent, exp_alerts: []}
+      - eval_time: 6m
+        alertname: JobServerAbsent
+        exp_alerts:
+          - exp_labels: {job: jobserver, severity: critical}
+            exp_annotations:
+              summary: Prometheus has no target in the scrape job jobserver, so no server is monitored.
+              runbook_url: docs/troubleshooting.md#servers-are-missing-from-prometheus
+      - {eval_time: 10m, alertname: JobServerAbsent, exp_alerts: []}
+  - name: a deleted server is not replaced
+    interval: 1m
+    input_series:
+      - {series: 'up{job="jobserver",instance="h1"}', values: 1x600}
+      - {series: 'up{job="jobserver",instance="h2"}', values: 1x399 stale}
+    alert_rule_test:
+      - {eval_time: 409m, alertname: JobServerTargetsMissing, exp_alerts: []}
+      - eval_time: 410m
+        alertname: JobServerTargetsMissing
+        exp_alerts:
+          - exp_labels: {job: jobserver, severity: warning}
+            exp_annotations:
+              summary: Prometheus has fewer servers to scrape than usual (1).
+              runbook_url: docs/troubleshooting.md#servers-are-missing-from-prometheus
+      - {eval_time: 585m, alertname: JobServerTargetsMissing, exp_alerts: []}
+  - name: a rollout runs an extra server for five minutes, and another server stops responding
+    interval: 1m
+    input_series:
+      - {series: 'up{job="jobserver",instance="h1"}', values: 1x59 0x30}
+      - {series: 'up{job="jobserver",instance="old"}', values: 1x64 stale}
+      - {series: 'up{job="jobserver",instance="new"}', values: _x60 1x30}
+    alert_rule_test:
+      - {eval_time: 80m, alertname: JobServerTargetsMissing, exp_alerts: []}
   - name: the database is unavailable for a minute
     interval: 1m
     input_series:
