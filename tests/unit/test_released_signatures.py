@@ -35,7 +35,7 @@ def test_names_that_have_moved_can_be_imported_from_their_released_module(module
 
 
 def test_a_token_is_revoked_by_the_methods_released_name():
-    request = next(Conversations(["http://127.0.0.1:8090"], now).withdraw_token("t1"))
+    request = next(Conversations(["http://127.0.0.1:8090"], lambda: 0.0).withdraw_token("t1"))
     assert (request.method, request.path) == ("DELETE", "/tokens/t1")
 
 
