@@ -149,7 +149,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
             "timeline": core.timeline.run(),
             "sessions": core.session_rounds.run(),
             "removal": remove_ended_checkpoints(core),
-            "disk": clear_disk(from_settings.drivers_folder(settings), core.ports.files, interval),
+            "disk": clear_disk(from_settings.drivers_folder(settings), interval, core.ports.files),
             **({"yarn": parts.yarn.run()} if parts.yarn else {}),
         }
         for name, chore in unasked.items():

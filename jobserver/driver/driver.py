@@ -348,7 +348,7 @@ class Driver:
         """The progress of an attempt; None if it does not run. Waits for the JVM."""
         attempt = self.runner.attempt(ref)
         return (
-            None if attempt is None else progress_fields(attempt.board.look(self.profiler.progress(attempt)))
+            None if attempt is None else progress_fields(attempt.board.show(self.profiler.progress(attempt)))
         )
 
     def _log_files(self) -> FileStore | None:

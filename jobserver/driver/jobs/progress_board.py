@@ -7,6 +7,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from jobserver.driver.spark.root import Spark
+from jobserver.driver.spark.status_tracker import count_work
+from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model.progress import Counts, JobProgress, StageProgress
 
 
@@ -22,7 +25,12 @@ class ProgressBoard:
         """Keep what the job reports: the fraction that is done, from 0 to 1, and a message."""
         self.reported = (fraction, message)
 
-    def look(self, counted: Mapping[str, Any] | None) -> JobProgress:
+    def look(self, spark: Spark, attempt: RunningAttempt) -> JobProgress:
+        """Like `show`, for a caller without a profiler. It makes several calls to the JVM for each of the attempt's stages."""
+        uses_spark = attempt.jvm_threads or attempt.process is not None
+        return self.show(count_work(spark, attempt.group) if uses_spark else None)
+
+    def show(self, counted: Mapping[str, Any] | None) -> JobProgress:
         """The progress now, with a new `seq` if it has changed. `counted` comes from `Profiler.progress`."""
         with self._looking:
             fraction, message = self.reported
