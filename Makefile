@@ -39,11 +39,11 @@ SCALA_TESTS := tests/integration/test_scala
 scala: setup
 	$(PYTEST) $(NOT_EXTENDED) $(SCALA_TESTS) $(PART)
 
-# Comparisons with plain Spark: the tests, and a fixed sample of the SQL functions. CI runs them after `make test`.
+# Comparisons with plain Spark: the tests, and a fixed sample of the differential suite. CI runs them after `make test`.
 SAME_AS_SPARK := tests/integration/test_same_as_spark
 parity: setup
 	$(PYTEST) $(SAME_AS_SPARK) tests/accelerator $(PART)
-	@$(MAKE) --no-print-directory differential SEED=1 ONLY=functions FUNCTIONS=40
+	@$(MAKE) --no-print-directory differential SEED=1 ONLY="functions sequences" FUNCTIONS=40 SEQUENCES=1
 
 # The same programs on plain Spark and through each way in; see docs/differences.md. FUNCTIONS, DOCTESTS, EXAMPLES and SEQUENCES
 # set the size of each part. Some parts: ONLY="doctests examples"
