@@ -6,13 +6,17 @@ Errors and job output need no masking here, because drivers mask them before the
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from jobserver.api.requests.calls import Call
+from jobserver.model.jdbc import first_line, head_in
 from jobserver.model.job_kinds import kind_of
 from jobserver.model.records import JobKind, JobRecord
 from jobserver.model.redaction import Redaction
+from jobserver.model.stored_results import stored_result
 
 _STATEMENT_KEYS = {
     JobKind.SQL: "sql",
@@ -39,6 +43,20 @@ def config_for(call: Call, author: str, config: Any) -> Any:
 def text_for(call: Call, author: str, text: str) -> str:
     """Returns SQL, code or a URL of `author` as the caller may see it."""
     return text if call.principal == author else call.limits.redaction.text(text)
+
+
+def with_result_for(call: Call, job: JobRecord) -> JobRecord:
+    """Masks the session's settings and views, which a JDBC or Spark Connect job stores in its result. Rows are not changed."""
+    kind, rule = kind_of(job), call.limits.redaction
+    if call.principal == job.principal or job.result is None or stored_result(job.result):
+        return job
+    if kind is JobKind.CONNECT and job.result.startswith("{"):
+        return replace(job, result=json.dumps(rule.config(json.loads(job.result))))
+    if kind is JobKind.JDBC:
+        line, _, rows = job.result.partition("\n")
+        if rows and "state" in (head := head_in(line.encode(errors="replace"))):
+            return replace(job, result=f"{first_line({**head, 'state': rule.config(head['state'])})}\n{rows}")
+    return job
 
 
 def statement_for(call: Call, job: JobRecord, text: str) -> str:

@@ -10,6 +10,7 @@ import contextlib
 import json
 import logging
 import re
+import threading
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import replace
@@ -17,6 +18,7 @@ from functools import cached_property
 from typing import Any
 
 from jobserver.model import AttemptOutcome, ErrorInfo, SqlQuery
+from jobserver.model.operations import operation_of
 from jobserver.model.redaction import SETTING, Masker, Redaction
 
 log = logging.getLogger(__name__)
@@ -30,7 +32,7 @@ LARGE_CONFIG = 65_536
 
 
 class JobSecrets:
-    """The secrets of one job: those of its context, its configuration and its query."""
+    """The secrets of one job: those of its context or session, its configuration and its query."""
 
     def __init__(self, context: Masker, config: str = "{}", sql: SqlQuery | None = None) -> None:
         self._context = context
@@ -70,6 +72,8 @@ class DriverSecrets:
         self._running: set[JobSecrets] = set()
         self._ended: deque[JobSecrets] = deque(maxlen=RECENT_JOBS)
         self._older: deque[str] = deque(maxlen=0)
+        self._sessions: dict[str, Masker] = {}
+        self._changing_session = threading.Lock()
 
     def configure(self, spark_conf: Mapping[str, str]) -> None:
         """Takes the rule and the first secrets from the settings with which the driver starts."""
@@ -91,9 +95,29 @@ class DriverSecrets:
         """Adds the secrets in the settings of the driver's context."""
         self._context = self._context.including(settings)
 
-    def begin(self, config: str, sql: SqlQuery | None) -> JobSecrets:
-        """Registers a job that starts."""
-        job = JobSecrets(self._context, config, sql)
+    def add_to_session(self, session: str, given: Any) -> None:
+        """Adds the secrets in a Spark Connect session's settings or statement. Jobs of other protocols contain their own."""
+        with self._changing_session:
+            masker = self._sessions.get(session, self._context).including(given)
+            if masker is not self._context:
+                self._sessions[session] = masker
+
+    def end_session(self, session: str) -> None:
+        """From now on, the session's secrets are masked for as long as those of an ended job."""
+        with self._changing_session:
+            if (masker := self._sessions.get(session)) is not None:
+                self.end(JobSecrets(masker))
+                del self._sessions[session]
+
+    def begin(self, config: str, sql: SqlQuery | None, *, in_session: bool = False) -> JobSecrets:
+        """Registers a job that starts. `in_session`: it is an operation of a Spark Connect session."""
+        known = self._context
+        if in_session:
+            with contextlib.suppress(
+                ValueError, KeyError, TypeError
+            ):  # an invalid operation fails when it runs
+                known = self._sessions[operation_of(config).session]
+        job = JobSecrets(known, config, sql)
         self._running.add(job)
         return job
 
@@ -109,10 +133,11 @@ class DriverSecrets:
 
     def text(self, text: str) -> str:
         """Masks a text that belongs to no particular job, such as a log line."""
-        jobs = (*self._running.copy(), *self._ended.copy())
-        secrets = self._context.secrets.union(self._older.copy(), *(job.masker.secrets for job in jobs))
+        known = [*self._sessions.copy().values()]
+        known += (job.masker for job in (*self._running.copy(), *self._ended.copy()))
+        secrets = self._context.secrets.union(self._older.copy(), *(one.secrets for one in known))
         masker = self._latest
-        names = self._context.names.union(*(job.masker.names for job in jobs))
+        names = self._context.names.union(*(one.names for one in known))
         if (masker.secrets, masker.names) != (secrets, names):
             masker = self._latest = Masker(self.rule, secrets, names)
         return masker.text(text)

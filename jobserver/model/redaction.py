@@ -187,7 +187,7 @@ class Masker:
             for spelling in (
                 *(secret, secret.strip(), secret.partition(",")[0].rstrip(")")),
                 *(unquote(secret), quote(_bytes(secret), safe="")),
-                *(json.dumps(secret)[1:-1], repr(secret)[1:-1]),
+                *(json.dumps(secret)[1:-1], repr(secret)[1:-1], secret.replace("/", r"\/")),
             )
             if len(secret) >= SHORTEST <= len(spelling) and spelling not in MASK
         }

@@ -39,6 +39,7 @@ _REST_OF_LINE = re.compile(r"([^;\n]*[^;\s])")
 _AFTER_SET = re.compile(r"\bset\s+`?\Z", re.IGNORECASE)
 _AFTER_SETTER = re.compile(r"(?:option|config|set|put|property)\s*\(\s*\\?[\"']\Z", re.IGNORECASE)
 _IN_OPTIONS = re.compile(r"""(?:[(,\n]|\*/)\s*["'`]?\Z""")
+_MAP_VALUE = re.compile(r'"\s++value: (?=")')
 _LOOK_BEHIND = 80
 
 
@@ -78,6 +79,10 @@ def _assigned_values(text: str, is_secret: Callable[[str], object]) -> Iterator[
 
 def _value_of(text: str, key: re.Match[str]) -> re.Match[str] | None:
     """The value that follows a key, unless the key is just a word in a sentence or a name in an expression."""
+    if entry := _MAP_VALUE.match(
+        text, key.end()
+    ):  # an option in a Spark Connect plan: key: "password" value: "x"
+        return _QUOTED.match(text, entry.end())
     operator = _OPERATOR.match(text, key.end())
     assert operator is not None  # all of its parts are optional
     sign, start = operator["sign"], operator.end()

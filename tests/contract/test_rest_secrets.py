@@ -9,6 +9,7 @@ import contextlib
 import json
 import logging
 import re
+from dataclasses import replace
 from types import SimpleNamespace
 from urllib.parse import urlencode
 
@@ -19,7 +20,9 @@ from jobserver.api import ApiLimits
 from jobserver.api.requests.principals import UsersFile
 from jobserver.daemon.connect_port import connect_port
 from jobserver.local.ports import free_ports
+from jobserver.model import JobState
 from jobserver.model.history import Operation
+from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.redaction import MASK, Redaction
 from jobserver.protocols.connect import listener, messages
 from jobserver.protocols.connect.wire import written
@@ -200,6 +203,21 @@ async def test_others_can_read_a_statement_around_its_secret(site):
     job = (await site.send("POST", "/jobs?context=shop", {"sql": options("abc")})).json["jobId"]
     for view in ("config", "submission"):
         assert (await site.send("GET", f"/jobs/{job}/{view}", user=ADMIN)).json["sql"] == options(MASK)
+
+
+async def test_only_the_author_sees_the_settings_that_a_session_stores_in_a_result(site):
+    def results(secret):
+        state = {"settings": {"a.token": secret, "a.user": "ann"}}
+        return [json.dumps(state), first_line({"state": state}) + '\n["password"]' + LAST_LINE]
+
+    await site.connect.run("select 1")
+    await (await site.jdbc.open()).start("select 1")
+    jobs = site.cluster.store.jobs
+    for job, whole, masked in zip(list(jobs), results("real"), results(MASK), strict=True):
+        jobs[job] = replace(jobs[job], state=JobState.FINISHED, result=whole)
+        for user, result in (AUTHOR, whole), (ADMIN, masked):
+            assert (await site.send("GET", f"/jobs/{job}", user=user)).json["result"] == json.loads(result)
+            assert (await site.send("GET", f"/jobs/{job}/result", user=user)).text == result
 
 
 async def test_a_replaced_configuration_is_whole_only_for_the_user_who_saved_it_last(site):

@@ -68,6 +68,7 @@ class ConnectDriver(FakeDriver):
         self.users = set()
         self.asked = []
         self.pool = None
+        self.masked = []  # each with the number of things that Spark had run before
         self.failing = {"nonsense"}
         self.refusal = None
         self.changes = None  # what it captures of every operation; None is a driver of version 0.1.0
@@ -99,7 +100,9 @@ class ConnectDriver(FakeDriver):
         self.asked.append(message.get("question", {}).get("do"))
         if self.asked[-1] == "open":
             self.pool = message["question"]["pool"]
-        if self.asked[-1] in ("watch", "restore") and self.changes is None:
+        if self.asked[-1] == "mask":
+            self.masked.append((message["question"]["given"], len(self.all_ran)))
+        if self.asked[-1] in ("watch", "restore", "mask") and self.changes is None:
             return {"refused": Refused.FAILED, "message": "unknown request"}
         if self.asked[-1] == "restore":
             self.ran.setdefault(message["question"]["spark"], []).append(message["question"]["changes"])

@@ -130,6 +130,14 @@ async def test_a_driver_restores_captured_changes_and_one_of_version_0_1_0_repla
     assert new.all_ran == [stored["changes"], stored["changes"], "select 1"]
 
 
+async def test_every_driver_learns_the_secrets_of_a_session_before_spark_does(shop):
+    await shop.client.call(messages.CONFIG, nested(3, 1, 1, value=written({1: "a.token", 2: "one"})))
+    await shop.client.run("set a.secret=two")
+    second = await shop.next_driver()
+    await shop.client.run("select 1")
+    assert shop.driver.masked == second.masked == [({"a.token": "one"}, 0), ("set a.secret=two", 1)]
+
+
 async def test_two_servers_that_restore_a_session_at_once_end_with_the_same_whole_one(shop):
     shop.driver.go.set()
     await shop.client.run("use early")

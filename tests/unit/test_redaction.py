@@ -19,7 +19,7 @@ from jobserver.cli.serve import log_masker
 from jobserver.driver.jobs.job_log import JobLog
 from jobserver.driver.jvm.argument_files import without_secrets
 from jobserver.driver.jvm.masked_log import MaskedLog
-from jobserver.driver.masking import LARGE_CONFIG, DriverSecrets
+from jobserver.driver.masking import LARGE_CONFIG, RECENT_JOBS, DriverSecrets
 from jobserver.jars.locations import spark_jars
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind, SqlQuery
 from jobserver.model.errors import SettingsRefused
@@ -62,6 +62,7 @@ def test_the_default_and_the_mask_are_those_of_spark():
         "set password={}",
         "db:\n  password: {}\n  user: ann",
         "db.password = {}",
+        'options {{\n  key: "password"\n  value: "{}"\n}}',
         "f(password={}, user=u)",
         'spark.read.option("password", "{}").load()',
         "spark.conf.set('fs.s3a.secret.key', '{}')",
@@ -196,6 +197,25 @@ def test_errors_and_warnings_are_masked_but_results_are_not():
     )
     driver.end(job)
     assert driver.text(text) == masked
+
+
+def test_a_secret_of_a_session_is_masked_in_its_jobs_and_in_the_log_until_well_after_its_end():
+    def run(session):
+        job = driver.begin(json.dumps({"session": session, "text": "", "details": {}}), None, in_session=True)
+        driver.end(job)
+        return job.masker.text(text)
+
+    driver, text, masked = DriverSecrets(), "of-call of-statement", f"{MASK} {MASK}"
+    driver.add_to_session("a", {"db.password": "of-call"})
+    driver.add_to_session("a", "SET db.token=of-statement")
+    assert run("a") == masked
+    assert {run("b") for _ in range(RECENT_JOBS)} == {text}
+    assert driver.text(text) == masked
+    driver.end_session("a")
+    assert driver.text(text) == masked
+    for _ in range(RECENT_JOBS):
+        run("b")
+    assert driver.text(text) == text
 
 
 def test_a_successful_job_costs_no_search_and_a_large_configuration_is_not_retained():

@@ -46,10 +46,17 @@ def test_a_redirect_never_leaves_the_spark_ui():
 
 
 def test_secrets_are_masked_without_breaking_the_markup():
-    mask = Masker(Redaction(), ["known<value"]).text
+    mask = Masker(Redaction(), ["known<value", "access/key"]).text
     page = b'<a href="kill/?csrfToken=abc">password=abc</a><td>known&lt;value &amp; more</td>'
     expected = f'<a href="kill/?csrfToken=abc">password={MASK}</a><td>{MASK} &amp; more</td>'
     assert masked(page, "text/html;charset=utf-8", mask).decode() == expected
+    tooltip = '<p data-title="&quot;{}&quot;<br>" class="known">'
+    assert masked(tooltip.format("known&lt;value").encode(), "text/html", mask).decode() == tooltip.format(
+        MASK
+    )
+    assert (
+        masked(rb"<b>access\/key</b>", "text/html", mask).decode() == f"<b>{MASK}</b>"
+    )  # in a timeline's script
     document = json.dumps({"plan": 'a "token=abc"\nknown<value', "rows": 1.10}).encode()
     assert json.loads(masked(document, "application/json", mask)) == {
         "plan": f'a "token={MASK}"\n{MASK}',

@@ -33,6 +33,7 @@ _FILTERS, _PROXY_BASE = "spark.ui.filters", "spark.ui.proxyBase"
 _YARN_FILTER = ".AmIpFilter"
 _SECRET = secrets.token_hex(32)
 _TEXT_NODE = re.compile(r"(?<=>)[^<]+")
+_TOOLTIP = re.compile(r'(?<=title=")[^"<]+')
 _JSON_STRING = re.compile(r'"(?:[^"\\]++|\\.)*+"')
 _fetching = threading.Semaphore(4)
 _reconfiguring = threading.Lock()
@@ -78,9 +79,11 @@ def _reply(status: int, content_type: str, body: bytes, location: str | None = N
 
 
 def masked(body: bytes, content_type: str, mask: Callable[[str], str]) -> bytes:
-    """Masks the secrets in the text of a response. Each text is masked separately, so that the markup stays valid."""
+    """Masks the secrets in the text and tooltips of a response. Each is masked separately, so that the markup stays valid."""
     if "html" in content_type:
-        return _each(_TEXT_NODE, body, html.unescape, mask, functools.partial(html.escape, quote=False))
+        escape = functools.partial(html.escape, quote=False)  # the text may be part of a script
+        body = _each(_TOOLTIP, body, html.unescape, mask, lambda text: escape(text).replace('"', "&quot;"))
+        return _each(_TEXT_NODE, body, html.unescape, mask, escape)
     if "json" in content_type:
         return _each(_JSON_STRING, body, json.loads, mask, json.dumps)
     return mask(body.decode(errors="replace")).encode() if content_type.startswith("text/") else body

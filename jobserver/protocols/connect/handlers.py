@@ -33,7 +33,7 @@ from jobserver.protocols.connect.messages import (
 )
 from jobserver.protocols.connect.operations import Execution
 from jobserver.protocols.connect.session_secrets import SessionSecrets
-from jobserver.protocols.connect.sessions import SparkSessions
+from jobserver.protocols.connect.sessions import SparkSessions, register_secrets
 from jobserver.protocols.connect.wire import Message, written
 from jobserver.service import usage
 from jobserver.service.service import Service
@@ -184,6 +184,7 @@ class Calls:
         kept = await stored_requests.keep(records, session, call.requests())
 
         async def do(spark: SparkSession) -> bytes:
+            await register_secrets(session, spark, settings)
             answer = await spark.ask(call.method, stored_requests.read(records, session, kept))
             if step is not None:
                 await self._sparks.record(session, spark, step, call.method, kept)

@@ -40,7 +40,7 @@ from jobserver.protocols.connect.messages import (
 )
 from jobserver.protocols.connect.plans import Meaning
 from jobserver.protocols.connect.session_secrets import SessionSecrets
-from jobserver.protocols.connect.sessions import SparkSessions
+from jobserver.protocols.connect.sessions import SparkSessions, register_secrets
 from jobserver.protocols.connect.statuses import NOT_FOUND, failure, says
 from jobserver.protocols.connect.wire import Message, written
 from jobserver.service.service import Service
@@ -195,6 +195,8 @@ class Execution:
             return False, ""
         if self._meaning.tells_losses:
             await self._sparks.tell_losses(spark, self._id)
+        if self._meaning.step is not None:
+            await register_secrets(self._session, spark, self._meaning.text)
         if self._meaning.captured:
             with contextlib.suppress(BadRequest):  # a driver of version 0.1.0 captures nothing
                 await spark.channel.way.ask(

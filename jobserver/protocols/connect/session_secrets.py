@@ -11,14 +11,13 @@ from collections.abc import Mapping
 
 from grpclib.exceptions import GRPCError
 
-from jobserver.model.errors import NotFound
 from jobserver.model.launch_spec import flatten
 from jobserver.model.redaction import Masker, Redaction
 from jobserver.model.sessions import Session
 from jobserver.model.sql_effects import without_comments
-from jobserver.protocols.connect import masking, plans, stored_requests
-from jobserver.protocols.connect.messages import CONFIG, EXECUTE, Method
-from jobserver.protocols.connect.sessions import STEP
+from jobserver.protocols.connect import masking
+from jobserver.protocols.connect.messages import CONFIG, Method
+from jobserver.protocols.connect.sessions import STEP, given_in
 from jobserver.protocols.connect.wire import Message
 from jobserver.service.service import Service
 
@@ -69,13 +68,10 @@ class SessionSecrets:
         """Returns the settings that the client has set, and the statements that have changed the session."""
         records, settings, statements = self._service.sessions, set[masking.Setting](), list[str]()
         for entry in await records.entries(self._session, kind=STEP):
-            method = entry.document["method"]
-            if method == CONFIG.name or (method == EXECUTE.name and not entry.document["files"]):
-                with contextlib.suppress(NotFound):  # the next driver reports the damaged step as lost
-                    async for data in stored_requests.read(records, self._session, entry.document):
-                        if method == CONFIG.name:
-                            settings.update(plans.settings_of_call(CONFIG, Message(data)).items())
-                        elif data:
-                            statements.append(plans.meaning(Message(data)).text)
+            async for given in given_in(records, self._session, entry):
+                if isinstance(given, str):
+                    statements.append(given)
+                else:
+                    settings.update(given.items())
         found = (_SET.fullmatch(without_comments(text).rstrip("; \n")) for text in statements)
         return settings | {(one[1], one[2].strip().strip("`")) for one in found if one}, statements

@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import asdict, replace
 from typing import TypeVar
 from weakref import WeakValueDictionary
@@ -28,14 +28,15 @@ from jobserver.model.errors import BadRequest, NotFound
 from jobserver.model.operations import CONNECT
 from jobserver.model.session_state import loss_report
 from jobserver.model.sessions import Document, Entry, Session
-from jobserver.protocols.connect import stored_requests
+from jobserver.protocols.connect import plans, stored_requests
 from jobserver.protocols.connect.driver_channels import DriverChannel, SparkSession
-from jobserver.protocols.connect.messages import EXECUTE, METHODS, Method
-from jobserver.protocols.connect.plans import dropping_view
+from jobserver.protocols.connect.messages import CONFIG, EXECUTE, METHODS, Method
 from jobserver.protocols.connect.replay import Step, losses
 from jobserver.protocols.connect.statuses import failure
+from jobserver.protocols.connect.wire import Message
 from jobserver.service.endpoints import Way
 from jobserver.service.service import Service
+from jobserver.service.sessions import Sessions
 from jobserver.standby.link import LinkBroken
 
 log = logging.getLogger(__name__)
@@ -49,6 +50,28 @@ PAUSE = 2.0
 """Seconds after which a driver whose connection broke is tried again, unless it is known to be gone."""
 REMEMBERED = 1024
 """Most sessions of one driver that a server knows without asking SQL."""
+
+Given = dict[str, str] | str
+"""What a client has given to its session: settings, or a statement."""
+
+
+async def given_in(records: Sessions, session: Session, step: Entry) -> AsyncIterator[Given]:
+    """Yields the settings or the statement of a step. Large plans are not read."""
+    method = step.document["method"]
+    if method == CONFIG.name or (method == EXECUTE.name and not step.document["files"]):
+        with contextlib.suppress(NotFound):  # the next driver reports the damaged step as lost
+            async for data in stored_requests.read(records, session, step.document):
+                if method == CONFIG.name:
+                    yield plans.settings_of_call(CONFIG, Message(data))
+                elif data:
+                    yield plans.meaning(Message(data)).text
+
+
+async def register_secrets(session: Session, spark: SparkSession, given: Given) -> None:
+    """Makes the driver mask the secrets in `given`. Call it before Spark receives them, because Spark may log them."""
+    if given:
+        with contextlib.suppress(BadRequest):  # a driver of version 0.1.0 masks nothing
+            await spark.channel.way.ask(do="mask", session=session.id, given=given)
 
 
 class SparkSessions:
@@ -174,6 +197,8 @@ class SparkSessions:
         self, session: Session, spark: SparkSession, entry: Entry
     ) -> tuple[int, Step, str | None]:
         step = Step(**entry.document["step"])
+        async for given in given_in(self._records, session, entry):
+            await register_secrets(session, spark, given)
         if "changes" in entry.document:
             request = {"session": session.id, "spark": spark.id, "changes": entry.document["changes"]}
             with contextlib.suppress(BadRequest):  # a driver of version 0.1.0 can only replay
@@ -185,7 +210,7 @@ class SparkSessions:
                 await spark.ask(METHODS[entry.document["method"]], requests)
         except (GRPCError, NotFound) as error:
             if step.view is not None:  # else an older view of that name would answer in its place
-                await spark.ask(EXECUTE, dropping_view(step.view))
+                await spark.ask(EXECUTE, plans.dropping_view(step.view))
             return entry.number, step, error.message or ""
         return entry.number, step, None
 

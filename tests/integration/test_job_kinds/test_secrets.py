@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import html
 import json
 import queue
+import re
 import stat
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -17,9 +21,12 @@ from grpclib.exceptions import GRPCError
 from jobserver.driver.jvm.argument_files import without_secrets
 from jobserver.jars.locations import spark_jars
 from jobserver.model.redaction import MASK, Redaction
+from jobserver.protocols.connect import messages
+from jobserver.protocols.connect.wire import written
+from tests.fakes.hive_binary_client import BinaryClient
 from tests.fakes.hive_client import HiveClient, HiveError
 from tests.fakes.planted import get_paths, places_in, planted
-from tests.fakes.spark_connect import Client
+from tests.fakes.spark_connect import Client, nested
 
 CODE = """
 import logging
@@ -38,6 +45,7 @@ def fails(spark, env, config):
     logging.getLogger("job").warning("logged %s", text)
     env.progress.report(0.5, f"reported {text}")
     spark.sparkContext._jvm.System.err.println(f"from the JVM {text}")
+    spark.sparkContext.setJobDescription(f"described {text}")
     spark.range(1).selectExpr(f"raise_error('raised {text}')").collect()
 """
 THREE = " ".join([MASK] * 3)
@@ -46,6 +54,8 @@ FOR_THE_AUTHOR = {
     *("/sessions/{name}/statements", "/sessions/{name}/statements/{item}"),
 }
 """This cluster has no authentication, so the test is the author of everything."""
+HAS_CONNECT = not version("pyspark").startswith("3.")
+UI = "/contexts/vault/ui"
 
 
 @pytest.fixture
@@ -67,6 +77,7 @@ def callbacks():
 @pytest.fixture
 def vault(live):
     settings = {
+        "spark.ui.enabled": "true",
         "spark.db.password": planted("context"),
         "spark.driver.extraJavaOptions": f"-Ddb.password={planted('option')}",
     }
@@ -87,6 +98,86 @@ def run_cells(live):
             "Location"
         ]
     return str(session), live.eventually(lambda: live.get(path), lambda found: found["output"])["output"]
+
+
+async def run_jdbc(live):
+    """Returns the error of a statement on each transport."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", min(live.cluster.thrift_ports.values()))
+    binary = await BinaryClient(reader, writer).log_in("ann", planted("thrift_login"))
+    errors = []
+    for place, client in ("http", HiveClient(f"{live.cluster.url(live.ids[0])}/cliservice")), ("tcp", binary):
+        await client.open({"spark.jobserver.context": "vault", "a.secret": planted(f"jdbc_{place}")})
+        with pytest.raises(HiveError) as caught:
+            await client.rows("SELECT raise_error('${a.secret}')")
+        errors.append(str(caught.value))
+    writer.close()
+    return errors
+
+
+async def run_connect(live):
+    """Sets secrets in three ways, and uses them without their keys in a later operation, which fails in a task."""
+    client = Client(min(live.cluster.connect_ports.values()), context="vault")
+    await client.call(
+        messages.CONFIG, nested(3, 1, 1, value=written({1: "a.token", 2: planted("connect_conf")}))
+    )
+    await client.run(f"SET a.secret = {planted('connect_set')}")
+    await client.run(
+        f"CREATE TEMPORARY VIEW v AS SELECT id FROM range(1) /* password='{planted('connect_view')}' */"
+    )
+    text = " ".join(map(planted, ["connect_conf", "connect_set", "connect_view"]))
+    with pytest.raises(GRPCError):
+        await client.run(failing_sql("connect"))
+    # spark.table("v").selectExpr(...).collect()
+    column = nested(3, 4, 1, value=f"raise_error(concat('connect {text}', id))")
+    with pytest.raises(GRPCError, match="USER_RAISED_EXCEPTION"):
+        await client.call(messages.EXECUTE, nested(3, 1, 3, value=nested(1, 2, 1, 1, value="v") + column))
+    # spark.read.format("absent").option("password", ...).load().collect()
+    source = written({1: "absent", 3: written({1: "password", 2: planted("connect_option")})})
+    with pytest.raises(GRPCError, match="DATA_SOURCE_NOT_FOUND"):
+        await client.call(messages.EXECUTE, nested(3, 1, 2, 2, value=source))
+
+
+def spark_ui(live):
+    """Returns the responses for the tabs, one detail page of each kind, and the REST API."""
+    api = f"api/v1/applications/{live.get('/contexts/vault')['applicationId']}"
+    paths = ["jobs/", "stages/", "environment/", "SQL/", *["connect/"] * HAS_CONNECT]
+    paths += [f"{api}/{part}" for part in ("jobs", "stages?details=true", "sql", "environment")]
+    pages = {path: live.ask("GET", f"{UI}/{path}") for path in paths}
+    links = re.findall(
+        rf'href="{UI}/(\w+/\w+/)(\?id=[^"]+)"', "".join(one.body.decode() for one in pages.values())
+    )
+    for kind, query in dict(reversed(links)).items():  # the first link of a table is its newest entry
+        pages[kind] = live.ask("GET", f"{UI}/{kind}{html.unescape(query)}")
+    assert {page.status for page in pages.values()} == {200}
+    return {path: page.body.decode() for path, page in pages.items()}
+
+
+def check_diagnostics(live, jobs):
+    """Each output must contain the masked texts, which proves that the secrets have reached it."""
+    pages = spark_ui(live)
+    assert {path: found for path, page in pages.items() if (found := places_in(page))} == {}
+    assert {"jobs/job/", "stages/stage/", "SQL/execution/"} <= pages.keys()
+    profiles = str([live.get(f"/jobs/{job}/profile") for job in jobs])
+    for text in profiles, str(pages), driver_log(live, "running"):
+        assert not places_in(text)
+        assert all(f"{how} {THREE}" in text for how in ["raised", *["connect"] * HAS_CONNECT])
+
+
+def driver_log(live, state):
+    def read():
+        path = "/contexts/vault/log?format=json&lines=100000&source="
+        return [one for source in ("spark", "driver") for one in live.get(path + source)["drivers"]]
+
+    logs = live.eventually(read, lambda found: [one["state"] for one in found] == [state, state])
+    return "".join(one["text"] for one in logs)
+
+
+def check_server_logs(live):
+    """`check_files` searches these files. They must be JSON and include the access log of every protocol."""
+    logs = "".join(file.read_text() for file in live.cluster.layout.root.glob("*/server.log"))
+    lines = [json.loads(line) for line in logs.splitlines(keepends=True) if line[0] + line[-1] == "{\n"]
+    assert {"http", "jdbc", "connect"} <= {line.get("protocol") for line in lines}
+    assert ("POST", "/contexts/vault") in {(line.get("method"), line.get("path")) for line in lines}
 
 
 def command_lines():
@@ -110,16 +201,14 @@ async def test_no_output_contains_a_secret(live, vault, callbacks):
             "POST", "/jobs?context=vault&sync=true", json.dumps({"sql": failing_sql("sql")})
         ).body.decode()
     )
-    jdbc = await HiveClient(f"{live.cluster.url(live.ids[0])}/jdbc/vault").open(
-        {"a.secret": planted("jdbc_conf")}
-    )
-    with pytest.raises(HiveError) as caught:
-        await jdbc.rows("SELECT raise_error('${a.secret}')")
     session, error = run_cells(live)
-    texts += [str(caught.value), str(error)]
+    texts += [*await run_jdbc(live), str(error)]
     assert all(MASK in text and not places_in(text) for text in texts), texts
-    with pytest.raises(GRPCError):
-        await Client(min(live.cluster.connect_ports.values()), context=vault).run(failing_sql("connect"))
+    if HAS_CONNECT:
+        await run_connect(live)
+    else:
+        with pytest.raises(GRPCError, match="needs pyspark 4"):
+            await run_connect(live)
 
     jobs = [job["jobId"] for job in live.get("/jobs?context=vault")]
     names = {
@@ -129,12 +218,22 @@ async def test_no_output_contains_a_secret(live, vault, callbacks):
         "sessions": [session],
         "statements": ["1"],
     }
-    results = {f"/jobs/{returned['jobId']}{end}" for end in ("", "/result")}
+    # the result of a Spark Connect SET has the setting, which its author may read
+    authored = [
+        returned["jobId"],
+        *(job for job in jobs if live.get(f"/jobs/{job}/config").get("text", "")[:4] == "SET "),
+    ]
+    results = {f"/jobs/{job}{end}" for job in authored for end in ("", "/result")}
     for route, paths in get_paths(names).items():
         for path in set() if route in FOR_THE_AUTHOR else set(paths) - results:
             assert not places_in(live.ask("GET", path).body.decode(errors="replace")), path
     assert not places_in(" ".join(command_lines()))
+    check_server_logs(live)
     check_files(live, live.seen(vault)["id"])
+    check_diagnostics(live, jobs)
+    live.ask("DELETE", "/contexts/vault")
+    kept = driver_log(live, "ended")
+    assert (THREE in kept, places_in(kept)) == (True, set())
 
 
 def check_files(live, context_id):
