@@ -17,7 +17,7 @@ from jobserver.api.requests.parameters import Whole, Word
 from jobserver.api.requests.rejections import not_allowed
 from jobserver.api.routing import Route
 from jobserver.model import ContextRecord
-from jobserver.model.errors import NotFound
+from jobserver.model.errors import Forbidden, NotFound
 from jobserver.model.ownership import Kind, Level, is_exempt
 from jobserver.model.redaction import Redaction
 from jobserver.service.diagnostics import DriverLog, DriverState
@@ -81,8 +81,7 @@ async def get_driver_log(call: Call) -> Answer:
     check_reads_jobs(call)
     lines, source = LINES.read(call.query) or DEFAULT_LINES, SOURCE.read(call.query) or "spark"
     as_json = FORMAT.read(call.query) == "json"
-    context = await of_context(call, call.name, call.service.diagnostics.context)
-    await _check_same_owner(call, context)
+    context = await managed_context(call)
     found, warning = await call.service.diagnostics.logs(context, source)
     rule = call.limits.redaction
     logs = await asyncio.to_thread(lambda: [_shortened(log, lines, rule) for log in found])
@@ -93,13 +92,21 @@ async def get_driver_log(call: Call) -> Answer:
     return text_answer("\n".join(sections) or "==> No driver log is available. <==\n", headers=_HEADERS)
 
 
-async def _check_same_owner(call: Call, context: ContextRecord) -> None:
-    """While another team creates a context under the name of an ended one, that team already owns the name."""
-    caller = call.caller
-    if context.state.final and not is_exempt(caller) and context.team not in (None, *caller.teams):
-        owner = await call.service.access.owner_of(Kind.CONTEXT, context.name)
-        if owner.team != context.team:
-            raise NotFound(f"can't find context with name {call.name}")
+async def managed_context(call: Call) -> ContextRecord:
+    """Returns the context in the path, after the checks that `MANAGES` does not make. Raises Forbidden, NotFound."""
+    context = await of_context(call, call.name, call.service.diagnostics.context)
+    if is_exempt(call.caller) or context.team in call.caller.teams:
+        return context
+    owner = await call.service.access.owner_of(Kind.CONTEXT, context.name)
+    if context.team is None and (owner.team is None or context.state.final):
+        raise Forbidden(
+            f"context {call.name} belongs to no team, and its logs and Spark UI show the jobs of all teams; "
+            "ask an administrator to assign it"
+        )
+    # While another team creates a context under the name of an ended one, that team already owns the name.
+    if context.state.final and owner.team != context.team:
+        raise NotFound(f"can't find context with name {call.name}")
+    return context
 
 
 def _shortened(log: DriverLog, lines: int, rule: Redaction) -> DriverLog:

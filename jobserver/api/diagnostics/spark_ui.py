@@ -13,14 +13,14 @@ from urllib.parse import quote
 from jobserver.api import cors
 from jobserver.api.diagnostics import tickets
 from jobserver.api.diagnostics.browsers import is_navigation, redirect, to_web_ui
-from jobserver.api.diagnostics.logs import MANAGES, check_reads_jobs
+from jobserver.api.diagnostics.logs import MANAGES, check_reads_jobs, managed_context
 from jobserver.api.diagnostics.rewriting import HEADERS, Target, redirect_target, sandboxed
 from jobserver.api.diagnostics.tickets import Purpose, Ticket
 from jobserver.api.envelopes import TEXT as PLAIN
 from jobserver.api.envelopes import Answer, json_answer
 from jobserver.api.openapi.responses import Response
 from jobserver.api.openapi.schemas import TEXT, record
-from jobserver.api.requests.calls import Call, of_context, told_of
+from jobserver.api.requests.calls import Call, told_of
 from jobserver.api.requests.principals import PUBLIC
 from jobserver.api.requests.rejections import Rejected
 from jobserver.api.routing import Route
@@ -147,7 +147,7 @@ async def _admitted(call: Call) -> tuple[ContextRecord, Ticket]:
     """Returns the context, and the rights that an authenticated caller has in its Spark UI."""
     check_reads_jobs(call)
     caller = call.caller
-    context = await of_context(call, call.name, call.service.diagnostics.context)
+    context = await managed_context(call)
     may_kill = "jobs:delete" in caller.permissions
     return context, Ticket(Purpose.READ, context.id, caller.name, may_kill, tickets.expiry(_now(call)))
 

@@ -95,6 +95,18 @@ async def test_a_team_that_may_only_run_jobs_in_a_context_sees_neither(requests,
             assert await world.first.status("bob", method, f"{CONTEXT}/{path}") == status, path
 
 
+async def test_only_administrators_see_the_jobs_of_all_teams_in_a_context_without_an_owner(requests, world):
+    async def statuses(user):
+        routes = ("GET", "log"), ("GET", "ui/jobs/"), ("GET", "ui/jobs/job/kill/?id=1"), ("POST", "ui-ticket")
+        return [await world.first.status(user, method, f"/contexts/old/{path}") for method, path in routes]
+
+    await world.plain.ok("ann", "POST", "/contexts/old")
+    assert (await statuses("ann"), requests) == ([403] * 4, [])
+    assert await statuses("root") == [200, 200, 302, 200]
+    await world.first.ok("root", "PUT", "/access/context/owner/old?team=sales")
+    assert await statuses("ann") == [200, 200, 302, 200]
+
+
 async def test_claiming_the_name_of_an_ended_context_does_not_reveal_its_log(world):
     await world.first.ok("ann", "DELETE", CONTEXT)
     bob = Caller("bob", teams=("risk",), team="risk")
