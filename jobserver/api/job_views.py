@@ -10,6 +10,7 @@ from dataclasses import replace
 from jobserver.api.access_rules import Rule
 from jobserver.api.envelopes import JSON, Answer, Streamed, dumps, encoded, job_time, json_answer
 from jobserver.api.headers import FORMATS, preferred, submitted_format
+from jobserver.api.masking import with_result_for
 from jobserver.api.openapi.responses import COLUMNAR, Response
 from jobserver.api.openapi.schemas import ANY, PLAIN_TEXT, TEXT, ref
 from jobserver.api.private_jobs import check_open, find_open
@@ -150,7 +151,7 @@ async def get_log(call: Call) -> Answer | Streamed:
 )
 async def get_result(call: Call) -> Answer | Streamed:
     """Returns only the result of a finished job. A DataFrame is returned in the format that was requested at submission."""
-    job = await find_open(call)
+    job = with_result_for(call, await find_open(call))
     stored = stored_result(job.result)
     kept = ResultFormat.JSON if stored is None else stored.format
     accept = call.request.headers.get("Accept")

@@ -14,7 +14,7 @@ from jobserver.api.headers import applied, preferred_wait, submitted_format, tag
 from jobserver.api.job_access import check_saved, check_submission
 from jobserver.api.job_config import job_config
 from jobserver.api.job_views import filled, valued
-from jobserver.api.masking import job_config_for
+from jobserver.api.masking import job_config_for, with_result_for
 from jobserver.api.openapi.responses import COLUMNAR, NOT_MODIFIED, Response
 from jobserver.api.openapi.schemas import array, posted, ref
 from jobserver.api.private_jobs import PRIVATE, check_open, find_open, is_open, listed_for
@@ -133,7 +133,7 @@ async def get_job(call: Call) -> Answer | Streamed:
 
 def _single(call: Call, job: JobRecord) -> Answer:
     """The job; with an `ETag` once it has ended, as it changes no more."""
-    answer = job_answers.single(job)
+    answer = job_answers.single(with_result_for(call, job))
     if not job.state.final:
         return answer
     return tagged(answer, f"{job.id}.{job.attempt}.{job.state.value}", call.request.headers)

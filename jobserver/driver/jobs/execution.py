@@ -16,7 +16,7 @@ from jobserver.job_process.frames import Produced
 from jobserver.job_process.loading import LoadRefused, error_info
 from jobserver.job_process.results import UnusableResult
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind
-from jobserver.model.operations import ENDPOINTS
+from jobserver.model.operations import CONNECT, ENDPOINTS
 
 
 class Workplace(Protocol):
@@ -72,7 +72,7 @@ class Runner:
         attempt = RunningAttempt(
             order.ref, group, order.pool.value, names=[group], marks=[("start", time.time())]
         )
-        attempt.secrets = SECRETS.begin(order.config, order.sql)
+        attempt.secrets = SECRETS.begin(order.config, order.sql, in_session=order.main_class == CONNECT)
         self._place.begun(attempt)
         self._running[order.ref] = attempt
         self._threads.start(attempt, lambda: self._work(attempt, order))

@@ -15,6 +15,7 @@ from typing import Any
 import pyspark
 
 from jobserver.driver.catalog.names import Names
+from jobserver.driver.masking import SECRETS
 from jobserver.driver.sessions.state import SPARK_ERRORS, SessionState
 from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import MAJOR, Spark
@@ -80,6 +81,9 @@ class ConnectEndpoint:
                 self._open(session, question["user"], question["spark"], question.get("pool", "interactive"))
             case "close":
                 self._close(session)
+                SECRETS.end_session(session)
+            case "mask":
+                SECRETS.add_to_session(session, question["given"])
             case "wait":
                 self._clients.setdefault(session, _Client()).waited[question["operation"]] = time.monotonic()
             case "cancel":

@@ -37,7 +37,8 @@ def sleeps(spark, env, config):
 
 @pytest.fixture(scope="package")
 def live(start_cluster: Any, row_of_ports: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Live]:
-    server = {"connect_port": row_of_ports(12) + 10}  # no row of other servers reaches so far
+    port = row_of_ports(14) + 10  # no row of other servers reaches so far
+    server = {"connect_port": port, "thrift_port": port + 2, "access_log": True, "log_format": "json"}
     with start_cluster(
         tmp_path_factory.mktemp("kinds"), servers=2, server=server, ha={"standby": "cold"}
     ) as running:
