@@ -1,0 +1,24 @@
+"""Installs the limit on the size of collected rows. `java_source/CollectLimit.java` enforces it."""
+
+from __future__ import annotations
+
+import logging
+
+from py4j.protocol import Py4JError
+
+from jobserver.driver.jvm import java_classes
+from jobserver.driver.spark.root import Spark
+
+log = logging.getLogger(__name__)
+
+
+def limit_collects(spark: Spark) -> None:
+    """Call it before the first JVM job, whose hooks (`ScopeHooks.java`) extend and replace the installed object."""
+    context = spark.java.scala_context
+    try:
+        java_class = java_classes.compiled(spark.context, "CollectLimit")
+        java_classes.new(spark.context, java_class, context.env(), context.taskScheduler()).install()
+    except Py4JError as error:
+        log.warning(
+            "failed to limit the size of collected rows, so a large collect() can kill the driver: %s", error
+        )
