@@ -76,7 +76,7 @@ class Death:
     def explanation(self, job: JobRecord) -> str:
         """Returns the text to append to the error of a job that was running, which is empty if there is nothing to add."""
         if self.is_culprit(job):
-            return f". {CULPRIT}: after repeated driver failures, the driver died while no other suspect was running"
+            return f". {CULPRIT}: the driver failed repeatedly, and it also died while this job ran alone"
         others = [one for one in self.running if one.id != job.id]
         if not others:
             return ""
@@ -97,7 +97,10 @@ class Schedule:
 
 
 def examine(unfinished: Sequence[JobRecord], evidence: Evidence, server_lost: bool = False) -> Death:
-    """Examines the jobs that a dead driver has left. If only one suspect was running, it is the culprit."""
+    """Examines the jobs that a dead driver has left. A suspect is the culprit if it ran alone, now or in an earlier death.
+
+    Being the only suspect is no proof: a harmless long job also sees every death that a series of short jobs causes.
+    """
     running = [job for job in unfinished if job.state is JobState.RUNNING]
     # An owner that failed during recovery may already have put some of the interrupted jobs back.
     starts = [start.epoch or 0 for job in running if (start := evidence.start(job, job.attempt))]
@@ -110,8 +113,17 @@ def examine(unfinished: Sequence[JobRecord], evidence: Evidence, server_lost: bo
     ]
     # An interrupted recovery has recorded this death for some jobs, and it must not make them suspects.
     accused = [job for job in running if _is_accused(job, _earlier(job, evidence))] or running
-    proven = not server_lost and len(accused) == 1 and _deaths_against(accused[0], evidence) >= SUSPECT_AFTER
+    proven = (
+        not server_lost
+        and len(accused) == 1
+        and (len(running) == 1 or _was_proven(accused[0], evidence))
+        and _deaths_against(accused[0], evidence) >= SUSPECT_AFTER
+    )
     return Death(tuple(running), accused[0] if proven else None, server_lost)
+
+
+def _was_proven(job: JobRecord, evidence: Evidence) -> bool:
+    return any(CULPRIT in (death.reason or "") for death in evidence.deaths(job))
 
 
 def _earlier(job: JobRecord, evidence: Evidence) -> list[JobMove]:
@@ -205,10 +217,9 @@ def _place(
     Then the newest job is the most likely cause.
     """
     deaths = evidence.deaths(job)
-    proven = any(CULPRIT in (death.reason or "") for death in deaths)
     start = evidence.start(job, deaths[-1].attempt)
     ran = 0.0 if start is None else max(0.0, (deaths[-1].at - start.at).total_seconds())
-    return proven, not accused, ran // timeout, evidence.now - job.submitted_at, job.id
+    return _was_proven(job, evidence), not accused, ran // timeout, evidence.now - job.submitted_at, job.id
 
 
 def _named(jobs: Sequence[JobRecord], reader: JobRecord) -> str:

@@ -130,10 +130,13 @@ def test_a_job_whose_tasks_eat_all_memory_ends_its_driver_and_is_told_why(
 def test_a_job_that_kills_every_driver_is_given_up_and_spares_the_others(
     live: Live, code: str, place: str, survives: None
 ) -> None:
+    (victim,) = (job["jobId"] for job in live.get("/jobs?status=RUNNING"))
     error = error_of(live.submit(code, "bad:stop_spark", place, {"what": "jvm"}, timeout=200))
     assert "died in each of the 3 attempts" in error["message"]
     assert "This job is the culprit" in error["message"]
     culprit = live.get("/jobs?status=ERROR&limit=1")[0]["jobId"]
-    live.eventually(
+    timeline = live.eventually(
         lambda: live.get("/timeline"), lambda seen: culprit in [one.get("culprit") for one in seen]
     )
+    assert {culprit, victim} in [set(one.get("suspects", ())) for one in timeline]
+    assert 1 in live.job(victim)["returnedAttempts"]
