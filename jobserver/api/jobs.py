@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 from dataclasses import replace
 from functools import partial
@@ -33,10 +34,11 @@ from jobserver.api.requests.submissions import (
 )
 from jobserver.api.routing import Route
 from jobserver.model import JobRecord, JobState
-from jobserver.model.errors import BadRequest
+from jobserver.model.errors import BadRequest, JobServerError, TimedOut
 from jobserver.model.listing import JobQuery, Place, place_of
 from jobserver.model.ownership import Kind, Level, is_exempt
 from jobserver.service.jobs import Submitted
+from jobserver.service.wait_reasons import OWNER_TIMEOUT
 
 LIMIT = Whole("limit", "Maximum number of jobs to return.", lowest=0)
 WAIT = Span("wait", "Maximum time to wait for the job to end, in seconds or with a unit (ms, s, m, h).")
@@ -207,11 +209,25 @@ async def post_job(call: Call) -> Answer | Streamed:
     sent = for_user(asked, call.query, call.caller, call.limits.proxy_users)
     with told_of(asked.context or "", sent.context or ""):
         await check_submission(call, sent, own, query)
-        outcome = await call.service.jobs.submit(sent)
+        try:
+            outcome = await call.service.jobs.submit(sent)
+        except TimedOut as error:
+            raise await _with_wait_reason(call, error) from error
     preferred = preferred_wait(call.request.headers)
     if asked.sync or preferred is None:
         return await valued(call, job_answers.submitted(outcome, sync=asked.sync), outcome.job)
     return await _preferred(call, outcome, min(preferred, call.limits.max_wait))
+
+
+async def _with_wait_reason(call: Call, error: TimedOut) -> TimedOut:
+    """Adds why the job has not started. The client's timeout has expired, so a slow or failed lookup adds nothing."""
+    with contextlib.suppress(JobServerError, TimeoutError):
+        async with asyncio.timeout(2 * OWNER_TIMEOUT):
+            if error.job_id is not None:
+                job = await call.service.watch.with_waiting(await call.service.jobs.find(error.job_id))
+                if job.waiting:
+                    return TimedOut(f"{error.message}. It is waiting: {job.waiting.message}", job.id)
+    return error
 
 
 async def _preferred(call: Call, outcome: Submitted, seconds: float) -> Answer | Streamed:

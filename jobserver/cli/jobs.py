@@ -255,7 +255,9 @@ def progress_bar(job_id: str) -> Iterator[Callable[[Mapping[str, Any]], None] | 
 
 
 def drawn(progress: Mapping[str, Any]) -> tuple[float | None, str]:
-    """The fraction and the message of a progress: from the job, or counted from its tasks."""
+    """The fraction and the message of a progress: from the job, or counted from its tasks. Or why the job is waiting."""
+    if waiting := progress.get("waitingFor"):
+        return None, str(waiting["message"])
     tasks = progress.get("tasks") or {}
     total, done = tasks.get("total", 0), tasks.get("done", 0)
     words = str(progress.get("message") or (f"{done} of {total} tasks" if total else ""))
