@@ -369,10 +369,12 @@ class Conversations:
             job = (yield from self.request("GET", path, wait=left)).json()
             if job["status"] in FINAL:
                 return ended(job)
+            waiting = {"waitingFor": job["waitingFor"]} if "waitingFor" in job else {}
             if progress is not None:
-                progress((yield from self.read(f"/jobs/{_quoted(job_id)}/progress")))
+                progress((yield from self.read(f"/jobs/{_quoted(job_id)}/progress")) | waiting)
             if deadline is not None and self._now() >= deadline:
-                raise TimedOut(f"Job {job_id} did not end within {seconds:g} s and is still running", job_id)
+                state = f"waiting: {job['waitingFor']['message']}" if waiting else "running"
+                raise TimedOut(f"Job {job_id} did not end within {seconds:g} s and is still {state}", job_id)
 
     def run(
         self,

@@ -133,6 +133,7 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
     last_step = jvm.watch(partial(jvm_exited, jvm, config, options.ready_fd, ending))
     # import everything, Spark above all, while the JVM starts
     importlib.import_module("jobserver.driver.commands")
+    from jobserver.driver.jobs.collect_limit import limit_collects
     from jobserver.driver.jobs.processes import start_template
     from jobserver.driver.spark.root import check_user, connect, quicken_closures, set_environment
 
@@ -148,6 +149,7 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: Ending) -> 
         log.warning("bytecode patches are disabled because %s. %s", reason, bytecode_patches.CONSEQUENCES)
     else:
         quicken_closures(spark)
+    limit_collects(spark)
     run(config, options, ending, listener, jvm, spark, courtesy, template)
     last_step.join()
 

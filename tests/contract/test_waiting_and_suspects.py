@@ -3,7 +3,7 @@
 import asyncio
 
 from jobserver.model import JobState
-from tests.contract.test_team_limits import IN_SHOP, shop  # noqa: F401 - a fixture
+from tests.contract.test_team_limits import HOLD, IN_SHOP, shop  # noqa: F401 - a fixture
 from tests.fakes.cluster import until
 
 # ruff: noqa: F811
@@ -33,6 +33,14 @@ async def test_a_queued_job_says_what_it_is_waiting_for(shop):
         "reason": "context",
         "message": "The context is failing over, or its owner cannot be reached.",
     }
+
+
+async def test_a_synchronous_request_that_times_out_says_what_its_job_is_waiting_for(shop):
+    await shop.hold("bob")
+    running, queued = [(await shop.ask("bob", "POST", f"{HOLD}&sync=true&timeout=1")).json for _ in range(2)]
+    assert running["result"]["message"].endswith(f"GET /jobs/{running['jobId']}")
+    waiting = (await shop.ask("bob", "GET", f"/jobs/{queued['jobId']}")).json["waitingFor"]
+    assert queued["result"]["message"].endswith(f"It is waiting: {waiting['message']}")
 
 
 async def test_suspects_and_the_culprit_are_named_only_to_those_who_may_read_them(shop):

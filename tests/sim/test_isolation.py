@@ -59,11 +59,23 @@ def waited(record):
     return (record.started_at - record.submitted_at).total_seconds()
 
 
-def test_a_slow_culprit_is_named_while_other_jobs_run_again():
-    victim, bad, late = ended(job(0.0, "sleep 90"), job(1.0, "die 40"), job(100.0, "sleep 30"))
-    assert summary([victim, bad, late]) == [("FINISHED", 3, (1, 2)), ("ERROR", 3, ()), ("FINISHED", 2, (1,))]
+def test_a_slow_culprit_is_named_only_once_it_has_run_alone():
+    victim, bad, late, _ = ended(
+        job(0.0, "sleep 90"),
+        job(1.0, "die 40"),
+        job(100.0, "sleep 30"),
+        job(200.0, "sleep 0.1"),  # keeps the simulation running until the victim has finished
+    )
+    assert summary([victim, bad, late]) == [("FINISHED", 3, (1, 2)), ("ERROR", 4, (3,)), ("FINISHED", 2, ())]
     assert "This job is the culprit" in bad.error.message
     assert waited(late) < 30
+
+
+def test_a_long_job_is_not_blamed_for_a_series_of_jobs_that_kill_the_driver():
+    long, *bad = ended(
+        job(0.0, "sleep 100"), *(job(at, "die 1", on_failover="fail") for at in (1.0, 21.0, 61.0))
+    )
+    assert summary([long, *bad]) == [("FINISHED", 4, (3,)), *[("ERROR", 1, ())] * 3]
 
 
 def test_a_very_long_suspect_does_not_shut_out_another(monkeypatch):

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from jobserver.cli.jobs import drawn
 from jobserver.client.core import (
     MOVE_TIME,
     UNSENT,
@@ -218,6 +219,14 @@ def test_a_wait_that_is_over_says_that_the_job_goes_on() -> None:
         world.hear(world.talk().end("j", 5.0, None))
     assert told.value.job_id == "j"
     assert world.time == 106.0
+
+
+def test_the_progress_bar_and_a_timeout_say_why_a_job_is_waiting() -> None:
+    seen: list[Any] = []
+    world = World(job("QUEUED", waitingFor={"reason": "slot", "message": "No slot."}), reply({}), seconds=2.0)
+    with pytest.raises(TimedOut, match="is still waiting: No slot"):
+        world.hear(world.talk().end("j", 1.0, seen.append))
+    assert [drawn(progress) for progress in seen] == [(None, "No slot.")]
 
 
 @pytest.mark.parametrize("servers", [(), ("a:1",), ("ftp://a",), ("http://",)])

@@ -79,6 +79,7 @@ def test_attempts_are_not_returned_twice():
     [
         (Case().add("a", 3, running=True), 40),
         (Case().add("a", 2, 3, running=True).add("b", 2, 3, running=True), 40),
+        (Case().add("a", 2, 3, running=True).add("new", running=True), 40),
         (Case().add("a", 2, 3, running=True).add("put back by an owner that failed", 2, 3, 4), 50),
         (Case().add("a", 2, 3, running=True), 3625),
         (Case().add("a", 2, 3, running=True, reason="The context moved to server s2"), 40),
@@ -88,6 +89,7 @@ def test_attempts_are_not_returned_twice():
     ids=[
         "one death",
         "two suspects",
+        "a suspect beside a new job",
         "interrupted recovery",
         "an old death",
         "planned moves",
@@ -143,8 +145,9 @@ def test_errors_name_only_jobs_that_their_readers_may_see():
     assert "caused by a job of another team." in theirs.error.message
 
 
-def test_the_only_suspect_among_running_jobs_is_the_culprit():
-    case = Case().add("bad", 2, 3, running=True).add("new", running=True).add("put back", 3, 4)
+def test_a_proven_culprit_also_accounts_for_a_later_death_among_other_jobs():
+    case = Case().add("bad", 2, 3, running=True, reason=f"{DIED} 2. {CULPRIT}")
+    case.add("new", running=True).add("put back", 3, 4)
     case.add("single", running=True, max_attempts=1).add("never", running=True, on_failover=OnFailover.FAIL)
     assert case.examined().culprit.id == "bad"
     assert case.returned()["new"] == (1,)

@@ -24,7 +24,6 @@ import org.apache.spark.SparkContext;
 import org.apache.spark.SparkEnv;
 import org.apache.spark.executor.Executor;
 import org.apache.spark.scheduler.Task;
-import org.apache.spark.scheduler.TaskResultGetter;
 import org.apache.spark.scheduler.TaskSchedulerImpl;
 import org.apache.spark.scheduler.TaskSetManager;
 import org.apache.spark.scheduler.local.LocalEndpoint;
@@ -182,7 +181,7 @@ public final class ScopeHooks {
     }
 
     /** Reads the results, accumulators and exceptions of a task with the classes of its scope. */
-    static final class Results extends TaskResultGetter {
+    static final class Results extends CollectLimit {
         private final ResultThreads threads;
         private final ThreadLocal forClosures;
         private final ThreadLocal forValues;
@@ -191,7 +190,7 @@ public final class ScopeHooks {
             super(env, scheduler);
             this.threads = new ResultThreads(super.getTaskResultExecutor(), shared);
             this.forClosures = new Instances(super.serializer(), "closureSerializer");
-            this.forValues = new Instances(super.taskResultSerializer(), "serializer");
+            this.forValues = new Instances(super.valueSerializer(), "serializer");
         }
 
         public ExecutorService getTaskResultExecutor() {
@@ -202,7 +201,7 @@ public final class ScopeHooks {
             return this.forClosures;
         }
 
-        public ThreadLocal taskResultSerializer() {
+        public ThreadLocal valueSerializer() {
             return this.forValues;
         }
 

@@ -35,6 +35,7 @@ log = logging.getLogger(__name__)
 JAVA_SOURCES = (
     "ScopedSerializers",
     "JarScope",
+    "CollectLimit",
     "ScopeHooks",
     "JobCalls",
     "JvmJobs",

@@ -105,6 +105,13 @@ def test_a_result_beyond_the_row_limit_comes_from_spark(running):
     assert reasons == ["it needs more than 100000 rows from the accelerator"]
 
 
+def test_a_result_beyond_the_byte_limit_comes_from_spark(running):
+    columns = ", ".join(f"id + {step}" for step in range(12))
+    rows, reasons = query(running, f"select {columns} from numbers where id < 50000")
+    assert rows == [list(range(number, number + 12)) for number in range(50_000)]
+    assert reasons == [f"it needs more than {2**28 // 64} bytes from the accelerator"]
+
+
 def test_a_version_that_does_not_fit_stays_on_spark_and_displaces_nothing_in_use(running):
     random_numbers = ", ".join(f"xxhash64(id, {seed}) as c{seed}" for seed in range(8))
     large = f"select {random_numbers} from range(0, 1000000, 1, 2)"
