@@ -142,6 +142,56 @@ def run(spark, env, config):
     assert "could duplicate or omit rows" in error
 
 
+ORDER = """
+import json
+import pyarrow
+from jobserver.driver.jvm import java_classes
+from jobserver.job_process.frames import rows_of
+from jobserver.model import ResultFormat
+
+def as_json(frame):
+    return [row[0] for row in json.loads("".join(rows_of(frame, ResultFormat.JSON, 2**20)))["rows"]]
+
+def as_arrow(frame):
+    return pyarrow.ipc.open_stream(b"".join(rows_of(frame, ResultFormat.ARROW, 2**20).pieces)).read_all()[0].to_pylist()
+
+def as_rdd(frame):
+    return [row[0] for row in frame.rdd.collect()]
+
+def run(spark, env, config):
+    context = spark.sparkContext
+    compiled = java_classes.compiled(context, "JdbcRows")
+
+    def as_jdbc(frame):
+        rows = java_classes.new(context, compiled, frame._jdf, 2**20)
+        text = "".join(iter(rows.piece, ""))
+        rows.close()
+        return [row[0] for row in json.loads(f"[{text[1:]}]")]
+
+    def rows_and_shuffles(read, query):
+        before = context._jsc.sc().newShuffleId()
+        return read(spark.sql(query)), context._jsc.sc().newShuffleId() - before
+
+    def differing(query, *readers):
+        expected = rows_and_shuffles(lambda frame: [row[0] for row in frame.collect()], query)
+        return len(expected[0]), [read.__name__ for read in readers if rows_and_shuffles(read, query) != expected]
+
+    spark.conf.set("spark.sql.adaptive.coalescePartitions.enabled", "false")
+    # JSON results convert the timestamp in a projection above the OFFSET
+    ordered = "with t as (select id from range(4000)) select id, now() from t order by -id offset 1500"
+    return [
+        differing(ordered, as_json, as_arrow, as_jdbc),
+        differing("select id from range(0, 4000, 1, 2) limit 2000 offset 1500", as_json, as_arrow),
+        differing("select id from range(0, 1200, 1, 2) limit 500 offset 400", as_json, as_jdbc, as_rdd),
+    ]
+"""
+
+
+def test_a_final_offset_or_limit_gives_the_rows_of_collect_without_another_shuffle(running: Running) -> None:
+    """With several executors, a shuffle would change the order. Spark's own RDD shows that the test detects one."""
+    assert running.value(ORDER) == [[2500, []], [2000, []], [500, ["as_rdd"]]]
+
+
 def test_tasks_run_in_the_python_that_the_settings_name(running: Running) -> None:
     job = """
 import sys

@@ -11,6 +11,7 @@ from pyspark.sql.types import CalendarIntervalType, LongType, StringType, Struct
 
 from checkpoint.stores.local import LocalFiles
 from jobserver.driver.jobs.result_store import keep_result
+from jobserver.job_process import partitions
 from jobserver.job_process.frames import Columns, is_frame, rows_of
 from jobserver.job_process.partitions import at_once
 from jobserver.job_process.results import ResultTooLarge, UnusableResult
@@ -65,6 +66,11 @@ class Frame:
         return self
 
 
+@pytest.fixture(autouse=True)
+def no_final_limit(monkeypatch):
+    monkeypatch.setattr(partitions, "_without_limit", lambda frame: (frame, 0, 2**63 - 1))
+
+
 def read(form, data):
     if form is ResultFormat.ARROW:
         return pa.ipc.open_stream(data).read_all()
@@ -99,6 +105,16 @@ def test_rows_are_whole_or_cut_at_the_limit(form, sizes, most, rows, truncated):
         "rowCount": rows,
         "truncated": truncated,
     }
+
+
+@pytest.mark.parametrize(
+    ("first", "end", "taken"), [(0, 3, 1), (3, 4, 2), (1, 7, 3), (7, 99, 4), (12, 99, 4)]
+)
+def test_an_offset_and_a_limit_apply_across_batches(monkeypatch, first, end, taken):
+    monkeypatch.setattr(partitions, "_without_limit", lambda frame: (frame, first, end))
+    batches = list(partitions.all_batches(frame := Frame([3] * 4), ARROW))
+    assert [each for batch in batches for each in batch["id"].to_pylist()] == list(range(12))[first:end]
+    assert (all(batch.num_rows for batch in batches), frame._jdf.taken) == (True, taken)
 
 
 def test_a_batch_is_written_before_the_next_one_is_fetched():
@@ -143,8 +159,8 @@ def test_only_frames_of_spark_are_frames():
 
 
 @pytest.mark.parametrize(
-    ("partitions", "megabytes", "cores", "wanted"),
+    ("count", "megabytes", "cores", "wanted"),
     [(2, 20, 2, 2), (200, 0, 4, 4), (200, 20, 400, 8), (10, 200, 8, 3), (10, 1280, 8, 1), (4, 2**43, 8, 1)],
 )
-def test_only_small_partitions_are_fetched_together(partitions, megabytes, cores, wanted):
-    assert at_once(partitions, megabytes * 2**20, cores) == wanted
+def test_only_small_partitions_are_fetched_together(count, megabytes, cores, wanted):
+    assert at_once(count, megabytes * 2**20, cores) == wanted

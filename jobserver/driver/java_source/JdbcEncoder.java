@@ -164,8 +164,8 @@ public final class JdbcEncoder implements Serializable {
     }
 
     /**
-     * Converts a partition of InternalRows to chunks. It stops after `maxRows` rows, or when it has more than `maxBytes` after the
-     * first `offset` rows, all of which the query might skip.
+     * Converts a partition of InternalRows to chunks. It stops when it has more than `maxBytes` after the first `offset` rows, all
+     * of which the query might skip.
      */
     public static final class Encode implements FlatMapFunction {
         private static final long serialVersionUID = 1L;
@@ -174,14 +174,12 @@ public final class JdbcEncoder implements Serializable {
         final scala.Function1 toRow;
         final long maxBytes;
         final long offset;
-        final long maxRows;
 
-        public Encode(JdbcEncoder encoder, scala.Function1 toRow, long maxBytes, long offset, long maxRows) {
+        public Encode(JdbcEncoder encoder, scala.Function1 toRow, long maxBytes, long offset) {
             this.encoder = encoder;
             this.toRow = toRow;
             this.maxBytes = maxBytes;
             this.offset = offset;
-            this.maxRows = maxRows;
         }
 
         public Iterator call(Object partition) {
@@ -192,7 +190,6 @@ public final class JdbcEncoder implements Serializable {
     static final class Rows implements Iterator {
         private final Encode task;
         private final Iterator internal;
-        private long count;
 
         Rows(Encode task, Iterator internal) {
             this.task = task;
@@ -200,11 +197,10 @@ public final class JdbcEncoder implements Serializable {
         }
 
         public boolean hasNext() {
-            return this.count < this.task.maxRows && this.internal.hasNext();
+            return this.internal.hasNext();
         }
 
         public Object next() {
-            this.count++;
             return this.task.toRow.apply(this.internal.next());
         }
     }

@@ -12,7 +12,6 @@ package jobserver;
 import java.lang.invoke.MethodHandle;
 import java.lang.invoke.MethodHandles;
 import java.lang.invoke.MethodType;
-import java.lang.reflect.InvocationTargetException;
 import java.util.ArrayList;
 import java.util.Iterator;
 import java.util.List;
@@ -26,13 +25,10 @@ import org.apache.spark.rdd.RDD;
 import org.apache.spark.sql.Dataset;
 import org.apache.spark.sql.catalyst.encoders.ExpressionEncoder;
 import org.apache.spark.sql.catalyst.encoders.ExpressionEncoder$;
-import org.apache.spark.sql.catalyst.plans.logical.GlobalLimit;
-import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
-import org.apache.spark.sql.catalyst.plans.logical.Offset;
-import org.apache.spark.sql.execution.CollectLimitExec;
+import org.apache.spark.sql.catalyst.expressions.UnsafeRow;
 import org.apache.spark.sql.execution.SQLExecution$;
 import org.apache.spark.sql.execution.SparkPlan;
-import org.apache.spark.sql.execution.adaptive.AdaptiveSparkPlanExec;
+import org.apache.spark.sql.types.StructField;
 import org.apache.spark.storage.BlockManager;
 import org.apache.spark.storage.BlockResult;
 import org.apache.spark.storage.RDDBlockId;
@@ -43,14 +39,12 @@ import scala.reflect.ClassTag;
 import scala.reflect.ClassTag$;
 
 public final class JdbcRows extends scala.runtime.AbstractFunction0 {
-    /** A result with at most this many rows is collected. */
+    /** A result with at most this many rows of a fixed size is collected. */
     private static final long FEW = 1000L;
     /** While a slow partition is awaited, later ones may store this many times the size limit before they are stopped. */
     private static final long SURPLUS = 8L;
     /** How often a partition is computed again if its executor is lost before the driver has read it. */
     private static final int RETRIES = 3;
-
-    private static final long UNLIMITED = Long.MAX_VALUE;
 
     private static final ClassTag OBJECTS = ClassTag$.MODULE$.AnyRef();
 
@@ -58,8 +52,9 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
     private final JdbcEncoder encoder;
     private final long maxBytes;
     /** The query's LIMIT and OFFSET as positions among the rows of all partitions. */
-    private long firstRow = 0L, endRow = UNLIMITED;
+    private long firstRow = 0L, endRow = FinalLimit.UNLIMITED;
 
+    private boolean prefetched;
     private Iterator collected;
     private RDD chunks;
     /** By partition: its size, or null if it is not stored. */
@@ -77,10 +72,24 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         this.encoder = new JdbcEncoder(frame.schema());
     }
 
+    /** Returns the plan whose `prefetch` (AcceleratedExec.scala) the caller should run before `piece`, or null. */
+    public SparkPlan planToPrefetch() {
+        if (this.isSmall()) {
+            return null;
+        }
+        SparkPlan plan = this.frame.queryExecution().executedPlan();
+        return plan.nodeName().equals("Accelerated") ? plan : null;
+    }
+
+    /** Notes that `prefetch` has computed the whole result. */
+    public void setPrefetched() {
+        this.prefetched = true;
+    }
+
     /** Returns the next rows, or the empty text at the end. The first call runs the query. */
     public String piece() throws Exception {
         if (this.collected == null && this.chunks == null) {
-            if (this.isSmall()) {
+            if (this.prefetched || this.isSmall()) {
                 this.collected = this.frame.collectAsList().iterator();
             } else {
                 this.execute();
@@ -114,27 +123,16 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         }
     }
 
-    private boolean isSmall() throws Exception {
+    /** Strings and collections can have any size, and Spark's estimates ignore it. A single row cannot be read in parts anyway. */
+    private boolean isSmall() {
+        long few = FEW;
+        for (StructField field : this.frame.schema().fields()) {
+            if (!UnsafeRow.isMutable(field.dataType())) { // only values of a fixed size can be updated in place
+                few = 1L;
+            }
+        }
         Option most = this.frame.queryExecution().optimizedPlan().maxRows();
-        if (this.frame.isLocal() || most.isDefined() && ((Number) most.get()).longValue() <= FEW) {
-            return true;
-        }
-        return Boolean.TRUE.equals(this.callAccelerator("prefetch"));
-    }
-
-    /** Calls a method of the query's plan in AcceleratedExec.scala. Returns null if the query is not accelerated. */
-    private Object callAccelerator(String method) {
-        SparkPlan plan = this.frame.queryExecution().executedPlan();
-        if (!plan.nodeName().equals("Accelerated")) {
-            return null;
-        }
-        try {
-            return plan.getClass().getMethod(method, new Class[0]).invoke(plan, new Object[0]);
-        } catch (InvocationTargetException error) {
-            return JdbcEncoder.rethrow(error.getCause());
-        } catch (ReflectiveOperationException error) {
-            throw new IllegalStateException(error);
-        }
+        return this.frame.isLocal() || most.isDefined() && ((Number) most.get()).longValue() <= few;
     }
 
     /** Runs `apply` as an SQL execution, which passes the session's settings to tasks and informs Spark's listeners. */
@@ -160,32 +158,15 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
     private void prepare() {
         ExpressionEncoder rows = ExpressionEncoder$.MODULE$.apply(this.frame.schema());
         rows = rows.resolveAndBind(rows.resolveAndBind$default$1(), rows.resolveAndBind$default$2());
-        JavaRDD internal = new JavaRDD(this.withoutLimit().execute(), OBJECTS);
+        FinalLimit limit = new FinalLimit(this.frame);
+        JavaRDD internal = new JavaRDD(limit.rows(0), OBJECTS);
+        this.firstRow = limit.firstRow();
+        this.endRow = limit.endRow();
         JdbcEncoder.Encode encode = new JdbcEncoder.Encode(
-                this.encoder, rows.createDeserializer(), this.maxBytes, this.firstRow, this.endRow);
+                this.encoder, rows.createDeserializer(), this.maxBytes, this.firstRow);
         this.chunks = internal.mapPartitions(encode).rdd();
         this.chunks.setName("JDBC result").persist(StorageLevel.DISK_ONLY());
         this.sizes = new JdbcEncoder.Size[this.chunks.getNumPartitions()];
-    }
-
-    /** Takes over a final LIMIT or OFFSET. As an RDD, Spark's would read all partitions and lose their order in a shuffle. */
-    private SparkPlan withoutLimit() {
-        LogicalPlan query = this.frame.queryExecution().optimizedPlan();
-        SparkPlan plan = (SparkPlan) this.callAccelerator("remainingPlan");
-        if (plan == null) {
-            plan = this.frame.queryExecution().executedPlan();
-        }
-        SparkPlan top = plan;
-        if (plan instanceof AdaptiveSparkPlanExec && (query instanceof GlobalLimit || query instanceof Offset)) {
-            top = ((AdaptiveSparkPlanExec) plan).finalPhysicalPlan();
-        }
-        if (!(top instanceof CollectLimitExec)) {
-            return plan;
-        }
-        CollectLimitExec limit = (CollectLimitExec) top;
-        this.firstRow = limit.offset();
-        this.endRow = limit.limit() < 0 ? UNLIMITED : (long) limit.limit();
-        return (SparkPlan) limit.children().apply(0);
     }
 
     /** The partitions for the next job. With a LIMIT, the jobs grow fourfold, as those of Spark's `take` do. */
@@ -194,7 +175,7 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         long end = this.needed();
         for (int i = this.nextPartition; i < end; i++) {
             if (this.sizes[i] == null) {
-                if (missing.isEmpty() && this.endRow != UNLIMITED) {
+                if (missing.isEmpty() && this.endRow != FinalLimit.UNLIMITED) {
                     end = Math.min(end, 5L * i);
                 }
                 missing.add(Integer.valueOf(i));

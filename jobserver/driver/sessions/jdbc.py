@@ -28,7 +28,7 @@ from jobserver.model.jdbc import first_line, within_limit
 from jobserver.model.operations import Operation
 from jobserver.model.session_state import MAX_STATE_SIZE, loss_report
 from jobserver.model.sql_effects import Effect
-from jobserver.pyspark_compat import handles
+from jobserver.pyspark_compat import executions, handles
 
 KEPT_SESSIONS = 128
 """Sessions of so many connections are kept; that of another one is made again from its state."""
@@ -92,6 +92,8 @@ class JdbcEndpoint:
         with session.using(settings):
             rows = java_classes.new(self._spark.context, self._rows, frame, self._result_limit)
             with contextlib.closing(rows):
+                if (plan := rows.planToPrefetch()) is not None and executions.prefetch(plan):
+                    rows.setPrefetched()
                 yield from within_limit(first_line(head), iter(rows.piece, ""), self._result_limit)
 
     def _news(self, session: JdbcSession, operation: Operation) -> dict[str, Any]:

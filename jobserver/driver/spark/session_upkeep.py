@@ -13,29 +13,29 @@ from typing import Any
 from py4j.protocol import Py4JJavaError
 
 from jobserver.driver.jvm import java_classes
-from jobserver.driver.spark.root import Spark
+from jobserver.driver.spark.root import Spark, is_local
 from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
-JAVA_SOURCES = ("SessionParts", "SessionRelease", "SessionRefresh", "SqlSessionState", "JdbcEncoder")
-"""Each may use those before it. The tasks of a local master need the last."""
+JAVA_SOURCES = ("SessionParts", "SessionRelease", "SessionRefresh", "SqlSessionState", "FinalLimit")
+"""Each may use those before it."""
+TASK_SOURCES = ("JdbcEncoder",)
+"""Tasks need these. With other masters than a local one, they are already in the jar of the executor plugin."""
 
 
 def install(spark: Spark) -> None:
-    """Put the classes on the class path. Call it once, before any session is handed out.
+    """Put the classes on the class path. Call it once, in the main thread, before any session is handed out.
 
-    Later, the calling thread may have a class loader that tasks do not see.
+    A thread that has run a JVM job has Spark's `jarClassLoader` instead (`ScopeHooks.java`), which tasks do not use.
     """
-    context = spark.context
-    class_path = handles.jvm(context).java.lang.Thread.currentThread().getContextClassLoader()
-    for name in JAVA_SOURCES:
-        loader = java_classes.compiled(context, name).getClassLoader()
-        if loader.getClass().getName() == "java.net.URLClassLoader":
-            class_path.addURL(loader.getURLs()[0])
-        else:  # compiled classes are not kept on this machine
-            jar = java_classes.compiled_jar(context, name, Path(handles.temp_dir(context), f"{name}.jar"))
-            class_path.addURL(handles.jvm(context).java.net.URL(jar.as_uri()))
+    context, jvm = spark.context, handles.jvm(spark.context)
+    class_path = jvm.java.lang.Thread.currentThread().getContextClassLoader()
+    for name in JAVA_SOURCES + (TASK_SOURCES if is_local(context.master) else ()):
+        classes = java_classes.keep(context, name, class_path)
+        if classes is None:  # compiled classes are not cached on this machine
+            classes = java_classes.compiled_jar(context, name, Path(handles.temp_dir(context), f"{name}.jar"))
+        class_path.addURL(jvm.java.io.File(str(classes)).toURI().toURL())
 
 
 def refresh(spark: Spark, java_session: Any) -> None:

@@ -61,6 +61,14 @@ async def test_an_endless_result_has_its_first_rows_and_fails_only_at_the_limit(
     await client.call("CloseOperation", {1: handle})
 
 
+async def test_a_few_rows_that_exceed_the_heap_have_their_first_rows_too(client):
+    handle = await client.start(
+        "select id, repeat('x', 4000000 + int(id)) from range(0, 9000, 1, 2) limit 1000"
+    )
+    assert [(row[0], len(row[1])) for row in await client.fetch(handle, 1)] == [(0, 4_000_000)]
+    await client.call("CloseOperation", {1: handle})
+
+
 async def test_listings_cover_all_catalogs_and_show_declared_types(client, tmp_path):
     async def listed(name, catalog=None, *patterns):
         handle = (await client.call(name, {1: client.session, **dict(enumerate([catalog, *patterns], 2))}))[2]
