@@ -1,0 +1,43 @@
+"""The driver's first JDBC statement. No other test of this package runs one."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from driver_client import Running, eventually, numbers
+from jars_by_hand import jar
+
+from jobserver.model.operations import JDBC, Operation
+from jobserver.model.sql_effects import Effect
+from test_driver.test_code_versions import jars
+
+JVM_JOB = """
+package demo;
+public class Job {
+    public Object runJob(org.apache.spark.sql.SparkSession spark, java.util.Map config) {
+        return Long.valueOf(Thread.currentThread().getId());
+    }
+}
+"""
+
+
+def test_tasks_find_the_encoder_if_the_thread_of_the_first_statement_has_run_a_jvm_job(
+    running: Running, java: Path, tmp_path: Path
+) -> None:
+    binary, threads = jars(jar(java, JVM_JOB), tmp_path)[0], [None]
+
+    def thread_is_reused() -> bool:
+        threads.append(running.value(binary, "demo.Job"))
+        return threads[-1] == threads[-2]
+
+    assert eventually(thread_is_reused)
+    state = {"version": 0, "settings": {}, "schema": []}
+    details = {"user": "ann", "state": state, "settings": {}, "effect": Effect.QUERY}
+    config = json.dumps(Operation("connection", "select id from range(1500)", details).config())
+    job = f"job-{next(numbers)}"
+    order = {"main_class": JDBC, "binaries": [], "interactive": True, "pool": "interactive"}
+    assert running.client.ask("run", job_id=job, attempt=1, config=config, **order)["ok"]
+    outcome = running.outcome(job)
+    assert outcome["kind"] == "finished", outcome["error"]
+    assert json.loads(outcome["result"])["rows"] == [[n] for n in range(1500)]
