@@ -11,10 +11,13 @@ import re
 from aiohttp import web
 from aiohttp.abc import AbstractAccessLogger
 
+from jobserver.model import JobRecord
 from jobserver.owner.activity import access_log
 
 USER = web.RequestKey("user", str)
 """The key under which a request holds the name of its user, once authentication and the permission check have passed."""
+JOB = web.RequestKey("job", JobRecord)
+"""The key under which a request holds the job that it has submitted."""
 _TICKET = re.compile(r"(/ui-access/+)[^/]+")
 
 
@@ -40,6 +43,8 @@ class AccessLogger(AbstractAccessLogger):
             "context": name if resource in ("contexts", "jdbc") else request.query.get("context"),
             "job_id": name if resource == "jobs" else None,
         }
+        if (job := request.get(JOB)) is not None:
+            fields |= {"context": job.context_name, "job_id": job.id}
         self.logger.info(
             "%s %s %s %d %d B %.3f s user=%r",
             *(request.remote, request.method, path, response.status, response.body_length, time, user),

@@ -39,11 +39,18 @@ _WAIT_BUCKETS = (0.01, 0.1, 0.5, 1, 5, 15, 60, 300, 900, 3600)
 
 @dataclass(slots=True)
 class Rpc:
-    """A JDBC or Spark Connect call in progress. `user` is None until the caller is authenticated."""
+    """A JDBC or Spark Connect call in progress. Handlers set the fields that they learn.
+
+    `client` is the caller's address. `outcome` is "error" also if a successful response reports a failed statement.
+    """
 
     protocol: str
     method: str
-    user: str | None
+    user: str | None = None
+    client: str | None = None
+    context: str | None = None
+    job_id: str | None = None
+    outcome: str = "ok"
 
 
 class Activity:
@@ -135,22 +142,29 @@ class Activity:
             self.driver_checkpoint_errors[kind] += max(0, now.get(kind, 0) - before.get(kind, 0))
 
     @contextlib.contextmanager
-    def rpc(self, protocol: str, method: str, user: str | None = None) -> Iterator[Rpc]:
+    def rpc(
+        self, protocol: str, method: str, user: str | None = None, client: str | None = None
+    ) -> Iterator[Rpc]:
         """Reports the call that the block handles. An exception is an error, but a canceled call is not reported."""
-        call, began = Rpc(protocol, method, user), time.perf_counter()
+        call, began = Rpc(protocol, method, user, client), time.perf_counter()
         try:
             yield call
         except Exception:
-            self._rpc_ended(call, "error", time.perf_counter() - began)
+            call.outcome = "error"
+            self.rpc_ended(call, time.perf_counter() - began)
             raise
-        self._rpc_ended(call, "ok", time.perf_counter() - began)
+        self.rpc_ended(call, time.perf_counter() - began)
 
-    def _rpc_ended(self, call: Rpc, outcome: str, seconds: float) -> None:
-        self._rpcs[call.protocol, outcome].inc()
+    def rpc_ended(self, call: Rpc, seconds: float) -> None:
+        """Reports a call that took `seconds`."""
+        self._rpcs[call.protocol, call.outcome].inc()
         if self._logs_all:
-            fields = {**asdict(call), "outcome": outcome, "seconds": round(seconds, 6)}
-            text = "%s %s %s %.3f s user=%r"
-            access_log.info(text, call.protocol, call.method, outcome, seconds, call.user, extra=fields)
+            access_log.info(
+                "%s %s %s %.3f s user=%r client=%s context=%r job=%s",
+                *(call.protocol, call.method, call.outcome, seconds),
+                *(call.user, call.client, call.context, call.job_id),
+                extra={**asdict(call), "seconds": round(seconds, 6)},
+            )
 
     def _counters(self, name: str, meaning: str, **labels: Iterable[str]) -> dict[tuple[str, ...], Counter]:
         family = Counter(f"jobserver_{name}", meaning, tuple(labels), registry=self.registry)

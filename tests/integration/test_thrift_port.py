@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import logging
 import ssl
 from functools import partial
 from types import SimpleNamespace
@@ -117,7 +118,9 @@ async def test_the_log_and_the_query_id_name_the_job_and_the_log_has_its_place_i
     ids = list(ports.cluster.store.jobs)
     assert (await client.call("GetQueryId", {1: last})).text(1) == ids[3]
     assert await log_of(client, last, 1) == [f"The statement is job {ids[3]}."]
-    assert await log_of(client, last) == ["The job is queued at position 2, in the order of submission."]
+    assert await log_of(client, last) == [
+        "The job is queued at position 2, in the order of submission. All slots of the context are in use (max-jobs is 2)."
+    ]
     assert await log_of(client, last) == []
     await client.call("CloseOperation", {1: first})
     await eventually(lambda: ports.states()[2] is JobState.RUNNING)
@@ -183,6 +186,32 @@ async def test_the_login_and_every_call_need_valid_credentials_and_the_permissio
         with pytest.raises(HiveError, match=r"authentication is invalid.*08004"):
             await reader.fetch(handle)
     assert [job.principal for job in ports.cluster.store.jobs.values()] == ["reader"]
+
+
+async def test_failed_statements_and_logins_are_logged_and_counted_as_errors(ports, tmp_path, caplog):
+    caplog.set_level(logging.INFO, "jobserver.access")
+    activity = ports.cluster.first.service.monitoring.activity
+    activity._logs_all = True
+    (file := tmp_path / "users.yaml").write_text(users(reader=["jobs"]))
+    port = await ports.listen(principals=UsersFile(file))
+    with pytest.raises(HiveError):
+        await ports.client(port, "reader", "wrong")
+    client = await ports.client(port, "reader", "reader's")
+    ports.cluster.driver().of_older_release = True  # its statements fail
+    handle = await client.start("select")
+    await eventually(lambda: ports.states()[0].final)
+    await client.call("GetOperationStatus", {1: handle})
+    [job] = ports.cluster.store.jobs
+    lines = [line for line in caplog.records if line.name == "jobserver.access"]
+    assert [(line.method, line.outcome, line.context, line.job_id) for line in lines] == [
+        ("Login", "error", None, None),
+        ("OpenSession", "ok", "ctx", None),
+        ("ExecuteStatement", "ok", "ctx", job),
+        ("GetOperationStatus", "error", "ctx", job),
+    ]
+    assert {line.client for line in lines} == {"127.0.0.1"}
+    labels = {"protocol": "jdbc", "outcome": "error"}
+    assert activity.registry.get_sample_value("jobserver_rpc_calls_total", labels) == 2
 
 
 async def test_errors_are_masked_and_a_bug_reveals_nothing(ports, monkeypatch):

@@ -131,8 +131,9 @@ class _Door:
         given = stream.metadata.items() if stream.metadata else ()
         headers = {name.title(): value for name, value in given if isinstance(value, str)}
         requests = Requests(stream._stream.recv_data, self._limits, self._large)
+        client = address[0] if (address := stream.peer.addr()) else None
         try:
-            await self._calls.serve(method, headers, requests.messages(), stream.send_message)
+            await self._calls.serve(method, headers, requests.messages(), stream.send_message, client)
         except JobServerError as error:
             raise failure_of(error) from error
         except GRPCError as error:

@@ -9,6 +9,7 @@ from aiohttp import web
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.api.requests.principals import Principals
 from jobserver.model.users import Caller
+from jobserver.owner.activity import Rpc
 from jobserver.protocols.jdbc.results import Results
 from jobserver.service.service import Service
 
@@ -41,6 +42,10 @@ class JdbcCall:
     """None on the binary transport."""
     opened: dict[str, set[str]] = field(default_factory=dict)
     """The sessions that were opened on the call's binary connection, by name, with the keys of their open operations."""
+    client: str | None = None
+    """The caller's address."""
+    reported: Rpc = field(default_factory=lambda: Rpc("jdbc", ""))
+    """What the access log and the metrics will say about the call."""
 
     @property
     def service(self) -> Service:

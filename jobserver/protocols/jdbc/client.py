@@ -17,6 +17,7 @@ from jobserver.api.routing import Route
 from jobserver.model.errors import BadRequest, JobServerError
 from jobserver.model.sessions import Dialect
 from jobserver.model.users import Caller
+from jobserver.owner.activity import Rpc
 from jobserver.protocols.jdbc import handlers, sasl, thrift
 from jobserver.protocols.jdbc.calls import PERMISSION, Jdbc, JdbcCall
 from jobserver.protocols.jdbc.failures import failure
@@ -110,7 +111,7 @@ class Client:
             f"Basic {base64.b64encode(given.user + b':' + given.password).decode()}"
         )
         try:
-            await self._authenticate()
+            await self._authenticate("Login")
         except JobServerError as error:
             self._count(error.http_status, began)
             masked = self._port.jdbc.limits.redaction.text
@@ -121,8 +122,16 @@ class Client:
         self.link.decoder.accept()
         await self.link.write(sasl.ACCEPTED)
 
-    async def _authenticate(self) -> Caller:
-        self._caller = await self._port.jdbc.principals.admit(self._headers, PERMISSION)
+    async def _authenticate(self, method: str) -> Caller:
+        """A refusal is reported as a failed call of `method`."""
+        jdbc, began = self._port.jdbc, time.perf_counter()
+        try:
+            self._caller = await jdbc.principals.admit(self._headers, PERMISSION)
+        except JobServerError:
+            known = method if method.isidentifier() else "Unknown"  # the client has chosen this text
+            refused = Rpc("jdbc", known[:50], client=self.link.address, outcome="error")
+            jdbc.service.monitoring.activity.rpc_ended(refused, time.perf_counter() - began)
+            raise
         return self._caller
 
     async def _await_call(self) -> bool:
@@ -155,7 +164,9 @@ class Client:
     async def _respond(self, message: thrift.Message) -> bytes:
         jdbc, began, status = self._port.jdbc, time.perf_counter(), 200
         try:
-            call = JdbcCall(jdbc, await self._authenticate(), opened=self._opened)
+            call = JdbcCall(
+                jdbc, await self._authenticate(message.name), opened=self._opened, client=self.link.address
+            )
             response = await handlers.respond(call, message)
         except JobServerError as error:
             response, status = failure(message, error, jdbc.limits.redaction), error.http_status

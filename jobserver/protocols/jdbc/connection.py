@@ -139,6 +139,7 @@ class Connection:
     async def operation(self, key: str) -> Entry:
         """An open operation. Raises NotFound."""
         if entry := await self.call.service.sessions.entry(self.session, key):
+            self.call.reported.job_id = entry.job_id
             return entry
         raise NotFound("Invalid OperationHandle: the statement was closed or belongs to another connection")
 

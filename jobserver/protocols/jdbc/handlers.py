@@ -41,8 +41,10 @@ async def respond(call: JdbcCall, message: Message) -> bytes:
     if message.name not in ("OpenSession", "CloseSession", *_CALLS):
         return thrift.exception(message, thrift.UNKNOWN_METHOD, f"unsupported method {message.name}")
     try:
-        with call.service.monitoring.activity.rpc("jdbc", message.name, call.principal):
-            answer = await _answer(call, message)
+        with call.service.monitoring.activity.rpc(
+            "jdbc", message.name, call.principal, call.client
+        ) as reported:
+            answer = await _answer(replace(call, reported=reported), message)
     except JobServerError as error:
         return failure(message, error, call.limits.redaction)
     return thrift.reply(message, {tcli.RESPONSE_STATUS: {tcli.TStatus.CODE: tcli.SUCCESS}, **answer})
@@ -55,6 +57,7 @@ async def _answer(call: JdbcCall, message: Message) -> Struct:
     if message.name == "GetOperationStatus" and call.results.was_told(_asker(call, message)):
         return _in_state(_FINISHED)
     session = await _own_session(call, message)
+    call.reported.context = session.context_name
     if message.name == "CloseSession":
         await call.service.sessions.end(call.caller, session)
         call.opened.pop(session.name or "", None)
@@ -150,6 +153,7 @@ async def _list(connection: Connection, message: Message) -> Struct:
 
 
 async def _handle(connection: Connection, entry: Entry, kind: int, *, wait: bool) -> Struct:
+    connection.call.reported.job_id = entry.job_id
     if wait:
         try:
             await connection.result(entry)
@@ -175,6 +179,8 @@ async def _status(connection: Connection, message: Message) -> Struct:
         state = _CANCELED if error.killed else _FAILED
         if error.error_class == "jobserver.TimeLimitExceeded":
             state = _TIMED_OUT if entry.document.get("timeout") else _FAILED
+        if state != _CANCELED:
+            connection.call.reported.outcome = "error"
         return {
             **_in_state(state),
             tcli.TGetOperationStatusResp.SQL_STATE: sql_state(error),

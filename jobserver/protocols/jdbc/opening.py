@@ -46,6 +46,7 @@ async def open_session(call: JdbcCall, message: Message) -> Struct:
         session = await call.service.sessions.open(
             caller, Opening(Dialect.JDBC, stored, secret.hex(), document)
         )
+    call.reported.context = session.context_name
     call.opened[secret.hex()] = set()
     if settings or state["schema"]:
         await _try_out(Connection(call, session, None))

@@ -1,10 +1,11 @@
-"""The log of an operation, which Beeline prints while a statement runs: the job's ID, state and place in the queue.
+"""The log of an operation, which Beeline prints while a statement runs: the job's ID, its state, and what it waits for.
 
 The lines are derived from the job's record. The operation's entry stores those that the client has fetched.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 from jobserver.model import JobRecord, JobState
@@ -15,6 +16,8 @@ from jobserver.protocols.jdbc.connection import Connection
 SCHEMA = [{"name": "operation_log", "type": "string"}]
 MAX_COUNTED = 1000
 """Earlier jobs in the queue are counted up to this number."""
+_COUNTDOWN = re.compile(r", for at most \d+ s more")
+"""It is omitted, because it would add a line to the log every second."""
 
 
 async def fetch_log(connection: Connection, entry: Entry, most: int, *, from_start: bool) -> list[str]:
@@ -31,7 +34,7 @@ async def fetch_log(connection: Connection, entry: Entry, most: int, *, from_sta
 
 async def _report(connection: Connection, entry: Entry) -> list[str]:
     service = connection.call.service
-    job = await service.jobs.find(entry.job_id or "")
+    job = await service.watch.with_waiting(await service.jobs.find(entry.job_id or ""))
     ahead, warnings = 0, list(job.warnings)
     if job.state is JobState.QUEUED:
         waiting = frozenset({JobState.QUEUED, JobState.RESTARTING})
@@ -40,7 +43,8 @@ async def _report(connection: Connection, entry: Entry) -> list[str]:
     elif job.state is JobState.FINISHED:
         warnings += (await connection.result(entry)).head.get("warnings", [])
     masked = map(connection.call.limits.redaction.text, warnings)
-    return [f"The statement is job {job.id}.", _state(job, ahead), *(f"Warning: {text}" for text in masked)]
+    state = _state(job, ahead) + (f" {_COUNTDOWN.sub('', job.waiting.message)}" if job.waiting else "")
+    return [f"The statement is job {job.id}.", state, *(f"Warning: {text}" for text in masked)]
 
 
 def _state(job: JobRecord, ahead: int) -> str:

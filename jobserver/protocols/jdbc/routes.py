@@ -39,5 +39,6 @@ async def post_call(call: Call) -> Answer:
     Errors are reported in the Thrift response, because clients show only the status code of an HTTP error.
     """
     message, request = thrift.read_call(await call.body()), call.request
-    jdbc = JdbcCall(request.app[JDBC_PARTS], call.caller, call.name, request.headers.get("User-Agent", ""))
+    agent = request.headers.get("User-Agent", "")
+    jdbc = JdbcCall(request.app[JDBC_PARTS], call.caller, call.name, agent, client=request.remote)
     return Answer(200, await handlers.respond(jdbc, message), THRIFT)
