@@ -162,8 +162,8 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
         JavaRDD internal = new JavaRDD(limit.rows(0), OBJECTS);
         this.firstRow = limit.firstRow();
         this.endRow = limit.endRow();
-        JdbcEncoder.Encode encode = new JdbcEncoder.Encode(
-                this.encoder, rows.createDeserializer(), this.maxBytes, this.firstRow);
+        JdbcEncoder.Encode encode =
+                new JdbcEncoder.Encode(this.encoder, rows.createDeserializer(), this.maxBytes, this.firstRow);
         this.chunks = internal.mapPartitions(encode).rdd();
         this.chunks.setName("JDBC result").persist(StorageLevel.DISK_ONLY());
         this.sizes = new JdbcEncoder.Size[this.chunks.getNumPartitions()];
