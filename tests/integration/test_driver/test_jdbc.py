@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from driver_client import Running, eventually, numbers
+from driver_client import Running, numbers
 from jars_by_hand import jar
 
 from jobserver.model.operations import JDBC, Operation
@@ -15,8 +15,9 @@ from test_driver.test_code_versions import jars
 JVM_JOB = """
 package demo;
 public class Job {
-    public Object runJob(org.apache.spark.sql.SparkSession spark, java.util.Map config) {
-        return Long.valueOf(Thread.currentThread().getId());
+    static final java.util.concurrent.CyclicBarrier ALL = new java.util.concurrent.CyclicBarrier(4);
+    public Object runJob(org.apache.spark.sql.SparkSession spark, java.util.Map config) throws Exception {
+        return Integer.valueOf(ALL.await(60L, java.util.concurrent.TimeUnit.SECONDS));
     }
 }
 """
@@ -25,13 +26,10 @@ public class Job {
 def test_tasks_find_the_encoder_if_the_thread_of_the_first_statement_has_run_a_jvm_job(
     running: Running, java: Path, tmp_path: Path
 ) -> None:
-    binary, threads = jars(jar(java, JVM_JOB), tmp_path)[0], [None]
-
-    def thread_is_reused() -> bool:
-        threads.append(running.value(binary, "demo.Job"))
-        return threads[-1] == threads[-2]
-
-    assert eventually(thread_is_reused)
+    binary = jars(jar(java, JVM_JOB), tmp_path)[0]
+    # several at once, because a thread becomes idle only after it has reported its job
+    for job in [running.start(binary, "demo.Job") for _ in range(4)]:
+        assert running.outcome(job)["kind"] == "finished"
     state = {"version": 0, "settings": {}, "schema": []}
     details = {"user": "ann", "state": state, "settings": {}, "effect": Effect.QUERY}
     config = json.dumps(Operation("connection", "select id from range(1500)", details).config())
