@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 
 from jobserver.api import job_answers
+from jobserver.api.access_log import JOB
 from jobserver.api.access_rules import Rule, may_kill
 from jobserver.api.envelopes import JSON, Answer, Streamed, encoded, json_answer
 from jobserver.api.headers import applied, preferred_wait, submitted_format, tagged
@@ -208,6 +209,7 @@ async def post_job(call: Call) -> Answer | Streamed:
     with told_of(asked.context or "", sent.context or ""):
         await check_submission(call, sent, own, query)
         outcome = await call.service.jobs.submit(sent)
+    call.request[JOB] = outcome.job
     preferred = preferred_wait(call.request.headers)
     if asked.sync or preferred is None:
         return await valued(call, job_answers.submitted(outcome, sync=asked.sync), outcome.job)

@@ -18,11 +18,10 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from jobserver.job_process.partitions import all_rows
+from jobserver.job_process.partitions import all_batches, all_rows
 from jobserver.job_process.results import UnusableResult, rows_to_json, to_json
 from jobserver.job_process.text_conversion import Take, fetchable, first_rows, spark_take
 from jobserver.model import ResultFormat
-from jobserver.pyspark_compat import executions
 
 CHUNK = 10_000
 """Rows in one piece of JSON text. With a limit up to this, as queries have by default, Spark stops as soon as it has the rows."""
@@ -119,19 +118,9 @@ def _columns(frame: Any, form: ResultFormat, most: int | None) -> Columns:
     described = {"schema": _schema(frame), "format": form.media_type}
     return Columns(
         form,
-        written.pieces(_batches(_limited(frame, most), schema), most),
+        written.pieces(all_batches(_limited(frame, most), schema), most),
         lambda: to_json({**described, "rowCount": written.rows, "truncated": written.truncated}),
     )
-
-
-def _batches(frame: Any, schema: Any) -> Iterator[Any]:
-    """The rows as Arrow record batches from Spark's JVM, one partition after the other."""
-    import pyarrow
-
-    messages = executions.arrow_batches(frame).toLocalIterator()
-    while messages.hasNext():
-        message = pyarrow.ipc.read_message(pyarrow.py_buffer(messages.next()))
-        yield pyarrow.ipc.read_record_batch(message, schema)
 
 
 class _Written:

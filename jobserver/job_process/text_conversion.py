@@ -16,6 +16,8 @@ from typing import Any
 import pyspark
 from pyspark.sql.types import ArrayType, BinaryType, DataType, MapType, StructField, StructType, TimestampType
 
+from jobserver.job_process.partitions import with_offset_last
+
 _WITH_MONTHS = (
     () if pyspark.__version__.startswith("3.") else ("YearMonthIntervalType", "CalendarIntervalType")
 )
@@ -54,14 +56,15 @@ def _is_all_utc(frame: Any) -> bool:
 
 def fetchable(frame: Any) -> Any:
     """A frame with the same rows, which PySpark fetches unchanged. Its columns may have other names and types."""
-    schema = frame.schema
+    original, schema = frame, frame.schema
     if not _needs_text(schema):
         return frame
     if not _has_simple_names(schema):
         schema = _numbered(schema)
         frame = frame.toDF(*schema.names)
         frame = frame.select(*(frame[one.name].cast(one.dataType).alias(one.name) for one in schema.fields))
-    return frame.selectExpr(*(_spelled(f"`{one.name}`", one.dataType) for one in schema.fields))
+    texts = frame.selectExpr(*(_spelled(f"`{one.name}`", one.dataType) for one in schema.fields))
+    return with_offset_last(original, texts)
 
 
 def _types_in(kind: DataType) -> Iterator[DataType]:

@@ -254,12 +254,17 @@ async def test_the_access_log_names_user_context_and_job_but_no_credential(
         rest = Rest(session, f"http://127.0.0.1:{runner.addresses[0][1]}")
         await rest("GET", "/jobs?context=ctx&code=hunter2", None, basic("reader"))
         await rest("GET", "/jobs/j1", None, basic("reader", "hunter2"))
+        job = (await rest("POST", "/jobs?context=ctx&sql=select+1", None, basic("reader"))).json["jobId"]
         await rest("GET", "/contexts/ctx/ui-access/hunter2/")
     await runner.cleanup()
     lines = [line for line in caplog.records if line.name == "jobserver.access"]
-    expected = [("/jobs", "reader", "ctx", None), ("/jobs/j1", None, None, "j1")]
-    assert [one.path for one in lines[2:]] == (["/contexts/ctx/ui-access/-/"] if enabled else [])
-    assert [(one.path, one.user, one.context, one.job_id) for one in lines[:2]] == (
+    expected = [
+        ("/jobs", "reader", "ctx", None),
+        ("/jobs/j1", None, None, "j1"),
+        ("/jobs", "reader", "ctx", job),
+    ]
+    assert [one.path for one in lines[3:]] == (["/contexts/ctx/ui-access/-/"] if enabled else [])
+    assert [(one.path, one.user, one.context, one.job_id) for one in lines[:3]] == (
         expected if enabled else []
     )
     assert "hunter2" not in str([vars(line) for line in lines])

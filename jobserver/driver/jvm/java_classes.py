@@ -62,6 +62,10 @@ def compiled_jar(context: Any, name: str, jar: Path, *others: str) -> Path:
     """Compile the file of that name, and any others, into a jar, and return the jar's absolute path."""
     with zipfile.ZipFile(jar, "w") as archive:
         for source in (name, *others):
+            if (folder := keep(context, source)) is not None:
+                for file in sorted(folder.rglob("*.class")):
+                    archive.writestr(file.relative_to(folder).as_posix(), file.read_bytes())
+                continue
             classes = _compiler(context, source, _thread_loader(context)).getBytecodes()
             for class_name in classes:
                 archive.writestr(f"{class_name.replace('.', '/')}.class", bytes(classes[class_name]))

@@ -91,13 +91,19 @@ class Calls:
         self._sparks.close()
 
     async def serve(
-        self, method: Method, headers: Mapping[str, str], requests: AsyncIterator[bytes], send: Send
+        self,
+        method: Method,
+        headers: Mapping[str, str],
+        requests: AsyncIterator[bytes],
+        send: Send,
+        client: str | None = None,
     ) -> None:
         """Answers a call. The names of `headers` are in title case. Raises GRPCError and our own errors."""
         name = method.path.rpartition("/")[2]
-        with self._service.monitoring.activity.rpc("connect", name) as reported:
+        with self._service.monitoring.activity.rpc("connect", name, client=client) as reported:
             caller = await self._principals.admit(headers, "jobs:start")
             reported.user = caller.name
+            reported.context = headers.get("Context") or headers.get("X-Jobserver-Context")
             try:
                 await self._serve(caller, method, headers, requests, send)
             except JobServerError as error:

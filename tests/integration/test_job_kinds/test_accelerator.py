@@ -151,6 +151,18 @@ async def test_jdbc_statements_are_accelerated_unless_their_session_says_no(live
     assert last_engine(live, context) == "spark"
 
 
+async def test_the_accelerators_time_for_a_jdbc_statement_counts_as_execution(live, context):
+    client = await HiveClient(f"{live.cluster.url(live.ids[0])}/jdbc/{context}").open()
+    tables = "orders a, orders b, orders c, orders d"
+    query = f"select max(a.id + b.id + c.id + d.id) from {tables} where a.id < 50 group by a.price"
+    assert await client.rows(query) == [(346,)]
+    job = live.get(f"/jobs?context={context}&limit=1")[0]
+    profile = live.eventually(lambda: live.get(f"/jobs/{job['jobId']}/profile"), lambda it: it["complete"])
+    assert profile["engine"] == ACCELERATED
+    # the accelerator runs before Spark's SQL execution, which only returns its rows
+    assert profile["seconds"]["execution"] > sum(each["seconds"] for each in profile["queries"]) + 0.005
+
+
 async def test_a_jdbc_statement_that_falls_back_to_spark_applies_its_offset_in_order(live, context):
     client = await HiveClient(f"{live.cluster.url(live.ids[0])}/jdbc/{context}").open()
     await client.rows("set spark.sql.adaptive.coalescePartitions.enabled = false")
