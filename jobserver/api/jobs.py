@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from jobserver.api import job_answers
+from jobserver.api.access_log import JOB
 from jobserver.api.access_rules import Rule, may_kill
 from jobserver.api.envelopes import JSON, Answer, Streamed, encoded, json_answer
 from jobserver.api.headers import applied, preferred_wait, submitted_format, tagged
@@ -213,6 +214,7 @@ async def post_job(call: Call) -> Answer | Streamed:
             outcome = await call.service.jobs.submit(sent)
         except TimedOut as error:
             raise await _with_wait_reason(call, error) from error
+    call.request[JOB] = outcome.job
     preferred = preferred_wait(call.request.headers)
     if asked.sync or preferred is None:
         return await valued(call, job_answers.submitted(outcome, sync=asked.sync), outcome.job)
