@@ -14,7 +14,6 @@ import threading
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import cached_property
 from typing import Any
 
 from jobserver.model import AttemptOutcome, ErrorInfo, SqlQuery
@@ -34,8 +33,13 @@ LARGE_CONFIG = 65_536
 class JobSecrets:
     """The secrets of one job: those of its context or session, its configuration and its query."""
 
-    def __init__(self, context: Masker, config: str = "{}", sql: SqlQuery | None = None) -> None:
-        self._context = context
+    def __init__(
+        self, context: Masker, config: str = "{}", sql: SqlQuery | None = None, session: str | None = None
+    ) -> None:
+        self.inherited = context
+        """Those of its context, or of its Spark Connect `session`, which gets them back after a failover while the job runs."""
+        self.session = session
+        self._found: tuple[Masker, Masker] | None = None
         self._documents = (config,) if sql is None else (config, sql.args)
         self._sql = "" if sql is None else sql.text
 
@@ -44,14 +48,24 @@ class JobSecrets:
         """The number of characters that this object keeps in memory."""
         return len(self._sql) + sum(map(len, self._documents))
 
-    @cached_property
+    @property
     def masker(self) -> Masker:
         """Masks texts that the job has produced."""
+        inherited, found = self.inherited, self._found
+        if found is None or found[0] is not inherited:
+            found = self._found = (inherited, inherited.including(*self._configs()))
+        return found[1]
+
+    def without_config(self) -> JobSecrets:
+        """The secrets that have been found so far, without the texts that contain them."""
+        return JobSecrets(self.inherited if self._found is None else self._found[1])
+
+    def _configs(self) -> list[Any]:
         configs: list[Any] = [self._sql]
         for document in self._documents:
             with contextlib.suppress(ValueError):  # the job fails with that error when it is loaded
                 configs.append(json.loads(document, parse_int=str, parse_float=str))
-        return self._context.including(*configs)
+        return configs
 
     def outcome(self, outcome: AttemptOutcome) -> AttemptOutcome:
         """Masks the error and the warnings. The result is the user's data and is never changed."""
@@ -101,6 +115,9 @@ class DriverSecrets:
             masker = self._sessions.get(session, self._context).including(given)
             if masker is not self._context:
                 self._sessions[session] = masker
+                for job in self._running.copy():
+                    if job.session == session:
+                        job.inherited = masker
 
     def end_session(self, session: str) -> None:
         """From now on, the session's secrets are masked for as long as those of an ended job."""
@@ -111,24 +128,21 @@ class DriverSecrets:
 
     def begin(self, config: str, sql: SqlQuery | None, *, in_session: bool = False) -> JobSecrets:
         """Registers a job that starts. `in_session`: it is an operation of a Spark Connect session."""
-        known = self._context
+        session = None
         if in_session:
-            with contextlib.suppress(
-                ValueError, KeyError, TypeError
-            ):  # an invalid operation fails when it runs
-                known = self._sessions[operation_of(config).session]
-        job = JobSecrets(known, config, sql)
-        self._running.add(job)
+            # an invalid operation fails when it runs
+            with contextlib.suppress(ValueError, KeyError, TypeError):
+                session = operation_of(config).session
+        with self._changing_session:
+            job = JobSecrets(self._sessions.get(session or "", self._context), config, sql, session)
+            self._running.add(job)
         return job
 
     def end(self, job: JobSecrets) -> None:
         """Registers the end of a job."""
         if self._older.maxlen:
             self._older.extend(job.masker.secrets.difference(self._context.secrets, self._older.copy()))
-        if job.size > LARGE_CONFIG:
-            self._ended.append(JobSecrets(vars(job).get("masker", self._context)))
-        else:
-            self._ended.append(job)
+        self._ended.append(job.without_config() if job.size > LARGE_CONFIG else job)
         self._running.discard(job)
 
     def text(self, text: str) -> str:

@@ -79,9 +79,8 @@ def _assigned_values(text: str, is_secret: Callable[[str], object]) -> Iterator[
 
 def _value_of(text: str, key: re.Match[str]) -> re.Match[str] | None:
     """The value that follows a key, unless the key is just a word in a sentence or a name in an expression."""
-    if entry := _MAP_VALUE.match(
-        text, key.end()
-    ):  # an option in a Spark Connect plan: key: "password" value: "x"
+    # an option in a Spark Connect plan: key: "password" value: "x"
+    if entry := _MAP_VALUE.match(text, key.end()):
         return _QUOTED.match(text, entry.end())
     operator = _OPERATOR.match(text, key.end())
     assert operator is not None  # all of its parts are optional

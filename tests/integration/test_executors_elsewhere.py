@@ -183,13 +183,14 @@ def run(spark, env, config):
         differing(ordered, as_json, as_arrow, as_jdbc),
         differing("select id from range(0, 4000, 1, 2) limit 2000 offset 1500", as_json, as_arrow),
         differing("select id from range(0, 1200, 1, 2) limit 500 offset 400", as_json, as_jdbc, as_rdd),
+        differing("select id from range(0, 4000, 1, 1) limit 10 offset 2000", as_json, as_jdbc),
     ]
 """
 
 
 def test_a_final_offset_or_limit_gives_the_rows_of_collect_without_another_shuffle(running: Running) -> None:
     """With several executors, a shuffle would change the order. Spark's own RDD shows that the test detects one."""
-    assert running.value(ORDER) == [[2500, []], [2000, []], [500, ["as_rdd"]]]
+    assert running.value(ORDER) == [[2500, []], [2000, []], [500, ["as_rdd"]], [10, []]]
 
 
 def test_tasks_run_in_the_python_that_the_settings_name(running: Running) -> None:

@@ -218,12 +218,21 @@ def test_a_secret_of_a_session_is_masked_in_its_jobs_and_in_the_log_until_well_a
     assert driver.text(text) == text
 
 
+def test_a_job_that_restarts_before_its_session_is_restored_gets_the_secrets_of_the_session():
+    driver = DriverSecrets()
+    job = driver.begin(json.dumps({"session": "a", "text": "", "details": {}}), None, in_session=True)
+    driver.add_to_session("b", {"db.password": "of-other"})
+    assert job.masker.text("of-call of-other") == "of-call of-other"
+    driver.add_to_session("a", {"db.password": "of-call"})
+    assert job.masker.text("of-call of-other") == f"{MASK} of-other"
+
+
 def test_a_successful_job_costs_no_search_and_a_large_configuration_is_not_retained():
     driver = DriverSecrets()
     job = driver.begin(json.dumps({"a": "x" * LARGE_CONFIG}), None)
     job.outcome(AttemptOutcome("job", 1, OutcomeKind.FINISHED, "1"))
     driver.end(job)
-    assert "masker" not in vars(job)
+    assert job._found is None
     assert sys.getrefcount(job) == 2
 
 

@@ -24,6 +24,8 @@ import org.apache.spark.scheduler.TaskSetManager;
 import org.apache.spark.serializer.DeserializationStream;
 import org.apache.spark.serializer.SerializationStream;
 import org.apache.spark.serializer.SerializerInstance;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.Offset;
 import org.apache.spark.sql.execution.QueryExecution;
 import org.apache.spark.sql.execution.SQLExecution$;
 import org.apache.spark.util.Utils$;
@@ -133,13 +135,20 @@ public class CollectLimit extends TaskResultGetter {
         }
     }
 
-    /** With a limit, each task returns up to that many rows, and the driver decodes only those that it needs. */
+    /** With a limit, each task returns up to that many rows, and the driver decodes only those that it needs or skips. */
     private static long maxRows(String execution) {
         QueryExecution query = SQLExecution$.MODULE$.getQueryExecution(Long.parseLong(execution));
         if (query == null || query.optimizedPlan().maxRows().isEmpty()) {
             return Long.MAX_VALUE;
         }
-        return ((Number) query.optimizedPlan().maxRows().get()).longValue();
+        LogicalPlan plan = query.optimizedPlan();
+        long rows = ((Number) plan.maxRows().get()).longValue();
+        for (; plan.children().size() == 1; plan = (LogicalPlan) plan.children().apply(0)) {
+            if (plan instanceof Offset) {
+                rows += ((Number) ((Offset) plan).offsetExpr().eval(null)).longValue();
+            }
+        }
+        return rows < 0 ? Long.MAX_VALUE : rows;
     }
 
     private static String errorFor(long rows, long needed, String setting) {

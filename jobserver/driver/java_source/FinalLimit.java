@@ -77,6 +77,9 @@ public final class FinalLimit extends scala.runtime.AbstractFunction0 {
                     .rdd();
         }
         SparkPlan input = (SparkPlan) limit.children().apply(0);
+        if (limit.offset() > 0 && input.execute().getNumPartitions() == 1) {
+            return limit.execute(); // needs no shuffle, and skips the rows in the task
+        }
         this.firstRow = limit.offset();
         if (limit.limit() >= 0) {
             this.endRow = limit.limit();
@@ -139,7 +142,7 @@ public final class FinalLimit extends scala.runtime.AbstractFunction0 {
         return input;
     }
 
-    private static boolean endsWithOffset(LogicalPlan plan) {
+    public static boolean endsWithOffset(LogicalPlan plan) {
         return plan instanceof Offset || isLimit(plan) && endsWithOffset(inputOf(plan));
     }
 

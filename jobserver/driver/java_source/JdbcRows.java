@@ -26,6 +26,7 @@ import org.apache.spark.sql.Dataset;
 import org.apache.spark.sql.catalyst.encoders.ExpressionEncoder;
 import org.apache.spark.sql.catalyst.encoders.ExpressionEncoder$;
 import org.apache.spark.sql.catalyst.expressions.UnsafeRow;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.execution.SQLExecution$;
 import org.apache.spark.sql.execution.SparkPlan;
 import org.apache.spark.sql.types.StructField;
@@ -131,8 +132,11 @@ public final class JdbcRows extends scala.runtime.AbstractFunction0 {
                 few = 1L;
             }
         }
-        Option most = this.frame.queryExecution().optimizedPlan().maxRows();
-        return this.frame.isLocal() || most.isDefined() && ((Number) most.get()).longValue() <= few;
+        LogicalPlan plan = this.frame.queryExecution().optimizedPlan();
+        Option most = plan.maxRows();
+        // `collect` also decodes the rows that an OFFSET skips.
+        return this.frame.isLocal()
+                || most.isDefined() && ((Number) most.get()).longValue() <= few && !FinalLimit.endsWithOffset(plan);
     }
 
     /** Runs `apply` as an SQL execution, which passes the session's settings to tasks and informs Spark's listeners. */

@@ -22,8 +22,9 @@ REFUSED = "spark.jobserver.maxCollectSize allows 2"
         "spark.range(30_000).repartition(2).collect()",
         "spark.range(3).selectExpr('repeat(id, 1000000)').collect()",
         "spark.range(0, 40_000, 1, 2).take(30_000)",
+        "spark.range(0, 90_000, 1, 2).offset(30_000).limit(10).collect()",
     ],
-    ids=["small partitions", "adaptive plan", "compressible values", "several Spark jobs"],
+    ids=["small partitions", "adaptive plan", "compressible values", "several Spark jobs", "skipped rows"],
 )
 def test_rows_beyond_the_limit_are_refused(running: Running, rows: str) -> None:
     assert REFUSED in running.run(JOB, limit="2m", rows=rows)["error"]["message"]

@@ -69,6 +69,13 @@ async def test_a_few_rows_that_exceed_the_heap_have_their_first_rows_too(client)
     await client.call("CloseOperation", {1: handle})
 
 
+async def test_a_page_does_not_collect_the_rows_before_it(client):
+    """Decoded in the driver, the skipped rows would exceed the default `spark.jobserver.maxCollectSize`."""
+    handle = await client.start("select id from range(0, 9000000, 1, 1) limit 2 offset 8000000")
+    assert [row[0] for row in await client.fetch(handle, 10)] == [8_000_000, 8_000_001]
+    await client.call("CloseOperation", {1: handle})
+
+
 async def test_listings_cover_all_catalogs_and_show_declared_types(client, tmp_path):
     async def listed(name, catalog=None, *patterns):
         handle = (await client.call(name, {1: client.session, **dict(enumerate([catalog, *patterns], 2))}))[2]
