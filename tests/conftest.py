@@ -52,11 +52,8 @@ COMPUTING = (
 _used: list[str] = []
 
 
-def pytest_configure(config: pytest.Config) -> None:
+def pytest_configure() -> None:
     """Tests and their servers must not reach the developer's own Hadoop cluster or Kerberos realm."""
-    config.addinivalue_line(
-        "markers", "extended(covered_by): a slow test that `make extended` runs instead of CI"
-    )
     for name in list(os.environ):
         if name in ("HADOOP_CONF_DIR", "YARN_CONF_DIR") or name.startswith("KRB5"):
             del os.environ[name]

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 import yaml
+from driver_client import class_archives
 
 from jobserver.local.layout import Layout, read_picture
 from jobserver.local.mariadb import greets
@@ -55,6 +56,7 @@ class Up:
 @pytest.fixture
 def up(tmp_path: Path, row_of_ports: Callable[[int], int]) -> Iterator[Callable[[], Up]]:
     """Starts it, in the same directory each time."""
+    class_archives()  # on a new machine, `up` would first create the archive, which may take longer than STARTED
     python = tmp_path / "python"
     python.write_text(
         f'#!/bin/sh\nPYTHONPATH="{ROOT}" exec "{sys.executable}" -m tests.fakes.driver_process "$@"\n'
