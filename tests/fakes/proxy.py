@@ -33,7 +33,7 @@ class Cut(Enum):
 class _Passage:
     """One connection and its other half. While `open` is not set nothing passes, in either direction."""
 
-    who: str | None
+    port: int
     client: asyncio.StreamWriter
     server: asyncio.StreamWriter | None = None
     open: asyncio.Event = field(default_factory=asyncio.Event)
@@ -74,7 +74,7 @@ class TcpProxy:
             self._server.close()
             self._server = None
         for passage in list(self._passages):
-            if self._is_cut(passage.who):
+            if self._is_cut(passage.port):
                 passage.open.clear()
                 if how is Cut.RESET:
                     passage.reset()
@@ -103,15 +103,15 @@ class TcpProxy:
         if self._tasks:
             await asyncio.wait(self._tasks)
 
-    def _is_cut(self, who: str | None) -> bool:
-        return self._cut is not None and self._whom in (None, who)
+    def _is_cut(self, port: int) -> bool:
+        return self._cut is not None and (self._whom is None or self._whom == self._who(port))
 
     async def _accepted(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        passage = _Passage(self._who(writer.get_extra_info("peername")[1]), writer)
+        passage = _Passage(writer.get_extra_info("peername")[1], writer)
         self._passages.add(passage)
         try:
             await self._pass(passage, reader)
@@ -120,7 +120,7 @@ class TcpProxy:
             passage.reset()
 
     async def _pass(self, passage: _Passage, reader: asyncio.StreamReader) -> None:
-        if self._is_cut(passage.who):
+        if self._is_cut(passage.port):
             if self._cut is Cut.RESET:
                 return
         else:

@@ -7,9 +7,10 @@ parts can be cut off from each other.
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator
+from pathlib import Path
 
-import psutil
 import yaml
 
 from jobserver.local.layout import write_atomically
@@ -34,12 +35,17 @@ class FarApart:
         self._to_zookeeper = {name: proxies.open((host, int(port))) for name in cluster.servers}
 
     def _who(self, port: int) -> str | None:
-        """The server whose connection has this local port."""
+        """The server whose connection has this local port.
+
+        This blocks all proxies, including those of ZooKeeper. psutil would parse every socket of the machine for each server,
+        which is slow enough beside other tests to cause timeouts.
+        """
+        line = rf"^ *\d+: [0-9A-F]{{8}}:{port:04X}(?: +\S+){{7}} +(\d+)"
+        inodes = re.findall(line, Path("/proc/net/tcp").read_text(), re.MULTILINE)
+        sockets = {f"socket:[{inode}]" for inode in inodes}
         for name, child in self._cluster.servers.items():
-            with contextlib.suppress(psutil.Error):
-                for one in psutil.Process(child.id.pid).net_connections("tcp"):
-                    if one.laddr.port == port:
-                        return name
+            if not sockets.isdisjoint(_open_files(child.id.pid)):
+                return name
         return None
 
     def settle(self, zookeeper: str | None = None) -> None:
@@ -78,6 +84,13 @@ class FarApart:
         """These servers do not reach ZooKeeper; all when none is named."""
         with self._proxies.cut(how, *(self._to_zookeeper[name] for name in servers or self._to_zookeeper)):
             yield
+
+
+def _open_files(pid: int) -> Iterator[str]:
+    with contextlib.suppress(OSError):  # the process has ended
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(OSError):  # it has been closed
+                yield str(descriptor.readlink())
 
 
 def _address(url: str) -> tuple[str, int]:
