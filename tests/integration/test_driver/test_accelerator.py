@@ -106,10 +106,15 @@ def test_a_result_beyond_the_row_limit_comes_from_spark(running):
 
 
 def test_a_result_beyond_the_byte_limit_comes_from_spark(running):
+    job = """
+def run(spark, env, config):
     columns = ", ".join(f"id + {step}" for step in range(12))
-    rows, reasons = query(running, f"select {columns} from numbers where id < 50000")
-    assert rows == [list(range(number, number + 12)) for number in range(50_000)]
-    assert reasons == [f"it needs more than {2**28 // 64} bytes from the accelerator"]
+    rows = spark.sql(f"select {columns} from numbers where id < 50000").collect()
+    return rows == [tuple(range(number, number + 12)) for number in range(50_000)]
+"""
+    outcome = running.run(job)
+    assert outcome["result"] == "true", outcome
+    assert outcome["engine"]["reasons"] == [f"it needs more than {2**28 // 64} bytes from the accelerator"]
 
 
 def test_a_version_that_does_not_fit_stays_on_spark_and_displaces_nothing_in_use(running):
