@@ -33,7 +33,7 @@ def run(effort: Effort) -> Section:
         for name, job in _cases(bench).items():
             for _ in range(effort.times(200, 1)):  # warm-up
                 job()
-            series += _latency(bench, name, job, effort.rounds_of(6) * effort.times(100, 4))
+            series += _latency(bench, name, job, effort.rounds_of(10) * effort.times(100, 4))
             series += _cpu_time(bench, name, job, effort)
     return Section(
         "Job profiles",
@@ -82,7 +82,7 @@ def _latency(bench: BenchCluster, name: str, job: Callable[[], float], pairs: in
 def _cpu_time(bench: BenchCluster, name: str, job: Callable[[], float], effort: Effort) -> list[Series]:
     plain = Series(f"{name}, CPU per job, without profiles")
     profiled, count = Series(f"{name}, CPU per job, with profiles", baseline=plain), effort.times(25, 4)
-    for on in _alternating(bench, effort.rounds_of(6)):
+    for on in _alternating(bench, effort.rounds_of(10)):
         before = _cpu_seconds(bench)
         for _ in range(count):
             job()
