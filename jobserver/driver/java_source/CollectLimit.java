@@ -10,6 +10,8 @@ import java.io.InputStream;
 import java.io.OutputStream;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
+import java.util.Arrays;
+import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.WeakHashMap;
@@ -41,6 +43,10 @@ public class CollectLimit extends TaskResultGetter {
     static final long ROW_OVERHEAD = 60L;
     /** Smaller results always pass, so that no value of the setting breaks the driver's own queries. */
     static final long ALWAYS_ALLOWED = 1L << 20;
+
+    /** The driver skips the rows of an OFFSET only if it has nothing but these operators above it. */
+    private static final List FINAL_STEPS =
+            Arrays.asList(new String[] {"GlobalLimit", "LocalLimit", "Offset", "Project"});
 
     /** The task set whose result the current thread submits or reads. */
     final ThreadLocal taskSet = new ThreadLocal();
@@ -143,7 +149,9 @@ public class CollectLimit extends TaskResultGetter {
         }
         LogicalPlan plan = query.optimizedPlan();
         long rows = ((Number) plan.maxRows().get()).longValue();
-        for (; plan.children().size() == 1; plan = (LogicalPlan) plan.children().apply(0)) {
+        for (;
+                FINAL_STEPS.contains(plan.nodeName());
+                plan = (LogicalPlan) plan.children().apply(0)) {
             if (plan instanceof Offset) {
                 rows += ((Number) ((Offset) plan).offsetExpr().eval(null)).longValue();
             }

@@ -35,11 +35,12 @@ def test_rows_beyond_the_limit_are_refused(running: Running, rows: str) -> None:
     [
         ("2m", "[*(frame := spark.range(20_000)).collect(), *frame.collect()]", 40_000),
         ("2m", "spark.range(0, 100_000, 1, 5).where('id % 100000 >= 20000').take(15_000)", 15_000),
+        ("2m", "spark.range(170_000).offset(100_000).repartition(5).take(15_000)", 15_000),
         ("2m", "spark.range(3).join(broadcast(spark.range(50_000)), 'id').collect()", 3),
         ("1", "spark.range(1000).collect()", 1000),
         ("0", "spark.range(30_000).collect()", 30_000),
     ],
-    ids=["two actions", "surplus rows of a limit", "broadcast", "small result", "no limit"],
+    ids=["two actions", "surplus rows of a limit", "inner offset", "broadcast", "small result", "no limit"],
 )
 def test_only_rows_that_one_action_decodes_count(running: Running, limit: str, rows: str, count: int) -> None:
     assert running.value(JOB, limit=limit, rows=rows) == count
