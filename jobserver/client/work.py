@@ -86,9 +86,8 @@ def ended(job: Mapping[str, Any]) -> EndedJob:
 def laid_over(text: str, values: Mapping[str, str]) -> str:
     """A configuration in HOCON or JSON with more keys, which win. Keys and values are HOCON."""
     opening = _OPENING.match(text)
-    if (
-        opening and "}" in text
-    ):  # HOCON may leave out the braces around the whole text, and only then goes on behind it
+    # Keys can be appended to a HOCON text only if it has no outer braces.
+    if opening and "}" in text:
         text = text[opening.end() :].rpartition("}")[0]
     return text + "".join(f"\n{key} = {value}" for key, value in values.items())
 

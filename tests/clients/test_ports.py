@@ -18,9 +18,9 @@ from tests.clients.cluster import PASSWORD
 from tests.clients.interpreter import ClientError
 from tests.clients.test_jdbc import hive_jdbc
 from tests.fakes.spark_connect import plan_of
-from tests.integration.test_jdbc_on_fake_drivers import ROWS, cluster  # noqa: F401
-from tests.integration.test_thrift_port import encryption, ports  # noqa: F401
-from tests.unit.test_connect import shop  # noqa: F401
+from tests.integration.test_jdbc_on_fake_drivers import ROWS, cluster  # noqa: F401 - fixtures
+from tests.integration.test_thrift_port import encryption, ports  # noqa: F401 - fixtures
+from tests.unit.test_connect import shop  # noqa: F401 - a fixture
 
 MIB = 2**20
 PYHIVE = """
@@ -62,8 +62,8 @@ def trust_store(ca):
 
 
 async def test_hive_jdbc_and_pyhive_log_in_over_tls_with_a_password_from_ldap(
-    ports,  # noqa: F811
-    encryption,  # noqa: F811
+    ports,  # noqa: F811 - a fixture
+    encryption,  # noqa: F811 - a fixture
     directory_users,
     client,
     tmp_path,
@@ -82,7 +82,7 @@ async def test_hive_jdbc_and_pyhive_log_in_over_tls_with_a_password_from_ldap(
 
 
 @pytest.mark.parametrize("compression", ["NoCompression", "Gzip"])
-async def test_grpc_sends_a_message_of_the_largest_size_but_no_larger_one(shop, client, compression):  # noqa: F811
+async def test_grpc_sends_a_message_of_the_largest_size_but_no_larger_one(shop, client, compression):  # noqa: F811 - a fixture
     port, python = (
         await shop.listen(api={"max_config": "1MiB", "max_connect_message": "8MiB"}),
         client("connect"),
