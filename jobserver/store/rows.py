@@ -283,7 +283,7 @@ def spec_of(text: str, priority: int) -> JobSpec:
         priority=priority,
         pool=Pool(fields["pool"]) if "pool" in fields else Pool.INTERACTIVE,
         time_limit=fields.get("time_limit"),
-        sql=None if fields.get("sql") is None else SqlQuery(**fields["sql"]),
+        sql=SqlQuery.within(fields),
         result_format=ResultFormat(fields["result_format"])
         if "result_format" in fields
         else ResultFormat.JSON,
@@ -293,6 +293,7 @@ def spec_of(text: str, priority: int) -> JobSpec:
         returned_attempts=tuple(fields.get("returned_attempts", ())),
         attempts_given=fields.get("attempts_given", False),
         rerun_given=fields.get("rerun_given", False),
+        for_csv=fields.get("for_csv", False),
         stream=history_of(fields["stream"]) if "stream" in fields else None,
     )
 
@@ -310,7 +311,7 @@ def _spec_text(spec: JobSpec) -> str:
     if spec.time_limit is not None:
         fields["time_limit"] = spec.time_limit
     if spec.sql is not None:
-        fields["sql"] = spec.sql.fields()
+        fields |= spec.sql.fields()
     if spec.result_format is not ResultFormat.JSON:
         fields["result_format"] = spec.result_format.value
     if not spec.reuse:
@@ -325,6 +326,8 @@ def _spec_text(spec: JobSpec) -> str:
         fields["attempts_given"] = True
     if spec.rerun_given:
         fields["rerun_given"] = True
+    if spec.for_csv:
+        fields["for_csv"] = True
     if spec.stream is not None:
         fields["stream"] = asdict(spec.stream)
     return _dumps(fields)

@@ -15,6 +15,7 @@ import { jobsView } from "./jobs.js";
 import { runView } from "./run.js";
 import { sessionsView } from "./sessions.js";
 import { streamsView } from "./streams.js";
+import { closeAllTabs } from "./tabs.js";
 import { teamsView } from "./teams.js";
 import { createToken, forget, identify, loginView, may, user } from "./user.js";
 import { button, nothing, pill, row, warning } from "./widgets.js";
@@ -22,7 +23,7 @@ import { button, nothing, pill, row, warning } from "./widgets.js";
 // A view gets { id, query, signal } and returns its elements; `signal` tells that it is left. It needs one of its permissions.
 const VIEWS = [
   { name: "cluster", title: "Cluster", needs: ["cluster:read", "contexts:read"], show: clusterView },
-  { name: "ask", title: "Query", needs: ["jobs:start"], show: askView },
+  { name: "ask", title: "Query", needs: ["jobs:start", "jobs:query"], show: askView },
   { name: "run", title: "Run", needs: ["jobs:start", "binaries:read", "binaries:upload"], show: runView },
   { name: "jobs", title: "Jobs", needs: ["jobs:read"], show: (place) => (place.id ? jobView(place) : jobsView(place)) },
   { name: "sessions", title: "Sessions", needs: ["jobs:read"], show: sessionsView },
@@ -95,8 +96,8 @@ async function enter() {
 const leftTeam = (error) => error.status === 403 && sessionStorage.getItem("team");
 
 function logOut() {
+  closeAllTabs();
   forget();
-  sessionStorage.removeItem("draft");
   sessionStorage.removeItem("team");
   show();
 }
