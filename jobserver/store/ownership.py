@@ -104,7 +104,9 @@ class OwnershipRows:
 
 
 def _stored_grants(row: OwnershipRow) -> dict[str, Level]:
-    stored = {grantee: level for grantee, level in row.ownership.grants.items() if level is not Level.QUERY}
+    stored: dict[str, Level] = {
+        grantee: level for grantee, level in row.ownership.grants.items() if level is not Level.QUERY
+    }
     if tables := dict(row.ownership.tables):
         stored[_QUERY_GRANTS + json.dumps([row.version, tables])] = Level.READ
     return stored

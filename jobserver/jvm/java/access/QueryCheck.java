@@ -64,18 +64,24 @@ public final class QueryCheck {
      * Like `session.sql`, but throws an AnalysisException if the statement is not allowed. `args` is a Map, a List or null.
      * `tables` has the granted names, separated by commas. USE and SET are allowed only if the session is the user's own.
      */
-    public Object sql(SparkSession session, String text, Object args, String tables, boolean ownSession) throws Throwable {
+    public Object sql(SparkSession session, String text, Object args, String tables, boolean ownSession)
+            throws Throwable {
         Statement statement = new Statement(this, (SessionState) session.sessionState(), tables, ownSession);
         Object values = args instanceof Map
-            ? scala.collection.immutable.Map$.MODULE$.empty()
-            : (Object) (args == null ? new Object[0] : ((List) args).toArray());
+                ? scala.collection.immutable.Map$.MODULE$.empty()
+                : (Object) (args == null ? new Object[0] : ((List) args).toArray());
         for (Object name : args instanceof Map ? ((Map) args).keySet() : Collections.EMPTY_SET) {
             values = ((scala.collection.immutable.Map) values).$plus(new scala.Tuple2(name, ((Map) args).get(name)));
         }
-        Class[] types = {String.class, args instanceof Map ? scala.collection.immutable.Map.class : Object.class, QueryPlanningTracker.class};
+        Class[] types = {
+            String.class,
+            args instanceof Map ? scala.collection.immutable.Map.class : Object.class,
+            QueryPlanningTracker.class
+        };
         Dataset frame;
         try {
-            frame = (Dataset) session.getClass().getMethod("sql", types).invoke(session, new Object[] {text, values, statement});
+            frame = (Dataset)
+                    session.getClass().getMethod("sql", types).invoke(session, new Object[] {text, values, statement});
         } catch (java.lang.reflect.InvocationTargetException error) {
             throw error.getCause();
         }
@@ -133,24 +139,36 @@ public final class QueryCheck {
                 this.checkStatement((Product) plan.productElement(0)); // the other fields hold literals
             } else if (plan instanceof ExplainCommand) {
                 String mode = ((ExplainCommand) plan).mode().name();
-                QueryCheck.require(mode.matches("simple|extended|formatted"), "EXPLAIN " + mode.toUpperCase(Locale.ROOT));
+                QueryCheck.require(
+                        mode.matches("simple|extended|formatted"), "EXPLAIN " + mode.toUpperCase(Locale.ROOT));
                 LogicalPlan query = ((ExplainCommand) plan).logicalPlan();
                 this.walk(query, Collections.EMPTY_LIST);
-                this.walk(this.state.executePlan(query, CommandExecutionMode.SKIP()).analyzed(), null);
+                this.walk(
+                        this.state
+                                .executePlan(query, CommandExecutionMode.SKIP())
+                                .analyzed(),
+                        null);
             } else if (kind.equals("DescribeRelation") && plan.productElement(0) instanceof UnresolvedTableOrView) {
                 Object partition = plan.productElement(1);
-                QueryCheck.require(!((Boolean) plan.productElement(plan.productArity() - 2)).booleanValue()
-                    && (partition instanceof Boolean || ((scala.collection.Map) partition).isEmpty()), "this form of DESCRIBE");
+                QueryCheck.require(
+                        !((Boolean) plan.productElement(plan.productArity() - 2)).booleanValue()
+                                && (partition instanceof Boolean || ((scala.collection.Map) partition).isEmpty()),
+                        "this form of DESCRIBE");
                 this.checkName(QueryCheck.list(((UnresolvedTableOrView) plan.productElement(0)).multipartIdentifier()));
             } else if (kind.matches("ShowTables|ShowViews|ShowNamespaces(Command)?")) {
                 List schema = this.schemaIn(plan);
-                boolean hasCatalog = !schema.isEmpty() && this.state.catalogManager().isCatalogRegistered((String) schema.get(0));
-                this.listedCatalog = hasCatalog ? (String) schema.get(0) : this.state.catalogManager().currentCatalog().name();
+                boolean hasCatalog =
+                        !schema.isEmpty() && this.state.catalogManager().isCatalogRegistered((String) schema.get(0));
+                this.listedCatalog = hasCatalog
+                        ? (String) schema.get(0)
+                        : this.state.catalogManager().currentCatalog().name();
             } else if (this.ownSession && kind.equals("SetCatalogAndNamespace")) {
                 this.schemaIn(plan);
             } else if (this.ownSession && kind.equals("SetCommand")) {
                 Option pair = (Option) plan.productElement(0);
-                QueryCheck.require(pair.isDefined() && this.rules.settings.contains(((Product) pair.get()).productElement(0)), "this setting");
+                QueryCheck.require(
+                        pair.isDefined() && this.rules.settings.contains(((Product) pair.get()).productElement(0)),
+                        "this setting");
             } else {
                 this.walk(plan, Collections.EMPTY_LIST);
                 this.isQuery = true;
@@ -175,7 +193,9 @@ public final class QueryCheck {
          */
         void walk(Object part, List ctes) {
             if (part instanceof TreeNode) {
-                boolean isDone = ctes == null ? this.seen.put(part, part) != null || this.checkRelation(part) : this.checkParsed(part, ctes);
+                boolean isDone = ctes == null
+                        ? this.seen.put(part, part) != null || this.checkRelation(part)
+                        : this.checkParsed(part, ctes);
                 if (isDone) {
                     return;
                 }
@@ -189,8 +209,8 @@ public final class QueryCheck {
                 return;
             }
             scala.collection.Iterator fields = part instanceof scala.collection.Iterable
-                ? ((scala.collection.Iterable) part).iterator()
-                : part instanceof Product ? ((Product) part).productIterator() : null;
+                    ? ((scala.collection.Iterable) part).iterator()
+                    : part instanceof Product ? ((Product) part).productIterator() : null;
             while (fields != null && fields.hasNext()) {
                 this.walk(fields.next(), ctes);
             }
@@ -215,7 +235,7 @@ public final class QueryCheck {
                 QueryCheck.require(table.options().isEmpty() && !table.isStreaming(), "table options or streams");
                 List name = QueryCheck.list(table.multipartIdentifier());
                 for (Object cte : name.size() == 1 ? ctes : Collections.EMPTY_LIST) {
-                    if (Boolean.TRUE.equals(this.state.conf().resolver().apply(cte, name.get(0)))) {
+                    if (Boolean.TRUE.equals(this.state.conf().resolver().apply((String) cte, (String) name.get(0)))) {
                         return true;
                     }
                 }
@@ -226,7 +246,8 @@ public final class QueryCheck {
             } else if (node instanceof UnresolvedFunction) {
                 this.checkCall(((UnresolvedFunction) node).nameParts(), ((UnresolvedFunction) node).arguments());
             } else if (node instanceof UnresolvedGenerator) {
-                Object name = Collections.singletonList(((UnresolvedGenerator) node).name().unquotedString());
+                Object name = Collections.singletonList(
+                        ((UnresolvedGenerator) node).name().unquotedString());
                 this.checkCall(NamedTables.seq((List) name), (Seq) ((Product) node).productElement(1));
             } else if (node instanceof UnresolvedTableValuedFunction) {
                 UnresolvedTableValuedFunction call = (UnresolvedTableValuedFunction) node;
@@ -240,7 +261,8 @@ public final class QueryCheck {
         /** Whether the current schema lacks the name, so that it means a named DataFrame. */
         private boolean fallsBackToNamed(UnresolvedRelation table) {
             this.state.analyzer(); // attaches the lookup to a new session
-            NamedTables.Lookup lookup = (NamedTables.Lookup) Reflection.get(this.state.catalog().tempViews(), "lookup");
+            NamedTables.Lookup lookup =
+                    (NamedTables.Lookup) Reflection.get(this.state.catalog().tempViews(), "lookup");
             return new NamedTables.Qualify(lookup, this.state.catalogManager(), true).isDefinedAt(table);
         }
 
@@ -254,9 +276,15 @@ public final class QueryCheck {
             Integer limit = (Integer) this.rules.argumentLimits.get(name);
             if (limit != null && arguments.size() > 1) {
                 QueryCheck.require(arguments.size() <= limit.intValue(), "options in " + name);
-                Object type = arguments.size() == limit.intValue() ? QueryCheck.list(arguments).get(arguments.size() - 1) : null;
-                QueryCheck.require(type == null || type instanceof Literal && !String.valueOf(((Literal) type).value()).contains("{"),
-                    "a type in " + name + " that is not a DDL string");
+                Object type = arguments.size() == limit.intValue()
+                        ? QueryCheck.list(arguments).get(arguments.size() - 1)
+                        : null;
+                QueryCheck.require(
+                        type == null
+                                || type instanceof Literal
+                                        && !String.valueOf(((Literal) type).value())
+                                                .contains("{"),
+                        "a type in " + name + " that is not a DDL string");
             }
         }
 
@@ -267,9 +295,11 @@ public final class QueryCheck {
             this.requireGranted(full);
             // If there is no table `text`.`logs`, Spark reads the folder `logs` as text.
             if (name.size() == 2 && this.isDataSource((String) name.get(0))) {
-                TableIdentifier table = new TableIdentifier((String) name.get(1), Option.apply(name.get(0)));
-                QueryCheck.require(full.equals(Arrays.asList(new Object[] {NamedTables.CATALOG, name.get(0), name.get(1)}))
-                    && this.state.catalog().tableExists(table), "paths");
+                TableIdentifier table = new TableIdentifier((String) name.get(1), Option.apply((String) name.get(0)));
+                QueryCheck.require(
+                        full.equals(Arrays.asList(new Object[] {NamedTables.CATALOG, name.get(0), name.get(1)}))
+                                && this.state.catalog().tableExists(table),
+                        "paths");
             }
         }
 
@@ -297,7 +327,11 @@ public final class QueryCheck {
             }
             if (name.size() == 1) {
                 full.addAll(Arrays.asList(this.state.catalogManager().currentNamespace()));
-                if (!full.equals(QueryCheck.DEFAULT_SCHEMA) && this.state.catalog().getRawTempView((String) name.get(0)).isDefined()) {
+                if (!full.equals(QueryCheck.DEFAULT_SCHEMA)
+                        && this.state
+                                .catalog()
+                                .getRawTempView((String) name.get(0))
+                                .isDefined()) {
                     full = new ArrayList(QueryCheck.DEFAULT_SCHEMA);
                 }
             }
@@ -321,14 +355,18 @@ public final class QueryCheck {
             List name = new ArrayList();
             if (table == null) {
                 DataSourceV2Relation relation = (DataSourceV2Relation) node;
-                QueryCheck.require(relation.catalog().isDefined() && relation.identifier().isDefined(), "paths");
+                QueryCheck.require(
+                        relation.catalog().isDefined() && relation.identifier().isDefined(), "paths");
                 name.add(((CatalogPlugin) relation.catalog().get()).name());
                 name.addAll(Arrays.asList(((Identifier) relation.identifier().get()).namespace()));
                 name.add(((Identifier) relation.identifier().get()).name());
             } else {
                 TableIdentifier identifier = ((CatalogTable) table).identifier();
                 if (identifier.database().isDefined()) {
-                    name.add(identifier.catalog().isDefined() ? identifier.catalog().get() : (Object) NamedTables.CATALOG);
+                    name.add(
+                            identifier.catalog().isDefined()
+                                    ? identifier.catalog().get()
+                                    : (Object) NamedTables.CATALOG);
                     name.add(identifier.database().get());
                 }
                 name.add(identifier.table());
@@ -343,13 +381,16 @@ public final class QueryCheck {
                 schema.append(((String) part).replace('.', '`')).append('.'); // a dot inside a part is not a separator
             }
             String table = ((String) name.get(name.size() - 1)).replace('.', '`');
-            QueryCheck.require(this.covers(schema.toString(), table), "the table or view " + schema + table + ", which is not granted");
+            QueryCheck.require(
+                    this.covers(schema.toString(), table),
+                    "the table or view " + schema + table + ", which is not granted");
         }
 
         /** The same rule as `covers` in model/access/table_names.py. `schema` starts with the catalog and ends with a dot. */
         private boolean covers(String schema, String table) {
-            return this.tables.contains("*") || this.tables.contains((schema + "*").toLowerCase(Locale.ROOT))
-                || this.tables.contains((schema + table).toLowerCase(Locale.ROOT));
+            return this.tables.contains("*")
+                    || this.tables.contains((schema + "*").toLowerCase(Locale.ROOT))
+                    || this.tables.contains((schema + table).toLowerCase(Locale.ROOT));
         }
 
         /** The result of a SHOW statement, without the tables and schemas that are not granted. */
@@ -357,8 +398,10 @@ public final class QueryCheck {
             List shown = new ArrayList();
             for (Object each : listing.collectAsList()) {
                 Row row = (Row) each;
-                String schema = this.listedCatalog + "." + (row.getString(0).isEmpty() ? NamedTables.SCHEMA : row.getString(0)) + ".";
-                boolean isShown = this.covers(schema, row.size() == 1 ? "*" : row.getString(1).replace('.', '`'));
+                String schema = this.listedCatalog + "."
+                        + (row.getString(0).isEmpty() ? NamedTables.SCHEMA : row.getString(0)) + ".";
+                boolean isShown = this.covers(
+                        schema, row.size() == 1 ? "*" : row.getString(1).replace('.', '`'));
                 for (Object table : row.size() == 1 ? this.tables : Collections.EMPTY_LIST) {
                     isShown |= ((String) table).startsWith(schema.toLowerCase(Locale.ROOT));
                 }
