@@ -95,10 +95,8 @@ class CsvWriter:
             return lambda value: format(Decimal(value), "f")
         if kind.startswith(_UNQUOTED_TYPES):
             return str
-        with suppress(ValueError):  # the type is ambiguous if a field's name contains a colon
-            name_fields, rest = _field_namer(kind)
-            if "struct<" in kind and not rest:
-                return lambda value: self._cell(name_fields(value))
+        if name_fields := struct_namer(kind):
+            return lambda value: self._cell(name_fields(value))
         return self._cell
 
     def _cell(self, value: Any) -> str:
@@ -114,6 +112,15 @@ class CsvWriter:
 
 def _quoted(text: str) -> str:
     return '"' + text.replace('"', '""') + '"'
+
+
+def struct_namer(kind: str) -> Convert | None:
+    """Returns a function that turns the structs in a JSON value of this Spark type into dicts, or None if it has none."""
+    with suppress(ValueError):  # the type is ambiguous if a field's name contains a colon
+        name_fields, rest = _field_namer(kind)
+        if "struct<" in kind and not rest:
+            return name_fields
+    return None
 
 
 def _field_namer(text: str) -> tuple[Convert, str]:
@@ -133,12 +140,12 @@ def _field_namer(text: str) -> tuple[Convert, str]:
         rest = after.removeprefix(",")
 
     def convert(value: Any) -> Any:
-        if value is None:
-            return None
+        if kind == "map" and isinstance(value, dict):
+            return {key: parts[-1](item) for key, item in value.items()}
+        if kind == "map" or not isinstance(value, list):
+            return value
         if kind == "array":
             return [parts[0](item) for item in value]
-        if kind == "map":
-            return {key: parts[1](item) for key, item in value.items()}
         fields = {name: part(item) for name, part, item in zip(names, parts, value, strict=False)}
         return fields if len(fields) == len(value) == len(names) else value
 

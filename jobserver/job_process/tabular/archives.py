@@ -32,7 +32,12 @@ _DEEPEST = 3
 _MAX_FILES = 10_000
 _HIDDEN = re.compile(r"(?:^|/)(?:\.[^./]|~\$|__MACOSX/|_temporary/|_spark_metadata/|_[^./]*$)|/$")
 """Matches folders, hidden files, Excel's lock files, and the marker files of Spark and Hadoop."""
-_DOCUMENT = re.compile(r"readme|licen[sc]e|changelog|manifest$", re.IGNORECASE)
+_DOCUMENT = re.compile(
+    r"readme.*|manifest(?:\.\w+)?|(?:licen[sc]e|changelog)(?:\.\w+|[^.]*(?:\.txt)?)", re.IGNORECASE
+)
+"""Matches the names of files that accompany data, such as `LICENSE-MIT`, but not `license_plates.csv`."""
+_OTHER_SPREADSHEETS = {"META-INF/manifest.xml": "an OpenDocument", "Index/Document.iwa": "an Apple Numbers"}
+"""Formats that are zip archives, by a member that identifies them."""
 _LAKE = re.compile(r"(?:^|/)(?:_delta_log/|\.hoodie/|metadata/.*\.metadata\.json$)")
 
 
@@ -79,6 +84,8 @@ class Unpacker:
         self._check(sum(each.file_size for each in archive.infolist()))
         if "[Content_Types].xml" in archive.namelist():
             return None
+        for member in _OTHER_SPREADSHEETS.keys() & archive.namelist():
+            raise UnreadableFile(f"The file is {_OTHER_SPREADSHEETS[member]} file. Save it as xlsx or CSV.")
         return self._data([(each.filename, each) for each in archive.infolist()], folder, archive.open)
 
     def _data(
@@ -119,7 +126,7 @@ class Unpacker:
 
 def data_files(files: list[tuple[str, Path]], notes: list[str]) -> list[tuple[str, Path]]:
     """Leaves out the files that accompany the data, such as a README. Sorts the others by name, with 2 before 10."""
-    data = {name for name, _ in files if not _DOCUMENT.match(PurePosixPath(name).stem)}
+    data = {name for name, _ in files if not _DOCUMENT.fullmatch(PurePosixPath(name).name)}
     known = {name for name in data if extension_of(name) in EXTENSIONS}
     plain = {name for name in data if extension_of(name) in ("", ".txt", ".dat")}
     chosen = known or plain or data or {name for name, _ in files}
@@ -127,7 +134,16 @@ def data_files(files: list[tuple[str, Path]], notes: list[str]) -> list[tuple[st
         raise UnreadableFile("The archive or folder has no data files.")
     if skipped := [name for name, _ in files if name not in chosen]:
         notes.append(f"Files that do not look like data were skipped: {listed(skipped)}.")
+    stems = Counter(map(_stem, chosen))
+    if copies := sorted(name for name in chosen if stems[_stem(name)] > 1):
+        notes.append(f"All of {listed(copies)} were loaded. If they are copies, their rows are repeated.")
     return sorted(
         (each for each in files if each[0] in chosen),
         key=lambda each: re.sub(r"\d+", lambda run: run[0].zfill(20), each[0]),
     )
+
+
+def _stem(name: str) -> str:
+    """The path without the extension of its format and the suffixes after that."""
+    extension = extension_of(name)
+    return name.lower().rpartition(extension)[0] if extension in EXTENSIONS else name

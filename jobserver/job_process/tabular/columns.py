@@ -46,9 +46,14 @@ _EXAMPLES = {
     "list": re.compile(r"^\d+,\d+$", re.MULTILINE),
     "doubtful": re.compile(r"^\d{3}(?:[ .]\d{3}){2,}$", re.MULTILINE),  # perhaps a phone number
     "parentheses": re.compile(r"^.*\(.*", re.MULTILINE),
+    "thousands": re.compile(r"^[^01\n\ufdd0]*1[01]{0,2}[.,][01]{3}[^01\n]*$", re.MULTILINE),
     "dash": re.compile(r"^[^01\n]*-[^01\nf]*$", re.MULTILINE),
 }
 """Shapes of numbers that a note may have to mention."""
+_DAY_AND_MONTH = re.compile(r"(0?[1-9]|1[0-2])[-/. ]+(?!0?\1\D)(?:0?[1-9]|1[0-2])[-/. ]+\d+")
+"""Matches a date whose meaning depends on the order of day and month."""
+_WHOLE_CURRENCIES = frozenset(("Rp", "Rp.", "IDR", "₫", "VND", "CLP", "COP", "₩", "KRW", "ISK", "Ft", "HUF"))
+"""Currencies whose amounts have no decimals."""
 _SAMPLE = 100
 
 
@@ -58,11 +63,13 @@ class Conventions:
 
     The unambiguous columns imply values for the `decimal` and `dates` options. `proved` holds these values.
     `assumes_point` is true if the file format normally uses a decimal point. `nulls` are the placeholders of non-text columns.
+    `is_mixed` is true if the files have different separators, so that they may come from different locales.
     """
 
     proved: frozenset[str]
     assumes_point: bool
     nulls: frozenset[str]
+    is_mixed: bool = False
 
 
 class Column:
@@ -87,6 +94,7 @@ class Column:
         self._possible = candidates(options, stated)
         self._chosen: Interpretation | None = None
         self._examples: dict[str, str] = {}
+        self._date_separators: set[str] = set()
         self._matched = self._null_count = 0
         self._text_reason: str | None = None
         self._numeric_dates = list(_NUMERIC_DATES) if _DATE_NAME.search(name) and not stated else []
@@ -143,7 +151,10 @@ class Column:
     def _without_markers(self, cells: Any) -> Any:
         if not self._options.nulls:
             return cells
-        return without(cells, pc.is_in(trimmed(untagged(cells)), pa.array(self._options.nulls)))
+        markers = list(self._options.nulls)
+        for marker in filter(re.compile(r"-?\d+").fullmatch, self._options.nulls):
+            markers += [marker + zeros for zeros in (".0", ".00", ",0", ",00")]
+        return without(cells, pc.is_in(trimmed(untagged(cells)), pa.array(markers)))
 
     def _without_placeholders(self, cells: Cells) -> Cells:
         found = [shape.lower() in self._placeholders for shape in cells.shapes]
@@ -175,13 +186,17 @@ class Column:
         distinct = pc.unique(values).drop_null()
         sample = [text.lstrip(TYPED) for text in distinct[:_SAMPLE].to_pylist()]
         kind = resemblance(sample)
+        if (
+            kind is None and len(distinct) < len(values) - values.null_count
+        ):  # a few numbers may fill most rows
+            kind = resemblance(untagged(values.drop_null()[:_SAMPLE]).to_pylist())
         if kind is None and self._matched < len(distinct) and not (len(sample) < 9 and _has_booleans(sample)):
             return
         # Show the value that contradicts the interpretation which fits the longest.
         count = max(_fitting(each, distinct) for each in rejected)
         odd = quoted(distinct[count].as_py().lstrip(TYPED))
         line = f"on line {lines[pc.index(values, distinct[count]).as_py()]}{place}"
-        if count or self._matched or kind is None:
+        if count or self._matched or kind is None or not resemblance(sample[:1]):
             self._text_reason = f"because of {odd} {line}"
         else:
             self._text_reason = f"although its values, such as {odd} {line}, look like {kind}"
@@ -189,8 +204,13 @@ class Column:
 
     def _keep_examples(self, cells: Cells) -> None:
         first = self._possible[0]
-        if isinstance(first, Dates) and (short := next(filter(_SHORT_YEAR.fullmatch, first.days), None)):
-            self._examples.setdefault("short year", short)
+        if isinstance(first, Dates):
+            for kind, pattern in (("short year", _SHORT_YEAR), ("order", _DAY_AND_MONTH)):
+                if kind not in self._examples and (day := next(filter(pattern.fullmatch, first.days), None)):
+                    self._examples[kind] = day
+            self._date_separators |= {
+                mark[1] for shape in cells.shapes if (mark := re.match(r"\d\d?([-/.])\d", shape))
+            }
         elif isinstance(first, Numbers):
             self._numeric_dates = [
                 pattern
@@ -235,8 +255,21 @@ class Column:
                 self._chosen, self.type = chosen, self.type if self.stated else chosen.type()
                 if self.stated == "timestamp" and chosen.type() != self.type:
                     self.type = pa.timestamp("us")  # Spark applies the session's time zone later
+                self._note_mixed_formats(chosen, conventions, notes)
         remarks = self._typed_remarks(self._chosen) if self._chosen else self._text_remarks(conventions)
         notes.extend(f"Column {quoted(self.name)}{remark}." for remark in remarks)
+
+    def _note_mixed_formats(self, chosen: Interpretation, conventions: Conventions, notes: list[str]) -> None:
+        """Warns if values of one format, such as 01/25/2026, have decided the meaning of another, such as 03.04.2026."""
+        if isinstance(chosen, Dates):
+            example = None if self._options.dates else self._examples.get("order")
+        else:
+            example = None if self._options.decimal else self._examples.get("thousands")
+        if example and len(self._possible) == 1 and (conventions.is_mixed or len(self._date_separators) > 1):
+            notes.append(
+                f"Column {quoted(self.name)} may mix formats, but {quoted(example)} was read as {meaning(chosen, example)}, "
+                "in the format of its other values. If files differ, load them one by one with the option 'append'."
+            )
 
     def _objection(self, chosen: Interpretation) -> str | None:
         """Why the column must stay text although the interpretation fits every value."""
@@ -302,6 +335,8 @@ class Column:
             yield from self._number_remarks(chosen)
         if isinstance(chosen, Dates) and chosen.is_truncated:
             yield ": timestamps were truncated to microseconds, the precision of Spark"
+        if isinstance(chosen, Dates):
+            yield from (f": {loss}" for loss in chosen.losses(self.type))
         if short := self._examples.get("short year"):
             yield f": {quoted(short)} was read as {meaning(chosen, short)}; two-digit years mean 1969 to 2068"
 
@@ -316,6 +351,8 @@ class Column:
             yield f" holds numbers that may be {_NUMERIC_DATES[pattern]}"
         for text in filter(None, map(self._examples.get, ("parentheses", "dash"))):
             yield f": {quoted(text)} was read as {meaning(numbers, text)}, as in accounting; the option 'text' overrides this"
+        if self.stated == "double" and not numbers.fits_double:
+            yield ": numbers with more digits than a double holds were rounded"
         if self.stated:
             return
         if doubtful := self._examples.get("text" if self._typed else "doubtful"):
@@ -361,6 +398,9 @@ def _usual_mark(example: str, units: list[str], assumes_point: bool) -> str:
     Amounts of money have two decimals. The exceptions are prices such as `$3.459` and `1,659 €`, in files that use that mark.
     """
     is_money = units not in ([], ["%"])
+    if _WHOLE_CURRENCIES.intersection(units):
+        return "point" if "," in example else "comma"
     if "," in example:
         return "point" if is_money and (assumes_point or not example[0].isdecimal()) else ""
+    assumes_point &= not example.endswith("€")  # locales with a decimal point write the symbol first
     return "point" if assumes_point else "comma" if is_money else ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
@@ -88,6 +89,13 @@ class Dates:
         if _INSTANT in self.kinds:
             return _INSTANT if len(self.kinds) == 1 else None
         return _LOCAL if _LOCAL in self.kinds else _DATE
+
+    def losses(self, kind: Any) -> Iterator[str]:
+        """Describes what a conversion to the Arrow type `kind` changes."""
+        if _INSTANT in self.kinds and kind != _INSTANT:
+            yield "times were converted to UTC, and their time zones were dropped"
+        if kind == _DATE and self.kinds != {_DATE}:
+            yield "the time of day was dropped"
 
     def convert(self, values: Any, kind: Any) -> Any:
         cells = Cells(values)

@@ -33,6 +33,7 @@ _LONGEST_LINE = 2**26
 _NO_SEPARATOR = "\uffff"
 """The delimiter for files with a single column. Unicode guarantees that this code point is not a character."""
 _ESCAPE = re.compile(r"\\.?")
+_PHRASE = re.compile(r"[^\W\d] [^\W\d]")
 _HINT = re.compile(r'"?sep=(.)"?[,;\t]*\s*')
 """An optional first line that specifies the separator for Excel."""
 
@@ -250,7 +251,9 @@ def _gap_of_aligned(sample: list[str]) -> re.Pattern[str] | None:
     lines = [line.strip() for line in sample if line.strip() and not line.startswith("#")]
     if len(lines) < 2 or sum("  " in line for line in lines) < len(lines) / 2 or '"' in "".join(lines):
         return None
-    for gap in map(re.compile, (r"\s+", r"\s{2,}")):
+    # If only the rows have single spaces between words, those are inside values, as in `New York`.
+    has_phrases = not _PHRASE.search(lines[0]) and any(map(_PHRASE.search, lines))
+    for gap in map(re.compile, (r"\s{2,}",) if has_phrases else (r"\s+", r"\s{2,}")):
         if len({len(gap.split(line)) for line in lines}) == 1:
             return gap
     return None
@@ -258,7 +261,7 @@ def _gap_of_aligned(sample: list[str]) -> re.Pattern[str] | None:
 
 def _may_have_columns(sample: list[str]) -> bool:
     """Whether the lines of a file that was read as one column have a character in common that might separate columns."""
-    lines = [line.strip() for line in sample if line.strip()]
+    lines = [line.strip() for line in sample if line.strip("+-=| \t\r\n")]  # without horizontal lines
     counts = Counter(mark for line in lines for mark in set(re.findall(r"[^\w\"'.]", line)))
     return len(lines) > 1 and any(
         count >= len(lines) * 0.8 and (mark in lines[0] or mark not in "-/:@,+$%() ")

@@ -63,6 +63,7 @@ def read_rows(file: IO[bytes], name: str, options: LoadOptions, table: TextTable
         elif form == "tsv" or set(layout) != {None} or not read_export(text, table, notes):
             dialect, rows = delimited.read_rows(text, options, notes, table.bad_rows, tabs=form == "tsv")
             table.assumes_point &= dialect.separator != ";"
+            table.separators.add(dialect.separator)
             _add_grid(table, Grid(rows, options, notes, table.bad_rows, ragged=False))
     finally:
         text.detach()  # the caller closes the file

@@ -15,6 +15,7 @@ from jobserver.job_process.tabular.cells import EMPTY
 from jobserver.job_process.tabular.errors import BadRows, EmptyFile, quoted
 from jobserver.job_process.tabular.layout import (
     HEAD_ROWS,
+    Repeated,
     Row,
     chosen_start,
     data_in_header,
@@ -122,7 +123,7 @@ class Grid:
                 cells = cells[:width]
             elif len(cells) > width and self._header and filled(cells[width:]):
                 self._count("Rows with more cells than the header were given numbered columns", line)
-            if width > 1 and len(label := cells[0] or cells[1]) < 40 and _SUBTOTAL.search(label):
+            if width > 1 and len(label := _label(cells)) < 40 and _SUBTOTAL.search(label):
                 self._count(_TOTALS, line)
             yield line, cells
         for what, (count, line) in self._counts.items():
@@ -219,6 +220,13 @@ class Grid:
             self._notes.append(
                 f"Skipped {', '.join(shown)}{more} {where}. The option '{option}' overrides this."
             )
+
+
+def _label(cells: list[str]) -> str:
+    """The cell that would say `Total` in a row of totals. It may follow merged cells that name the group."""
+    if type(cells[0]) is Repeated:
+        return next((cell for cell in cells if type(cell) is not Repeated), "")
+    return cells[0] or cells[1]
 
 
 def _length(item: Row | Block) -> int:

@@ -29,6 +29,18 @@ _MAX_COLUMNS = 2**14
 _IPC = pa.ipc.IpcWriteOptions(compression="lz4", use_threads=False)
 
 
+def stated_types(options: LoadOptions) -> dict[str, str]:
+    """The type names that the options `text` and `types` give to columns. The key `*` stands for all others."""
+    return {name.strip(): "string" for name in (options.text or "").split(",") if name.strip()} | dict(
+        options.types
+    )
+
+
+def new_field(name: str, kind: Any, stated: str | None) -> Any:
+    """The Arrow field of a column with the Arrow type `kind`. `stated` is the name of its type, if that is known."""
+    return pa.field(name, kind, metadata=ZONED if stated == "timestamp" else None)
+
+
 class TextTable:
     """Collects the rows of one or more files in `spool`, an empty temporary file, and matches their columns by name.
 
@@ -38,13 +50,14 @@ class TextTable:
     def __init__(self, options: LoadOptions, spool: IO[bytes], text_columns: Collection[str]) -> None:
         self._options, self._spool, self._text_columns = options, spool, text_columns
         self._batches: list[tuple[int, int, list[int]]] = []
-        self._stated = {name.strip(): "string" for name in (options.text or "").split(",") if name.strip()}
-        self._stated |= dict(options.types)
+        self._stated = stated_types(options)
         self._indexes: dict[str, list[int]] = {}
         self._kept: list[int] = []
         self.columns: list[Column] = []
         self.rows = 0
         self.assumes_point = True
+        self.separators: set[str] = set()
+        """The separators of the delimited files."""
 
     def start_file(self, place: str, on_batch: Callable[[], None]) -> None:
         """Call this before the rows of each file. `place` follows a line number in a note. `on_batch` reports progress."""
@@ -109,26 +122,26 @@ class TextTable:
             ]
             self._add_batch(lines, self._arrays(cells))
 
-    def decide(self, notes: list[str]) -> list[Any]:
-        """Chooses the types and returns Arrow fields, omitting columns without a name and values. Raises UnreadableFile."""
+    def decide(self, notes: list[str], others: Collection[str]) -> list[Any]:
+        """Chooses the types and returns Arrow fields, omitting columns without a name and values. Raises UnreadableFile.
+
+        `others` are further columns that the options may name.
+        """
         names = [column.name or f"column_{number}" for number, column in enumerate(self.columns, 1)]
-        if unknown := self._stated.keys() - {"*", *names}:
+        if unknown := self._stated.keys() - {"*", *names, *others}:
             option = "types" if min(unknown) in dict(self._options.types) else "text"
             raise UnreadableFile(
                 f"The option '{option}' names {quoted(min(unknown))}, but the columns are {listed(names, 50)}."
             )
         proved = frozenset(filter(None, (column.proves() for column in self.columns)))
         nulls = frozenset(word for column in self.columns if column.is_converted for word in column.nulls)
-        conventions = Conventions(proved, self.assumes_point, nulls)
+        conventions = Conventions(proved, self.assumes_point, nulls, is_mixed=len(self.separators) > 1)
         self._kept = [at for at, column in enumerate(self.columns) if column.name or not column.is_empty]
         for number, at in enumerate(self._kept, 1):
             self.columns[at].name = self.columns[at].name or f"column_{number}"
             self.columns[at].decide(conventions, notes)
         kept = (self.columns[at] for at in self._kept)
-        return [
-            pa.field(each.name, each.type, metadata=ZONED if each.stated == "timestamp" else None)
-            for each in kept
-        ]
+        return [new_field(each.name, each.type, each.stated) for each in kept]
 
     def batches(self) -> Iterator[list[Any]]:
         """The typed columns of each batch of rows. No batch has rows of two files."""

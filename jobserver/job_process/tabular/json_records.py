@@ -12,6 +12,7 @@ from typing import Any, NoReturn, TextIO
 
 from jobserver.job_process.tabular.errors import BadRows, UnreadableFile, listed, quoted
 from jobserver.job_process.tabular.numbers import Number
+from jobserver.model.csv_export import struct_namer
 from jobserver.model.loads import type_name, unique_names
 
 _BLOCK = 2**20
@@ -159,7 +160,9 @@ def read_records(
     rows = _array_of_rows(arrays, key)
     if rows is None:
         return _values(_Scanner(text), notes, lines=lines), {}
-    records = (each for path, elements in _members(_Scanner(text)) for each in elements if path == rows.path)
+    records: Iterator[tuple[int, Any]] = (
+        each for path, elements in _members(_Scanner(text)) for each in elements if path == rows.path
+    )
     columns = next(
         (each for each in arrays.values() if dict not in rows.kinds and each.describes(rows)), None
     )
@@ -174,11 +177,23 @@ def read_records(
     names = unique_names(columns.names(), notes)
     is_export = all(isinstance(each, dict) and "nullable" in each for each in columns.items)
     types = [type_name(str(each.get("type"))) or "" if is_export else "" for each in columns.items]
+    if is_export:
+        records = _with_field_names(records, [str(each.get("type")) for each in columns.items])
     index = arrays["index"].items if "index" in arrays and "index" not in names else []
     if index != list(map(str, range(len(index)))):
         names, types = ["index", *names], ["", *types]
         records = ((line, [*index[at : at + 1], *row]) for at, (line, row) in enumerate(records))
     return _named(records, names, bad_rows), dict(zip(names, types, strict=True))
+
+
+def _with_field_names(rows: Iterator[tuple[int, Any]], types: list[str]) -> Iterator[tuple[int, Any]]:
+    """Our JSON exports hold structs as arrays, and their field names only in the column's type."""
+    namers = {at: namer for at, kind in enumerate(types) if (namer := struct_namer(kind))}
+    for line, row in rows:
+        yield (
+            line,
+            [namers[at](cell) if at in namers else cell for at, cell in enumerate(row)] if namers else row,
+        )
 
 
 def _named(rows: Iterator[tuple[int, Any]], names: list[str], bad_rows: BadRows) -> Iterator[tuple[int, Any]]:

@@ -34,6 +34,12 @@ class Spanned(str):
     __slots__ = ()
 
 
+class Repeated(str):
+    """Text of a worksheet that is repeated from the merged cell above."""
+
+    __slots__ = ()
+
+
 def filled(cells: list[str]) -> int:
     """The number of cells that are not blank."""
     return len(cells) - list(map(str.strip, cells)).count("")

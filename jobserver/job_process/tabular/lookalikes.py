@@ -19,13 +19,15 @@ DOUBTFUL_WORDS = (*NULL_WORDS, "NA", "N/A", "n/a", "None")
 _NUMBER = re.compile(
     r"(?:[^\w#]{1,3}|[^\W\d_]{1,3}\W?\s|[A-Z]{1,3}(?=[\d ]+[.,]\d\d$))?[.,]?\d[\d\s.,'’]*(?:[eE][-+]?\d+)?"
     r"(?:\s?[-–/]\s?[\d.,]{1,5})?\s?(?:\W{0,2}[^\W\d_]{1,8}(?:/\w{1,3}|[²³.])?|\W{1,2})?"
+    r"|[\d.]+,-+ ?\S{0,3}|[-+]?Inf"
 )
 """A number with a unit, a comparison or an unusual sign, or a range or fraction."""
 _MONTH = r"(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*\.?"
 _TIME = re.compile(
     rf"[^\d]{{0,15}}(?:\d{{1,4}}[-/. ]+(?:\d\d?|[^\W\d]{{3,10}}\.?)[-/., ]+\d{{1,4}}\b|\d\d? )?\W*\b\d+:\d\d.{{0,35}}"
     rf"|\d{{1,4}}[-/. ]+(?:\d\d?|(?:de )?[^\W\d]{{3,10}}\.?(?: de)?)[-/., ]+\d{{1,4}}(?:[T ,].{{0,35}})?|\d{{8}}T\d{{4}}.{{0,15}}"
-    rf"|(?:\d\d?[- ])?{_MONTH}(?:[-/ ',]+\d{{1,4}})+"
+    rf"|(?:\w{{3,9}},? )?{_MONTH} +\d\d?,? \d{{4}}\b.{{0,55}}|\d{{4}}\. ?\d\d?\. ?\d\d?\..{{0,20}}"
+    rf"|PT(?:[\d.]+[HMS])+|(?:\d\d?[- ])?{_MONTH}(?:[-/ ',]+\d{{1,4}})+"
     rf"|\d{{4}}[-/ ]?(?:[qwm]\d\d?|{_MONTH})|q\d[-/ ]?\d{{4}}|/Date\(.*|(?:\d+ ?[dhms] ?){{2,}}",
     re.IGNORECASE,
 )
@@ -38,7 +40,11 @@ def resemblance(values: list[str]) -> str | None:
     """
     if not values or (re.fullmatch("[0-9]+", "".join(values)) and len(set(map(len, values))) == 1):
         return None
-    short = [value for value in values if len(value) < 70 and not value.replace(" ", "").isalpha()]
+    short = [
+        value
+        for value in values
+        if len(value) < 80 and (value == "Inf" or not value.replace(" ", "").isalpha())
+    ]
     if len(short) < len(values) / 2:
         return None
     if (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, suppress
 from typing import IO, Any
 from uuid import UUID
@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from jobserver.job_process.tabular.errors import UnreadableFile, listed, quoted
+from jobserver.job_process.tabular.inference import new_field
 from jobserver.job_process.tabular.interpretations import arrow_type
 from jobserver.model.loads import LoadOptions, unique_names
 
@@ -36,7 +37,7 @@ class ParquetTable:
     """One or more Parquet files, whose columns are matched by name. The methods raise UnreadableFile."""
 
     def __init__(self, options: LoadOptions) -> None:
-        self._stated = {name: arrow_type(kind) for name, kind in options.types}
+        self._stated = dict(options.types)
         self._files: list[tuple[Callable[[], AbstractContextManager[IO[bytes]]], list[str]]] = []
         self._fields: dict[str, Any] = {}
         self._notes: list[str] = []
@@ -48,8 +49,9 @@ class ParquetTable:
         """Reads the file's schema, and returns its column names. `batches` will call `reopen` to read its rows."""
         source = ParquetSource(file, [])
         names = unique_names(source.names, notes)
-        for name, kind in zip(names, source.types, strict=True):
-            known = self._fields.setdefault(name.lower(), pa.field(name, self._stated.get(name, kind)))
+        for at, (name, kind) in enumerate(zip(names, source.types, strict=True)):
+            kind = pa.null() if at in source.untyped else kind
+            known = self._fields.setdefault(name.lower(), self._new_field(name, kind))
             if known.type != kind and known.name not in self._stated:
                 try:
                     both = [pa.schema([known]), pa.schema([known.with_type(kind)])]
@@ -62,10 +64,24 @@ class ParquetTable:
         self.rows += source.rows
         return {self._fields[name.lower()].name for name in names}
 
-    def decide(self, notes: list[str]) -> list[Any]:
-        """Returns the Arrow fields. `batches` adds to `notes`."""
+    def _new_field(self, name: str, kind: Any) -> Any:
+        stated = self._stated.get(name)
+        is_local = stated == "timestamp" and kind in (
+            pa.timestamp("us"),
+            pa.date32(),
+        )  # Spark applies its time zone later
+        return new_field(
+            name, pa.timestamp("us") if is_local else arrow_type(stated) if stated else kind, stated
+        )
+
+    def decide(self, notes: list[str], others: Collection[str]) -> list[Any]:
+        """Returns the Arrow fields. `batches` adds to `notes`. `others` are further columns that the options may name."""
+        for key, each in self._fields.items():
+            self._fields[key] = each.with_type(
+                _WIDER.get(each.type, each.type)
+            )  # a column may still have no type
         self._notes, names = notes, [each.name for each in self._fields.values()]
-        if unknown := self._stated.keys() - set(names):
+        if unknown := self._stated.keys() - {*names, *others}:
             raise UnreadableFile(
                 f"The option 'types' names {quoted(min(unknown))}, but the columns are {listed(names, 50)}."
             )
@@ -77,16 +93,35 @@ class ParquetTable:
             with reopen() as file:
                 for arrays in ParquetSource(file, self._notes).batches():
                     found, missing = dict(zip(keys, arrays, strict=True)), pa.nulls(len(arrays[0]))
-                    yield [_as_field(found.get(key, missing), each) for key, each in self._fields.items()]
+                    yield [
+                        self._as_field(found.get(key, missing), each) for key, each in self._fields.items()
+                    ]
+
+    def _as_field(self, values: Any, field: Any) -> Any:
+        if values.type == field.type:
+            return values
+        if values.null_count == len(values):
+            return pa.nulls(len(values), field.type)
+        try:
+            converted = values.cast(field.type)
+        except pa.ArrowException as error:
+            raise UnreadableFile(
+                f"Column {quoted(field.name)} cannot be converted to {field.type}: {error}"
+            ) from error
+        note = f"Column {quoted(field.name)}: values were rounded or truncated to fit the type {self._stated.get(field.name)}."
+        if field.name in self._stated and note not in self._notes and _is_lossy(values, converted):
+            self._notes.append(note)
+        return converted
 
 
-def _as_field(values: Any, field: Any) -> Any:
-    try:
-        return values if values.type == field.type else values.cast(field.type)
-    except pa.ArrowException as error:
-        raise UnreadableFile(
-            f"Column {quoted(field.name)} cannot be converted to {field.type}: {error}"
-        ) from error
+def _is_lossy(values: Any, converted: Any) -> bool:
+    """Whether a cast has changed a value. Goes back through text, because Arrow's cast from decimal to double is inexact."""
+    if pa.string() in (values.type, converted.type):
+        return False
+    with suppress(pa.ArrowException):  # Arrow cannot reverse the cast
+        back = converted.cast(pa.string()) if pa.types.is_decimal(converted.type) else converted
+        return bool(pc.not_equal(back.cast(values.type), values).true_count)
+    return False
 
 
 class ParquetSource:
@@ -107,6 +142,8 @@ class ParquetSource:
         self.types = [
             self._type_of(name, each, leaves) for name, each in zip(self.names, schema, strict=True)
         ]
+        self.untyped = {at for at, each in enumerate(schema) if each.type == pa.null()}
+        """The indexes of the columns that have only nulls and no type."""
         metadata = self._file.metadata.metadata or {}
         self._is_julian = _has_julian_dates(metadata)
         self._index = _range_index(metadata, self.rows)

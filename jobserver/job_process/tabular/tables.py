@@ -20,7 +20,7 @@ from jobserver.job_process.tabular.archives import Unpacker, data_files
 from jobserver.job_process.tabular.columns import Column, Conventions
 from jobserver.job_process.tabular.errors import EmptyFile, UnreadableFile, listed, quoted
 from jobserver.job_process.tabular.formats import binary_format, read_rows
-from jobserver.job_process.tabular.inference import TextTable
+from jobserver.job_process.tabular.inference import TextTable, new_field, stated_types
 from jobserver.job_process.tabular.parquet import ParquetTable
 from jobserver.model.loads import LoadOptions, unique_names
 
@@ -65,12 +65,16 @@ def read_table(
         with files[0][1]() as first:
             is_parquet = binary_format(first, files[0][0], options) == "parquet"
         table = ParquetTable(options) if is_parquet else TextTable(options, spool, text_columns)
+        folders = [_folder_values(name) for name, _ in files] if unpacked else []
+        folder_columns = {name for each in folders for name in each}
         ends = _read_files(files, table, options, notes, report)
-        fields = table.decide(notes)
+        fields = table.decide(notes, folder_columns)
         if not fields:
             raise UnreadableFile("The file has no columns.")
-        partitions = _partitions([name for name, _ in files], fields, options) if unpacked else {}
-        fields += [pa.field(name, values.type) for name, values in partitions.items()]
+        partitions = _partitions(folders, fields, options, notes)
+        fields += [
+            new_field(name, values.type, dict(options.types).get(name)) for name, values in partitions.items()
+        ]
         names = unique_names([each.name for each in fields], notes)
         schema = pa.schema(each.with_name(name) for each, name in zip(fields, names, strict=True))
         batches = _batches(
@@ -136,23 +140,37 @@ def _check_same_table(columns: dict[str, set[str]]) -> None:
     """Refuses the last file if it has little in common with the first."""
     if len(columns) > 1:
         (first, ours), (last, theirs) = next(iter(columns.items())), next(reversed(columns.items()))
-        if len(ours & theirs) < min(len(ours), len(theirs)) / 2:
+        common, fewest = len(ours & theirs), min(len(ours), len(theirs))
+        if (
+            common < fewest / 2 or 1 < common == fewest / 2
+        ):  # unrelated tables share names such as id and created_at
             raise UnreadableFile(
                 f"{quoted(first)} and {quoted(last)} have different columns: {listed(sorted(ours), 5)} and "
                 f"{listed(sorted(theirs), 5)}. To load one of the files, set the option 'sheet' to its name."
             )
 
 
-def _partitions(paths: list[str], fields: list[Any], options: LoadOptions) -> dict[str, Any]:
+def _folder_values(path: str) -> dict[str, str]:
+    return dict(_PARTITION.findall(path.replace("__HIVE_DEFAULT_PARTITION__", "")))
+
+
+def _partitions(
+    found: list[dict[str, str]], fields: list[Any], options: LoadOptions, notes: list[str]
+) -> dict[str, Any]:
     """The columns that folders such as `year=2026/` stand for, each as an Arrow array with one value for each file."""
-    found = [dict(_PARTITION.findall(path.replace("__HIVE_DEFAULT_PARTITION__", ""))) for path in paths]
+    stated = stated_types(options)
     taken, partitions = {each.name.lower() for each in fields}, {}
     for name in dict.fromkeys(name for each in found for name in each if name.lower() not in taken):
-        column = Column(name, replace(options, decimal="point", dates="ymd"), None)
-        cells = column.observe(
-            pa.array([unquote(each.get(name, "")) for each in found]), range(len(found)), ""
+        column = Column(
+            name, replace(options, decimal="point", dates="ymd"), stated.get(name) or stated.get("*")
         )
-        column.decide(Conventions(frozenset(), True, frozenset()), [])
+        values = pa.array([unquote(each.get(name, "")) for each in found])
+        for _, text in column.misfits(values) if column.stated not in (None, "string") else ():
+            raise UnreadableFile(
+                f"The folder {quoted(f'{name}={text}')} does not fit the type {column.stated}."
+            )
+        cells = column.observe(values, range(1, len(found) + 1), " of the list of files")
+        column.decide(Conventions(frozenset(), True, frozenset()), notes)
         partitions[name] = column.convert(cells)
     return partitions
 

@@ -16,7 +16,7 @@ import openpyxl
 from openpyxl.utils import range_boundaries
 
 from jobserver.job_process.tabular.errors import UnreadableFile, listed, quoted
-from jobserver.job_process.tabular.layout import Row, Spanned
+from jobserver.job_process.tabular.layout import Repeated, Row, Spanned
 from jobserver.job_process.tabular.numbers import Number
 from jobserver.model.loads import LoadOptions
 
@@ -50,12 +50,19 @@ def read_rows(file: IO[bytes], options: LoadOptions, notes: list[str]) -> Iterat
                 f"The value of merged cells ({listed(list(merged.repeated), 3)}) was repeated in each of their rows, "
                 "so a sum would count a merged number several times."
             )
+        if merged.spanning:
+            notes.append(
+                f"The value of merged cells ({listed(merged.spanning, 3)}) is only in their first column."
+            )
     except _DAMAGED as error:
         raise UnreadableFile(f"The file is not a valid xlsx workbook: {error}") from error
 
 
 class _MergedCells:
-    """The merged ranges of a worksheet, such as `A2:A4`. `repeated` collects those whose value `fill` has repeated."""
+    """The merged ranges of a worksheet, such as `A2:A4`.
+
+    `repeated` collects those whose value `fill` has repeated, and `spanning` those that span columns below the first number.
+    """
 
     def __init__(self, ranges: Iterable[str]) -> None:
         self._starting: dict[int, dict[str, tuple[int, int, int]]] = {}
@@ -64,17 +71,22 @@ class _MergedCells:
             self._starting.setdefault(top, {})[name] = left - 1, right, bottom
         self._open: dict[str, tuple[int, int, str]] = {}
         self.repeated: dict[str, None] = {}
+        self.spanning: list[str] = []
+        self._has_data = False
 
     def fill(self, line: int, cells: list[str]) -> list[str]:
         """Repeats merged values downward in rows that have other values, and marks the cells that a value spans sideways."""
         self._open = {name: each for name, each in self._open.items() if each[1] >= line}
         for name, (left, _, value) in self._open.items() if any(cells) else ():
             cells += [""] * (left + 1 - len(cells))
-            cells[left], self.repeated[name] = value, None
+            cells[left], self.repeated[name] = Repeated(value) if type(value) is str else value, None
+        self._has_data = self._has_data or (line > 1 and Number in map(type, cells))
         for name, (left, right, bottom) in self._starting.pop(line, {}).items():
             if left < len(cells) and cells[left]:
                 cells[left + 1 : right] = [Spanned()] * (right - left - 1)
                 self._open[name] = left, bottom, cells[left]
+                if self._has_data and right > left + 1:
+                    self.spanning.append(name)
         return cells
 
 
