@@ -163,9 +163,9 @@ def test_names_are_checked_as_spark_resolves_them_if_another_catalog_is_the_defa
 
 
 def test_arguments_are_values_and_cannot_name_other_tables(running):
-    assert rows(rest(running, "select id, :a from granted where id = :n", args={"n": 3, "a": [1]})) == [
-        [3, [1]]
-    ]
+    value = [1] if SPARK_4 else 1.5  # Spark 3.5 accepts no arrays as arguments
+    named = rest(running, "select id, :a from granted where id = :n", args={"n": 3, "a": value})
+    assert rows(named) == [[3, value]]
     assert rows(rest(running, "select ?, ?", args=["it's", None])) == [["it's", None]]
     assert REFUSAL in message(rest(running, "select * from identifier(:t)", args={"t": "secret"}))
     assert REFUSAL in message(rest(running, "select :t", args={"t": "${env:HOME}"}))
