@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from pydantic import TypeAdapter, ValidationError
+from pydantic_core import SchemaValidator
 
 from checkpoint import layout
 from checkpoint.errors import AlreadyExists, CheckpointError, Missing
@@ -56,19 +57,35 @@ class Scorecards:
 
     async def keep(self, text: bytes) -> None:
         """Stores a scorecard given as JSON. Storing an identical scorecard again is allowed. Raises BadRequest."""
-        form = TypeAdapter(Scorecard)
+        card_id, stored = await asyncio.to_thread(_validated, text)
         try:
-            card = form.validate_json(text)
-        except ValidationError as error:
-            first = error.errors()[0]
-            place = ".".join(map(str, first["loc"])) or "the body"
-            raise BadRequest(f"invalid scorecard: {place}: {first['msg']}") from error
-        if not _ID.fullmatch(card.id):
-            raise BadRequest("invalid scorecard ID; expected a format like 20260131T120000Z-1a2b")
-        try:
-            await _asked(seal, self._files, _path(card.id), form.dump_json(card))
+            await _asked(seal, self._files, _path(card_id), stored)
         except AlreadyExists:
-            raise BadRequest(f"scorecard {card.id} already exists and cannot be replaced") from None
+            raise BadRequest(f"scorecard {card_id} already exists and cannot be replaced") from None
+
+
+def _validated(text: bytes) -> tuple[str, bytes]:
+    """Returns a scorecard's ID and the JSON to store. Raises BadRequest."""
+    form = TypeAdapter(Scorecard)
+    try:
+        card = SchemaValidator(_failing_fast(form.core_schema)).validate_json(text)
+    except ValidationError as error:
+        first = error.errors()[0]
+        place = ".".join(map(str, first["loc"])) or "the body"
+        raise BadRequest(f"invalid scorecard: {place}: {first['msg']}") from error
+    if not _ID.fullmatch(card.id):
+        raise BadRequest("invalid scorecard ID; expected a format like 20260131T120000Z-1a2b")
+    return card.id, form.dump_json(card)
+
+
+def _failing_fast(schema: Any) -> Any:
+    """Makes each collection stop at its first invalid item. A list of all errors can be 5,000 times as large as the input."""
+    if isinstance(schema, list):
+        return [_failing_fast(part) for part in schema]
+    if not isinstance(schema, dict):
+        return schema
+    parts = {key: _failing_fast(part) for key, part in schema.items()}
+    return {**parts, "fail_fast": True} if schema.get("type") in ("tuple", "dict") else parts
 
 
 def _path(card_id: str) -> str:

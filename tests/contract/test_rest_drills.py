@@ -15,8 +15,8 @@ from ha.coordination import ServerInfo
 from jobserver.faults.breaker import FaultInjector
 from jobserver.faults.cut import Cut
 from jobserver.local.processes import identify
-from jobserver.model.errors import StoreUnavailable
-from jobserver.service.drills import Faults
+from jobserver.model.errors import BadRequest, StoreUnavailable
+from jobserver.service.drills import Faults, Scorecards
 from tests.contract.conftest import served
 from tests.unit.test_drill_parts import CARD
 
@@ -121,3 +121,12 @@ async def test_scorecards_are_kept_and_never_replaced(enabled):
 async def test_what_is_no_scorecard_is_refused(enabled, body, words):
     reply = await enabled("POST", "/drills", body)
     assert (reply.status, words in reply.text) == (400, True), reply.text
+
+
+@pytest.mark.parametrize(
+    "invalid", [{"drills": [{}] * 1000}, {"skipped": dict.fromkeys(map(str, range(1000)))}], ids=range(2)
+)
+async def test_validation_stops_at_the_first_invalid_item(invalid):
+    with pytest.raises(BadRequest, match="invalid scorecard") as refusal:
+        await Scorecards(None).keep(json.dumps({**json.loads(card()), **invalid}).encode())
+    assert refusal.value.__cause__.error_count() < 20

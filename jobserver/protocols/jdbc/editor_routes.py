@@ -36,6 +36,7 @@ from jobserver.protocols.jdbc.calls import JDBC_PARTS, PERMISSION, JdbcCall
 from jobserver.protocols.jdbc.connection import Connection
 from jobserver.service import usage
 from jobserver.service.jobs import Submission, Submitted
+from jobserver.service.long_inputs import processed
 from jobserver.service.sessions import OpenSessionRequest
 from jobserver.standby.link import LinkBroken
 
@@ -148,7 +149,7 @@ async def post_sql_statement(call: Call) -> HttpResponse | StreamedResponse:
     check_posted({}, config)
     form = submitted_format(call.request.headers.get("Accept"))
     query = sql_query({}, config, form, call.limits) or refuse("the body must contain sql")
-    is_query = effect_of(query.text) is Effect.QUERY
+    is_query = await processed(len(query.text), effect_of, query.text) is Effect.QUERY
     # A JDBC connection recognizes a retry by the number of the call, so derive one from the key and the body.
     number = None if key is None else int(request_digest("POST", key, "", body), 16)
     if form is ResultFormat.CSV or not is_query:  # `valued` converts JSON to CSV
