@@ -57,7 +57,7 @@ _SCHEMA = record(
     tables={
         "type": "object",
         "additionalProperties": array(TEXT),
-        "description": "The tables and views of each `query` grant. Absent if there is no such grant.",
+        "description": "The tables and views of each `query` grant, if any. Below the level `run`, you see only your own.",
     },
 )
 _ONE = [Response(200, "The owner and the grants.", ref("Ownership"))]
@@ -192,12 +192,17 @@ async def _names(call: Call, kind: Kind) -> list[str]:
 
 
 def _shown(call: Call, kind: Kind, name: str, ownership: Ownership) -> dict[str, Any]:
+    tables = dict(ownership.tables)
+    if not allows(
+        call.caller, Level.RUN, ownership
+    ):  # other grants would reveal the names of ungranted tables
+        tables = {each: tables[each] for each in (EVERYBODY, *call.caller.teams) if each in tables}
     return {
         "kind": kind,
         "name": name,
         "team": ownership.team,
         "creator": ownership.creator,
         "grants": dict(ownership.grants),
-        **({"tables": dict(ownership.tables)} if ownership.tables else {}),
+        **({"tables": tables} if tables else {}),
         "access": next((level for level in reversed(Level) if allows(call.caller, level, ownership)), None),
     }

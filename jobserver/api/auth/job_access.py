@@ -66,7 +66,7 @@ async def check_submission(
     if submission.context is None:
         await usage.check_context_settings(service, caller, submission.own_settings)
     elif saved is None or deviation is not None or not await _owner_may_run(call, saved, submission.context):
-        if submission.sql is not None and _START in caller.permissions:
+        if submission.sql is not None and not caller.permissions.isdisjoint((_START, _QUERY)):
             return await _checked_sql(call, submission, submission.sql, submission.context)
         sql = None if submission.sql is None else submission.sql.text
         await usage.check_context(service, caller, submission.context, sql)

@@ -123,6 +123,24 @@ async def test_only_granted_objects_are_listed(world):
     assert len(await ask.ok("bob", "GET", objects)) == 2
 
 
+async def test_the_tables_of_other_grants_are_not_shown(world):
+    ask = world.second
+    await ask.grant("context", "sales-shop", "query&tables=orders")
+    await ask.grant("context", "sales-shop", "query&tables=salaries", "user=cid")
+    assert (await ask.ok("bob", "GET", GRANT))["tables"] == {"risk": [ORDERS]}
+    assert "salaries" not in json.dumps(await ask.ok("bob", "GET", "/access/context"))
+    assert (await ask.ok("ann", "GET", GRANT))["tables"].keys() == {"risk", "~cid"}
+
+
+async def test_a_dashboard_permission_does_not_prevent_the_use_of_a_query_grant(world):
+    ask = world.second
+    await ask.grant("context", "sales-shop", "run")
+    await ask.ok("bob", "PUT", "/queries/mine", {"sql": "select 1", "context": "sales-shop"})
+    await ask.grant("context", "sales-shop", "query&tables=orders")
+    token = (await ask.ok("bob", "POST", "/tokens/both?permissions=jobs:query,queries:run:*"))["token"]
+    assert await tables_of(ask, token, "/jobs?sync=true&query=mine", {"args": {}}) == (ORDERS,)
+
+
 async def test_an_invalid_grant_changes_nothing(world):
     for path in [
         "/access/binary/grants/sales-etl?team=risk&level=query",

@@ -142,6 +142,12 @@ def test_allowed_queries_return_what_they_return_without_the_check(running, run)
     assert rows(run(running, "select count(*) from secret, global_temp.granted", ALL_TABLES)) == [[10_000]]
 
 
+def test_the_global_view_of_a_named_dataframe_needs_its_own_grant(running):
+    text = "select count(*) from global_temp.granted"
+    assert REFUSAL in message(rest(running, text))
+    assert rows(rest(running, text, parse_tables("global_temp.*"))) == [[100]]
+
+
 def test_a_granted_view_gives_no_access_to_the_other_columns_of_its_table(running):
     for text in ("select note from {}", "select id from {} order by note", "select _metadata from {}"):
         assert rows(rest(running, text.format("hidden_table"), ALL_TABLES))
