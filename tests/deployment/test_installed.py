@@ -10,7 +10,7 @@ from jobserver.local.up import healthy
 from tests.installation import ROOT, Installation
 from tests.integration.conftest import _row_of_ports
 from tests.integration.test_documents import Reader, examples
-from tests.integration.test_package import command
+from tests.integration.test_package import check_web_ui, command
 
 
 @pytest.fixture(scope="module")
@@ -26,6 +26,7 @@ def test_the_installed_package_runs_the_examples_of_the_readme(installed, tmp_pa
     with subprocess.Popen(words, cwd=installed.folder, env=installed.variables) as cluster:
         try:
             assert wait_until(lambda: all(healthy(f"http://127.0.0.1:{port + n}") for n in range(3)), 180)
+            check_web_ui(f"http://127.0.0.1:{port}")
             reader = Reader(tmp_path, port)
             reader.variables |= installed.variables
             for example in examples("README.md"):

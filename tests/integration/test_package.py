@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -15,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 
@@ -90,6 +92,16 @@ def served(archive: Path, folder: Path, zookeeper: str) -> Iterator[str]:
         end_all(naming(folder), grace=5)
 
 
+def check_web_ui(url: str) -> None:
+    """Checks that the server itself serves the editor, the chart library and the other files that its start page names."""
+    with urlopen(url) as page:
+        files = re.findall(r'(?:src|href)="(html/[^"]+)"', page.read().decode())
+    assert {"html/ace.js", "html/ext-language_tools.js", "html/Chart.bundle.js"} <= set(files)
+    for file in files:
+        with urlopen(f"{url}/{file}") as reply:
+            assert reply.read(), file
+
+
 def test_a_command_starts_where_it_may_write_to_its_data_folder_only(archive: Path, tmp_path: Path) -> None:
     settings = ROOT / "config" / "jobserver.yaml"
     check = ("jobserver", "config", "check", settings)
@@ -120,6 +132,7 @@ def test_a_server_runs_a_job_that_a_scheduler_submits(archive: Path, tmp_path: P
         code, value, news = told(command(archive, "jobserver-submit", *words, JOBSERVER_URL=url))
         assert code == 0, news
         assert json.loads(value) == {"a": 2, "b": 1}
+        check_web_ui(url)
 
 
 def test_the_scala_api_is_in_the_archive(archive: Path, tmp_path: Path) -> None:

@@ -11,5 +11,6 @@ def error_of(reply: Reply) -> dict[str, Any]:
     """The error in a sync answer of a job that failed."""
     assert reply.status == 200, str(reply)[:3000]
     assert reply.json["status"] == "ERROR"
-    assert set(reply.json["result"]) == {"message", "errorClass", "stack"}
+    from_spark = {"sparkErrorClass", "sqlState", "position"}  # present only if Spark's message has them
+    assert set(reply.json["result"]) - from_spark == {"message", "errorClass", "stack"}
     return dict(reply.json["result"])

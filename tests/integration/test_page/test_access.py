@@ -43,7 +43,7 @@ async def test_a_user_who_may_only_query_gets_rows_and_is_offered_nothing_else(v
     assert (await tab.download("Download Parquet")).read_bytes().startswith(b"PAR1")
     for absent in (
         tab.button("Save"),
-        tab.card("Load a file"),
+        tab.card("Load files"),
         tab.page.get_by_text("New context for this job"),
     ):
         await there_are(0, absent)
