@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from enum import StrEnum
-from itertools import chain, dropwhile, islice, pairwise
+from itertools import chain, dropwhile, islice, pairwise, takewhile
 
 from jobserver.model.sql_text import joined, tokens, unquoted, words
 
@@ -59,12 +59,15 @@ def dropped_global_view(sql: str) -> str | None:
 
 
 def dropped_table(sql: str) -> str | None:
-    """Returns NAME if the statement is `DROP TABLE NAME`, also with the default schema and catalog before the name."""
-    skipped = ("if", "exists", "spark_catalog", ".")
-    match [word for word in map(unquoted, islice(words(sql), 9)) if word not in skipped]:
-        case ["drop", "table", "default", name, *_] | ["drop", "table", name, *_]:
-            return name
-    return None
+    """Returns NAME if the statement is `DROP TABLE NAME`. The name is in lower case, without the default catalog and schema."""
+    rest = words(sql)
+    if next(rest, "") != "drop" or next(rest, "") != "table":
+        return None
+    head = list(islice(rest, 8))
+    head = head[2:] if head[:2] == ["if", "exists"] else head
+    dots = len(list(takewhile(".".__eq__, head[1::2])))
+    name = ".".join(map(unquoted, head[::2][: dots + 1]))
+    return name.removeprefix("spark_catalog.").removeprefix("default.") or None
 
 
 def _shows_settings(sql: str) -> bool:

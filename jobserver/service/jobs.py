@@ -41,6 +41,7 @@ from jobserver.model.history import JobMove
 from jobserver.model.ids import new_id
 from jobserver.model.lifecycle import UNFINISHED_JOB_STATES
 from jobserver.model.listing import JobQuery
+from jobserver.model.sql_effects import dropped_table
 from jobserver.owner.registry import OwnerMoved
 from jobserver.peers.questions import Accepted, Follow, Kill, NewJob, Submit, Until
 from jobserver.peers.ways import PeerUnreachable
@@ -49,6 +50,7 @@ from jobserver.service.known_names import ResolvedNameCache
 from jobserver.service.long_inputs import processed
 from jobserver.service.owners import Owners
 from jobserver.service.queue_room import with_queue_room
+from jobserver.service.saved import note
 from jobserver.service.submission import (
     LONGEST_NAME,
     Submission,
@@ -107,6 +109,8 @@ class Jobs:
         """Accepts a job. With `sync`, awaits its end. Raises TimedOut, Unavailable or an error of `Metadata.insert_job`."""
         if submission.sql is not None:
             await self.check_sql(submission.sql.text)
+            if submission.sql.tables is None:  # the driver refuses a DROP in a restricted statement
+                await self.audit_drop(submission.principal, submission.context or "", submission.sql.text)
         deadline = now() + submission.wait_seconds
         until = Until.ENDED if submission.sync else Until.ACCEPTED
         before = await self._adhoc_before(submission)
@@ -148,6 +152,11 @@ class Jobs:
     async def check_sql(self, sql: str) -> None:
         """Raises BadRequest if the operator forbids a setting that the statement changes."""
         await processed(len(sql), self._rules.check_sql, sql)
+
+    async def audit_drop(self, user: str, context: str, sql: str) -> None:
+        """Writes an audit entry if the statement is a DROP TABLE. Call it once the statement is authorized."""
+        if name := await processed(len(sql), dropped_table, sql):
+            await note(self._store, user, "request table drop", context, {"item": name[:255]})
 
     async def check_room(self, context_id: str, name: str, user: str) -> None:
         """Raises QueueFull if the user's queue in this context is full. `name` is the context's name, for the message."""

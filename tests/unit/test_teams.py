@@ -9,12 +9,12 @@ from jobserver.model.access.query_permissions import matches
 from jobserver.model.access.users import Caller, is_permission, teams_of
 from jobserver.model.errors import Forbidden, SettingsRefused
 from jobserver.model.sessions import Dialect
-from jobserver.model.sql_effects import dropped_global_view
+from jobserver.model.sql_effects import dropped_global_view, dropped_table
 from jobserver.store.metadata import Metadata
 from tests.frozen import FOLDER
 
 TEAMS = teams_of({"teams": {"sales": {"members": ["ann"]}, "risk": {"members": ["bob"]}, "new": None}})
-ALL = ["read", "run", "manage"]
+ALL = ["read", "query", "run", "manage"]
 
 
 @pytest.mark.parametrize(
@@ -28,7 +28,7 @@ ALL = ["read", "run", "manage"]
         ("zoe", Ownership("~zoe"), ALL),
         ("sales", Ownership("sales"), []),
         ("bob", Ownership("sales", grants={"risk": Level.READ}), ["read"]),
-        ("bob", Ownership("sales", grants={"risk": Level.READ, "~bob": Level.RUN}), ["read", "run"]),
+        ("bob", Ownership("sales", grants={"risk": Level.READ, "~bob": Level.RUN}), ["read", "query", "run"]),
         ("bob", Ownership("sales", grants={"new": Level.MANAGE, "~zoe": Level.MANAGE}), []),
         ("zoe", Ownership("sales", grants={"*": Level.MANAGE}), ALL),
     ],
@@ -81,6 +81,22 @@ def test_only_the_asterisk_is_a_wildcard():
         False,
         False,
     ]
+
+
+@pytest.mark.parametrize(
+    ("sql", "name"),
+    [
+        ("/* x */ DROP TABLE IF EXISTS spark_catalog . default.`My Rows` PURGE;", "my rows"),
+        ("drop table `exists`", "exists"),
+        ("drop table default", "default"),
+        ("drop table lake.sales.orders", "lake.sales.orders"),
+        ("drop table", None),
+        ("drop view rows", None),
+        ("select 'drop table rows'", None),
+    ],
+)
+def test_a_dropped_table_is_recognized(sql, name):
+    assert dropped_table(sql) == name
 
 
 def test_a_drop_of_a_global_view_is_recognized():

@@ -250,6 +250,8 @@ class Calls:
         await usage.check_table_drop(self._service, call.caller, call.session.context_name, meaning.text)
         if meaning.drops is not None:
             await usage.admit_drop(self._service, call.caller, call.session, meaning.drops)
+        else:
+            await self._service.jobs.audit_drop(call.caller.name, call.session.context_name, meaning.text)
 
     async def _release(self, call: _Call) -> None:
         operation_id = call.request.text(ReleaseExecuteRequest.OPERATION_ID)

@@ -197,9 +197,8 @@ def _of_catalog(kind: int, name: str) -> PlanClassification:
         case Catalog.DROP_TEMP_VIEW | Catalog.DROP_VIEW | Catalog.DROP_TABLE:
             effect = Effect.STATE if kind == Catalog.DROP_TEMP_VIEW else Effect.WRITE
             dropped = dropped_global_view(f"drop view {name}") if effect is Effect.WRITE else None
-            return PlanClassification(
-                effect, f"drop {name}", _view(name.strip("`"), removes=True), drops=dropped
-            )
+            text = f"drop table {name}" if kind == Catalog.DROP_TABLE else f"drop {name}"
+            return PlanClassification(effect, text, _view(name.strip("`"), removes=True), drops=dropped)
         case Catalog.DROP_GLOBAL_TEMP_VIEW:
             return PlanClassification(Effect.WRITE, f"change the catalog: {name}", drops=name)
         case Catalog.SET_CURRENT_DATABASE:

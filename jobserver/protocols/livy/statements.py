@@ -102,6 +102,8 @@ class Statements:
         await self._jobs.check_sql(posted.code if posted.kind is Language.SQL else "")
         await self._jobs.check_room(session.context_id, session.context_name, posted.user)
         await self._jobs.check_team_room(session.team, session.context_id)
+        if posted.kind is Language.SQL:
+            await self._jobs.audit_drop(posted.user, session.context_name, posted.code)
 
     async def poll(self, session: Session, number: int) -> Statement:
         """Returns a statement with its progress. Raises NotFound."""

@@ -290,6 +290,7 @@ async def test_dropping_named_data_by_sql_needs_what_the_rest_request_needs_and_
 
     async def errors(user, sql):
         by_catalog = [nested(3, 1, 200, 16, 1, value="rows")] * (sql == DROP)
+        by_catalog += [nested(3, 1, 200, 27, 1, value="rows")] * (sql == "drop table ROWS")
         return [
             await error_of((await ask.hive(user)).start(sql)),
             await error_of(client_of(user).run(sql)),
@@ -316,7 +317,16 @@ async def test_dropping_named_data_by_sql_needs_what_the_rest_request_needs_and_
     assert [(each["principal"], each["target"], each["detail"]["item"]) for each in drops] == [
         ("amy", "sales-shop", "rows")
     ] * 3
-    assert await errors("analyst", "drop table other") == [""] * 2
+    assert await errors("analyst", "drop table rows.other") == [""] * 2
+    assert await errors("amy", "drop table Rows") == [""] * 2
+    await ask.ok("amy", "POST", SQL, {"sql": "drop table rows"})
+    session = (await ask.ok("amy", "POST", "/sessions", JOIN))["id"]
+    await ask.ok("amy", "POST", f"/sessions/{session}/statements", {"code": "drop table rows", "kind": "sql"})
+    drops = [each for each in await ask.ok("root", "GET", "/audit") if each["action"] == "request table drop"]
+    assert sorted((each["principal"], each["target"], each["detail"]["item"]) for each in drops) == [
+        *[("amy", "sales-shop", "rows")] * 4,
+        *[("analyst", "sales-shop", "rows.other")] * 2,
+    ]
 
 
 async def test_a_livy_session_runs_no_statement_after_its_grant_was_revoked(world):
