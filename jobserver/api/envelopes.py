@@ -24,6 +24,7 @@ from jobserver.model.errors import (
     TimedOut,
     ValidationFailed,
 )
+from jobserver.model.loads import explained
 from jobserver.model.spark_errors import error_fields
 
 JSON = "application/json"
@@ -96,9 +97,8 @@ def exception(
 
 
 def error_value(error: ErrorInfo) -> dict[str, Any]:
-    return {"message": error.message, "errorClass": error.error_class, "stack": error.stack} | error_fields(
-        error.message
-    )
+    message = explained(error.message)
+    return {"message": message, "errorClass": error.error_class, "stack": error.stack} | error_fields(message)
 
 
 def validation_failed(message: str, *, is_sql: bool = False) -> HttpResponse:

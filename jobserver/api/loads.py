@@ -1,4 +1,8 @@
-"""The route that loads a file as a named DataFrame."""
+"""The routes that load a file as a named DataFrame.
+
+Release 0.2.0 ignores unknown parameters and reads an archive as text, so it would replace a table with the wrong rows. It has no
+`/loads` route, and its drivers reject that route's jobs, so a request to `/loads` is safe during a rolling upgrade.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,16 @@ from jobserver.api.routing import Route
 from jobserver.model import Pool
 from jobserver.model.access.grants import Kind, Level
 from jobserver.model.errors import BadRequest, UnsupportedBinaryType
-from jobserver.model.loads import CHOICES, DESCRIPTIONS, FLAGS, UNREADABLE, Load, default_name, load_options
+from jobserver.model.loads import (
+    CHOICES,
+    DESCRIPTIONS,
+    FLAGS,
+    UNREADABLE,
+    VERSION,
+    Load,
+    default_name,
+    load_options,
+)
 from jobserver.service.jobs import Submitted
 
 NAME = StringParameter("name", "Name of the DataFrame. Defaults to a name derived from `file`.")
@@ -30,7 +43,7 @@ OPTIONS = [StringParameter(name, text, CHOICES.get(name, ())) for name, text in 
 MODES = [Flag(name, text) for name, text in FLAGS.items()]
 
 
-@Route(
+_OBJECTS = Route(
     "POST",
     "/contexts/{name}/objects",
     "jobs:start",
@@ -48,9 +61,23 @@ MODES = [Flag(name, text) for name, text in FLAGS.items()]
     errors=[408, 409, 413, 415, 422, 429],
     audit="load file",
 )
-async def load_file(call: Call) -> HttpResponse | StreamedResponse:
+_LOADS = replace(_OBJECTS, path="/contexts/{name}/loads")
+
+
+@_LOADS
+async def post_load(call: Call) -> HttpResponse | StreamedResponse:
     """Submits a job that loads a CSV, TSV, JSON, JSON Lines, Parquet or xlsx file, or an archive of them, as a DataFrame."""
-    load, wait, key = _load(call), waiting(call.query, call.limits), check_key(call.idempotency_key)
+    return await _submit(call, _load(call, {VERSION: "2"}))
+
+
+@_OBJECTS
+async def load_file(call: Call) -> HttpResponse | StreamedResponse:
+    """Loads a file, also on release 0.2.0. Use `/loads` for archives, `append`, `preview`, `types`, `nulls` and `bad_rows`."""
+    return await _submit(call, _load(call, {}))
+
+
+async def _submit(call: Call, load: Load) -> HttpResponse | StreamedResponse:
+    wait, key = waiting(call.query, call.limits), check_key(call.idempotency_key)
     context = await found_name(call, call.name)
     submission = replace(
         default_submission(call.principal, call.limits, call.caller.team),
@@ -72,7 +99,7 @@ async def load_file(call: Call) -> HttpResponse | StreamedResponse:
     return await valued(call, job_answers.submitted(outcome, sync=True), outcome.job)
 
 
-def _load(call: Call) -> Load:
+def _load(call: Call, implied: dict[str, str]) -> Load:
     """Validates the load parameters before the body is read. Raises BadRequest, UnsupportedBinaryType."""
     if media_type(call.content_type) == WITH_FILES:
         raise UnsupportedBinaryType(SEND_THE_FILE)
@@ -82,8 +109,7 @@ def _load(call: Call) -> Load:
             "specify the DataFrame's name with ?name=sales, or the file's name with ?file=sales.csv"
         )
     options = {each.name: value for each in OPTIONS if (value := each.read(call.query)) is not None}
-    options |= {
-        each.name: "true" for each in MODES if each.read(call.query)
-    }  # older drivers reject these keys
+    # A flag that is false is left out, because older drivers reject its key.
+    options |= {each.name: "true" for each in MODES if each.read(call.query)} | implied
     load_options(options)
     return Load(check_text("the name", name or default_name(file), MAX_NAME), file, "", options)

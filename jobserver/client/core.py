@@ -41,7 +41,7 @@ from jobserver.client.work import (
     upload_names,
 )
 from jobserver.model.errors import BadRequest, CallerError, TimedOut, Unavailable
-from jobserver.model.loads import load_options
+from jobserver.model.loads import is_basic, load_options
 
 __all__ = [
     "ARROW",
@@ -162,18 +162,24 @@ class Conversations(Requester):
         progress: Callable[[Mapping[str, Any]], None] | None,
     ) -> Conversation[EndedJob]:
         """Uploads a file and waits for the job that loads it. Raises BadRequest for an invalid option or path."""
-        load_options(options)
+        route = "objects" if is_basic(file.name, load_options(options)) else "loads"
         if not file.is_file():
             raise BadRequest(f"{file} is not a regular file" if file.exists() else f"file not found: {file}")
         body = FileBody(file, file.stat().st_size, progress)
         query = {"file": file.name.encode(errors="replace").decode(), "name": name, **options}
-        path = _with_query(f"/contexts/{_quoted(context)}/objects", query)
+        path = _with_query(f"/contexts/{_quoted(context)}/{route}", query)
         headers = {
             "Content-Type": "application/octet-stream",
             "Content-Length": str(body.size),
             "Idempotency-Key": key,
         }
-        response = yield from self.request("POST", path, body, headers, wait=body.size / SLOWEST_UPLOAD)
+        try:
+            response = yield from self.request("POST", path, body, headers, wait=body.size / SLOWEST_UPLOAD)
+        except Refused as error:
+            if route == "loads" and error.message == "The requested resource could not be found.":
+                message = "the server is too old for this file or these options; upgrade all servers first"
+                raise Refused(error.status, error.title, message) from error
+            raise
         job_id = response.json()["jobId"]
         try:
             return (yield from self.end(job_id, seconds, progress))

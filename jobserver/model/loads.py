@@ -25,6 +25,8 @@ CONVERTED_FILE = "rows.parquet"
 """The name of the Parquet file to which an attempt converts the upload."""
 UNREADABLE = "UnreadableFile"
 """The error class of a load whose file is malformed or ambiguous."""
+VERSION = "version"
+"""An option whose only effect is that a driver of 0.2.0 rejects the job."""
 
 EXTENSIONS = {
     **{".csv": "csv", ".tsv": "tsv", ".tab": "tsv", ".json": "json", ".jsonl": "jsonl", ".ndjson": "jsonl"},
@@ -99,6 +101,7 @@ class Load:
 
 def load_options(given: Mapping[str, Any]) -> LoadOptions:
     """Parses and validates the options of a load. Any value may be given as a string. Raises BadRequest."""
+    given = {name: value for name, value in given.items() if name != VERSION}
     known = [each.name for each in fields(LoadOptions)]
     if unknown := sorted(given.keys() - set(known)):
         raise BadRequest(f"unknown load option '{unknown[0]}'; expected one of {', '.join(known)}")
@@ -107,6 +110,20 @@ def load_options(given: Mapping[str, Any]) -> LoadOptions:
     if options.separator and options.separator == ('"' if options.quote is None else options.quote):
         raise BadRequest("separator and quote must be different characters")
     return options
+
+
+def is_basic(file_name: str, options: LoadOptions) -> bool:
+    """Whether release 0.2.0 understands this load. `load.js` has the same rule."""
+    packed = _PACKED.search(file_name.lower())
+    is_new = options.append or options.preview or options.types or options.bad_rows
+    return not is_new and options.nulls is None and (packed is None or packed[0] == ".gz")
+
+
+def explained(message: str) -> str:
+    """Rewrites the error with which an older driver rejects a load. Returns any other message unchanged."""
+    if not message.startswith("unknown load option '"):
+        return message
+    return "The context's driver is too old for this load, so nothing was changed. Upgrade it with `jobserver switchover`."
 
 
 def _value(name: str, text: str) -> Any:

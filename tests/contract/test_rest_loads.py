@@ -6,20 +6,26 @@ import asyncio
 import io
 import json
 import tarfile
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 from typer.testing import CliRunner
 
+from jobserver.api import loads
+from jobserver.api.app import REST_MODULES
+from jobserver.api.envelopes import error_value
+from jobserver.api.routing import Router
 from jobserver.cli.main import app
 from jobserver.client import JobClient, Refused
 from jobserver.client.aio import AsyncJobClient
 from jobserver.client.core import PIECE, FileBody
-from jobserver.model import ObjectAction
+from jobserver.daemon import http_api
+from jobserver.model import ErrorInfo, ObjectAction
 from jobserver.model.errors import BadRequest
 from jobserver.model.loads import UPLOADS
 from jobserver.service.loads import ORPHAN_AGE
-from tests.contract.conftest import Rest
+from tests.contract.conftest import Rest, served
 from tests.fakes.files import Fault
 from tests.fakes.one_server import OneServer
 
@@ -37,6 +43,15 @@ def file(tmp_path: Path) -> Path:
     path = tmp_path / "Sales 2026.csv"
     path.write_bytes(DATA)
     return path
+
+
+@pytest.fixture
+async def old(behind: OneServer, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Rest]:
+    """A server that has only the load route of release 0.2.0."""
+    monkeypatch.delattr(loads, "post_load")
+    monkeypatch.setattr(http_api, "ALL_ROUTES", Router(*REST_MODULES))
+    async with served(behind.service) as client:
+        yield client
 
 
 def uploads(behind: OneServer) -> list[bytes]:
@@ -165,7 +180,8 @@ async def test_the_command_uploads_a_folder_or_several_files_as_one_archive(
     with tarfile.open(fileobj=io.BytesIO(first)) as archive:
         assert (archive.getnames(), first) == (["jan.csv", "q2/apr.csv"], second)
     config = (await rest("GET", f"/jobs/{(await rest('GET', '/jobs')).json[0]['jobId']}/config")).json
-    assert (config["file"], config["options"]) == ("months.tar", {"append": "true", "bad_rows": "skip"})
+    assert config["file"] == "months.tar"
+    assert config["options"] == {"append": "true", "bad_rows": "skip", "version": "2"}
 
 
 async def test_the_command_says_when_it_replaces_a_table_and_drops_one(
@@ -180,3 +196,36 @@ async def test_the_command_says_when_it_replaces_a_table_and_drops_one(
     assert replaced.stdout.startswith("Loaded 1 row into taken, replacing the existing table.")
     assert "no such object" in str((await run("drop", "a/b")).exception)
     assert [(each.name, each.deed) for each in behind.object_orders] == [("a/b", ObjectAction.DESTROY)]
+
+
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [
+        *(
+            (name, {})
+            for name in ("a.csv.bz2", "a.csv.xz", "a.csv.zst", "a.TAR", "a.tar.gz", "a.tgz", "a.zip")
+        ),
+        *(("a.csv", {flag: True}) for flag in ("append", "preview")),
+        *(("a.csv", given) for given in ({"types": "a:int"}, {"nulls": "none"}, {"bad_rows": "skip"})),
+    ],
+)
+async def test_a_server_of_0_2_0_refuses_a_load_that_it_would_misread(
+    old: Rest, tmp_path: Path, name: str, options: dict
+) -> None:
+    await asyncio.to_thread((tmp_path / name).write_bytes, DATA)
+    async with AsyncJobClient([old.base]) as client:
+        with pytest.raises(Refused, match="the server is too old"):
+            await client.load(tmp_path / name, "shop", **options)
+    assert (await old("GET", "/jobs")).json == []
+
+
+async def test_a_load_that_0_2_0_understands_has_its_route_and_its_options(old: Rest, tmp_path: Path) -> None:
+    await asyncio.to_thread((tmp_path / "a.csv.gz").write_bytes, DATA)
+    async with AsyncJobClient([old.base]) as client:
+        job = await client.load(tmp_path / "a.csv.gz", "shop", dates="dmy", append=False)
+    assert (await old("GET", f"/jobs/{job.id}/config")).json["options"] == {"dates": "dmy"}
+
+
+async def test_the_refusal_of_an_older_driver_says_what_to_do() -> None:
+    refusal = ErrorInfo("unknown load option 'version'; expected one of format, encoding", "BadRequest")
+    assert "`jobserver switchover`" in error_value(refusal)["message"]

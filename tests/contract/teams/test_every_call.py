@@ -44,7 +44,7 @@ QUERIES = {
     "reset_contexts": "reset=reboot",
     "reset_data": "reset=reboot",
     "post_object": "refresh",
-    "load_file": "name=rows",
+    **dict.fromkeys(("load_file", "post_load"), "name=rows"),
     "switchover": "keep-driver=true&grace=0",
     "put_grant": "team=risk&level=manage",
     "delete_grant": "team=risk",
@@ -53,7 +53,7 @@ QUERIES = {
     "put_schedule": "every=2d&query=sales-top",
 }
 BODIES = {
-    **dict.fromkeys(("post_binary", "post_jar", "post_data", "load_file"), JOBS),
+    **dict.fromkeys(("post_binary", "post_jar", "post_data", "load_file", "post_load"), JOBS),
     **{name: {"sql": "select 2"} for name in ("put_query", "post_query", "post_sql_statement")},
     "post_session": JOIN,
     "post_batch": BATCH,

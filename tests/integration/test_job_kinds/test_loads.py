@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import signal
 from collections.abc import Iterator
@@ -33,7 +34,7 @@ def without_new_tables(live: Live, context: str, cleared: None) -> Iterator[None
 
 
 def load(live: Live, context: str, data: bytes, query: str, sync: bool = True) -> Reply:
-    return live.ask("POST", f"/contexts/{context}/objects?{query}&sync={sync}&timeout=90", data)
+    return live.ask("POST", f"/contexts/{context}/loads?{query}&sync={sync}&timeout=90", data)
 
 
 def rows(live: Live, context: str, text: str) -> list[list[Any]]:
@@ -129,6 +130,28 @@ def test_a_table_is_previewed_extended_widened_replaced_and_dropped(live: Live, 
     assert (replaced["name"], replaced["action"]) == ("life", "replaced")
     assert rows(live, context, "drop table life") == []
     assert live.ask("GET", f"/contexts/{context}/objects/life").status == 404
+
+
+def test_an_exported_csv_file_loads_back_with_the_same_values(live: Live, context: str) -> None:
+    source = r"""select * from values
+        (9007199254740993, 0.1d, 12345678901234567890.12345, true, date'2026-03-04', timestamp_ntz'2026-03-04 10:00:00.123456',
+         '=1+1', '007', 'Köln, "a"\r\nb'),
+        (-1, double('NaN'), -0.5, false, date'1500-01-01', timestamp_ntz'2026-12-31 00:00:00', "'@x", '1.10', ''),
+        (null, null, null, null, null, null, null, null, null),
+        (0, -1.5e-300d, 0, true, null, null, ' -2 ', '1e3', 'NULL')
+        as t(id, ratio, amount, flag, day, at, `=formula`, code, `a, b`)"""
+    path = f"/jobs?context={context}&sync=true&timeout=60"
+    export = live.ask("POST", path, json.dumps({"sql": source}), headers={"Accept": "text/csv"})
+    assert (export.status, export.type) == (200, "text/csv; charset=utf-8")
+    assert b'"\'=1+1"' in export.body
+    loaded = load(live, context, export.body, "file=back.csv").json["result"]
+    expected, found = (sql(live, context, text).json["result"] for text in (source, "table back"))
+    assert [each["name"] for each in loaded["schema"]] == [each["name"] for each in expected["schema"]]
+    assert [each["type"].partition("(")[0] for each in loaded["schema"]] == [
+        each["type"].partition("(")[0] for each in expected["schema"]
+    ]
+    assert found["rows"] == expected["rows"]
+    assert rows(live, context, "select count_if(isnan(ratio)) from back") == [[1]]  # JSON shows NaN as null
 
 
 def test_a_killed_load_creates_nothing(live: Live, context: str) -> None:
