@@ -15,7 +15,8 @@ _NORMAL_WAITS = ("ContainerCreating", "PodInitializing")
 _PULLS = ("ErrImagePull", "ImagePullBackOff")
 _UNKNOWN_IMAGE = re.compile(r"not found|manifest unknown|repository does not exist", re.IGNORECASE)
 _REJECTION = re.compile(
-    r'(?:pods "[^"]+" is forbidden|Pod "[^"]+" is invalid): .*?(?=\. Received status|$)', re.MULTILINE
+    r'(?:pods "[^"]+" is forbidden|Pod "[^"]+" is invalid): .*?(?=\. Received status|, metadata=|$)',
+    re.MULTILINE,
 )
 
 

@@ -186,6 +186,8 @@ def test_an_exceeded_quota_is_found_in_the_log_of_spark():
         rejection_in(f"Failure executing: POST. Message: {reason}. Received status: Status(code=403)\n\tat x")
         == reason
     )
+    status = f"Status(code=403, message={reason}, metadata=ListMeta(_continue=null), reason=Forbidden)"
+    assert rejection_in(f"Message: {reason}. Received status: {status}.") == reason
     assert rejection_in("WARN nothing") is None
 
 
