@@ -315,6 +315,20 @@ def test_uneven_appends_keep_the_list_short_and_the_rewrites_few(seed: int) -> N
     assert rewritten <= appended * math.log2(1500)
 
 
+@pytest.mark.parametrize("appends_per_merge", [1, 3])
+def test_the_inputs_of_recent_merges_add_at_most_half_of_the_size(appends_per_merge: int) -> None:
+    size, segments, replaced = 15_000, list[DataSegment](), list[int]()  # the bytes that each commit replaced
+    for count in range(1, 2500):
+        segments.append(DataSegment("", 1, size, 1, ""))
+        replaced.append(0)
+        if count % appends_per_merge == 0 and (run := compaction.next_merge(segments)) is not None:
+            rows = sum(each.rows for each in segments[run])
+            segments[run] = [DataSegment("", rows, rows * size, 1, "")]
+            replaced.append(rows * size)
+        assert len(segments) <= compaction.MAX_SEGMENTS
+        assert count < 1000 or sum(replaced[-64:]) <= count * size / 2
+
+
 def test_a_merge_never_exceeds_the_size_limit() -> None:
     size = compaction.MAX_BYTES // 10
     assert compaction.next_merge([DataSegment("", 1, size, 1, "")] * 50) == slice(0, 10)
