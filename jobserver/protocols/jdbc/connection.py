@@ -92,10 +92,11 @@ class Connection:
         if effect is Effect.WRITE:
             service, caller = self.call.service, self.call.caller
             await usage.check_context(service, caller, self.session.context_name, text)
-            if (dropped := dropped_global_view(text)) is not None:
-                await usage.admit_drop(service, caller, self.session, dropped)
-            else:
-                await service.jobs.audit_drop(caller.name, self.session.context_name, text)
+            if self.tables is None:  # the driver refuses a DROP in a restricted statement
+                if (dropped := dropped_global_view(text)) is not None:
+                    await usage.admit_drop(service, caller, self.session, dropped)
+                else:
+                    await service.jobs.audit_drop(caller.name, self.session.context_name, text)
             asked = replace(asked, on_failover=OnFailover.FAIL)
         if timeout > 0:
             asked = replace(asked, time_limit=min(float(timeout), asked.time_limit or float("inf")))

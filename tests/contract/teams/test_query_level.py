@@ -141,6 +141,16 @@ async def test_a_dashboard_permission_does_not_prevent_the_use_of_a_query_grant(
     assert await tables_of(ask, token, "/jobs?sync=true&query=mine", {"args": {}}) == (ORDERS,)
 
 
+async def test_a_restricted_drop_is_not_audited_as_authorized(world):
+    ask = world.second
+    token = (await ask.ok("ann", "POST", "/tokens/sql?permissions=jobs:query,contexts:delete"))["token"]
+    client = await ask.hive(token)
+    for text in ("drop view global_temp.orders", "drop table orders"):
+        await client.start(text)
+        assert await tables_of(ask, token, SQL, {"sql": text}) == ("*",)
+    assert world.rows("select action from audit where action like '%drop'") == []
+
+
 async def test_an_invalid_grant_changes_nothing(world):
     for path in [
         "/access/binary/grants/sales-etl?team=risk&level=query",
