@@ -104,7 +104,9 @@ class ShapeRunner:
         self._session = _Session(context, self._java)
         SparkSession._activeSession = SparkSession._instantiatedSession = engines._spark
         catalog = java_classes.new(context, "JdbcCatalog", self._java.sessionState())
-        self._connection: Any = SimpleNamespace(sql=self._java.sql, java=self._java, catalog=catalog)
+        self._connection: Any = SimpleNamespace(
+            sql=lambda text, tables: self._java.sql(text), java=self._java, catalog=catalog
+        )
         judge, folder = java_judge(context), engines._folder.as_uri()
         self.shapes = Shapes(
             engines._accelerator.shape,
@@ -176,7 +178,7 @@ class ShapeRunner:
         return SqlJob(lambda: self._session, query, ResultFormat.JSON, _LIMIT, shaped)
 
     def _jdbc(self, request: Request) -> JdbcQuery:
-        return JdbcQuery(self._connection, request.text, lambda: None, lambda: True)
+        return JdbcQuery(self._connection, request.text, lambda: None, lambda: True, None)
 
 
 def _outcome(pieces: Any) -> Outcome:
