@@ -46,7 +46,7 @@ async def test_a_team_sees_its_own_context_and_shares_it(new_tab, tmp_path):
         await ann.confirm("Share")
         await shows(ann.row("shop"), "query", "spark_catalog.default.orders")
         await bob.row("shop").get_by_role("link", name="Query").click()
-        await shows(bob.card("Named objects"), "orders")
+        await shows(bob.card("Catalog"), "orders")
         await there_are(0, bob.page.get_by_text("salaries"))
         await there_are(0, bob.page.get_by_role("alert"))
         await bob.follow("Cluster")
