@@ -85,6 +85,14 @@ async def test_a_profile_is_available_as_soon_as_its_job_has_ended(rest):
     assert (await rest("GET", f"/jobs/{job_id}/progress")).json["tasks"]["failed"] == 1
 
 
+async def test_a_stored_profile_with_operators_is_still_understood(rest, cluster):
+    cluster.driver().document = (FOLDER / "profile_operators_1.txt").read_text().strip()
+    profile = await settled(rest, await run(rest))
+    Draft202012Validator(PROFILE).validate(profile)
+    rows = {one["name"]: one["rows"] for one in profile["queries"][-1]["operators"]}
+    assert (rows["InMemoryTableScan"], rows["Filter"]) == (30_000, 10_000)
+
+
 async def test_profiles_are_stored_without_a_request_and_outlive_the_driver(rest, cluster):
     driver, jobs = cluster.driver(), [await run(rest) for _ in range(5)]
     driver.announces = True

@@ -30,11 +30,12 @@ Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`test
 The saved end of a driver's logs is in `driver_log_1.json`.
 The saved list of a context's streams is in `stream_report_1.json`, and their RPCs are in `stream_requests_1.txt`.
 The queries, uploads and accelerator columns that a driver records for its standby are in `recorded_queries_1.json`.
-The configuration of a load job is in `load_job_1.json`.
+The configuration of a load job is in `load_job_1.json`, and that of an appended archive in `load_job_2.json`.
 Context settings whose launch settings take effect are in `context_settings_2.json`.
 A schema that only adds tables or nullable columns has an export with such rows: `export_<revision>.jsonl`.
 That of 0007 has the documents of job profiles, and `collect_profile_1.txt` has the RPC that stores one.
 That of 0008 has the documents of schedules.
+A profile whose queries have operators is in `profile_operators_1.txt`.
 """
 
 from __future__ import annotations
