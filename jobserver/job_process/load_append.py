@@ -12,6 +12,7 @@ from jobserver.job_process.tabular.errors import UnreadableFile, listed, quoted
 _NUMBERS = {"tinyint", "smallint", "int", "bigint", "float", "double", "decimal"}
 _TIMES = {"date", "timestamp", "timestamp_ntz"}
 _NESTED = ("struct<", "array<", "map<")
+_CHANGED = "Column {} was changed from {} to {} to hold the new values."
 
 
 def text_columns(table: Any) -> set[str]:
@@ -48,14 +49,41 @@ def aligned(table: Any, rows: Any, notes: list[str]) -> tuple[Any, Any]:
         notes.append(f"The file does not have the columns {listed(missing)}, so they are null in its rows.")
     table, rows = _cast(table, types), _cast(rows, types)
     try:
-        return (
-            table.unionByName(rows.limit(0), allowMissingColumns=True),
-            table.limit(0).unionByName(rows, allowMissingColumns=True),
-        )
+        widened = table.unionByName(rows.limit(0), allowMissingColumns=True)
+        fitted = table.limit(0).unionByName(rows, allowMissingColumns=True)
     except AnalysisException as error:
         raise UnreadableFile(
             f"The nested columns do not match those of the table: {str(error).splitlines()[0]}"
         ) from None
+    for name, kind in widened.dtypes:
+        if kind.startswith(_NESTED) and name in table.columns and name in rows.columns:
+            for frame in (table, rows):
+                _check_nested(name, frame, functions.col(identifier(name)), widened.schema[name].dataType)
+            if kind != (old := dict(table.dtypes)[name]):
+                notes.append(_CHANGED.format(quoted(name), old, kind))
+    return widened, fitted
+
+
+def _check_nested(path: str, frame: Any, values: Any, kind: Any) -> None:
+    """Raises UnreadableFile unless the type `kind` can hold every field and element of the column expression `values`."""
+    frame = frame.select(values.alias("value"))
+    own, value = frame.schema[0].dataType, frame["value"]
+    if own.simpleString() == kind.simpleString():
+        return
+    if own.typeName() == "struct":
+        wanted = {field.name.lower(): field.dataType for field in kind}
+        for name in own.names:
+            _check_nested(f"{path}.{name}", frame, value[name], wanted[name.lower()])
+    elif own.typeName() == "array":
+        _check_nested(path, frame, functions.explode(value), kind.elementType)
+    elif own.typeName() == "map":
+        _check_nested(path, frame, functions.explode(functions.map_keys(value)), kind.keyType)
+        _check_nested(path, frame, functions.explode(functions.map_values(value)), kind.valueType)
+    elif not _holds(kind.simpleString(), "value", frame, own.simpleString()):
+        raise UnreadableFile(
+            f"The field {quoted(path)} has different types in the table and the file, and converting {own.simpleString()} "
+            f"to {kind.simpleString()} would change its values."
+        )
 
 
 def _common_type(name: str, table: tuple[Any, str], rows: tuple[Any, str], notes: list[str]) -> str:
@@ -65,8 +93,10 @@ def _common_type(name: str, table: tuple[Any, str], rows: tuple[Any, str], notes
     for kind in (new,) if is_untyped else (old, *{new} - {"string"}, "double", "decimal(38,12)"):
         if _holds(kind, name, *rows) and _holds(kind, name, *table):
             if kind != old:
+                notes.append(_CHANGED.format(quoted(name), old, kind))
+            if {old, new} == {"timestamp", "timestamp_ntz"}:
                 notes.append(
-                    f"Column {quoted(name)} was changed from {old} to {kind} to hold the new values."
+                    f"Column {quoted(name)} mixes times with and without a zone, so Spark's time zone was used."
                 )
             return kind
     why = "".join(f" {note}" for note in notes if note.startswith(f"Column {quoted(name)} is text"))

@@ -326,5 +326,13 @@ def test_other_files_with_the_quoting_of_an_export_keep_their_layout(end: str) -
     assert loaded(f'name,n\r\n"Ann",1\r\n{end}').rows == [("Ann", 1)]
 
 
+@pytest.mark.parametrize("cell", ['""', '"Bob "', '"NULL"'])
+def test_a_note_says_what_was_kept_because_another_file_looks_like_an_export(cell: str) -> None:
+    plain = 'id,name\r\n1,"Ann"\r\n2,\r\n'
+    assert "like an export" not in loaded(plain).notes
+    assert "like an export" in loaded(f"{plain}3,{cell}\r\n").notes
+    assert "like an export" not in loaded(f"{plain}3,{cell}\r\n", header=1).notes
+
+
 def test_totals_in_a_currency_are_not_data() -> None:
     assert loaded("name;n\nAnn;1,50 EUR\nBob;2 EUR\nSumme;3,50 EUR\n").column("n") == [1.5, 2]

@@ -20,6 +20,11 @@ from jobserver.model.csv_export import ESCAPED, text_columns
 
 _UNQUOTED = re.compile(r'(?:[-+\d.:eE ,"\r\n]++|true|false|NaN|Infinity)*+')
 """Matches everything that an export has outside quotes."""
+_USUALLY_CLEANED = r"^(|\s.*|.*\s|NULL|NaN)$"
+_KEPT = (
+    "The file is written like an export, so empty strings, padding, NULL and NaN were kept as values. "
+    "The option 'header' overrides this."
+)
 
 
 def read_export(text: TextIO, table: TextTable, notes: list[str]) -> bool:
@@ -54,6 +59,11 @@ def read_export(text: TextIO, table: TextTable, notes: list[str]) -> bool:
             else cells
             for cells in block.columns
         ]
+        may_be_foreign = not escaped and _KEPT not in notes
+        if may_be_foreign and any(
+            pc.match_substring_regex(cells, _USUALLY_CLEANED).true_count for cells in columns
+        ):
+            notes.append(_KEPT)
         table.add_rows([Block(block.lines, columns)], Column)
     return True
 

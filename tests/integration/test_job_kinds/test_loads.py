@@ -132,6 +132,21 @@ def test_a_table_is_previewed_extended_widened_replaced_and_dropped(live: Live, 
     assert live.ask("GET", f"/contexts/{context}/objects/life").status == 404
 
 
+def test_an_append_changes_no_nested_value(live: Live, context: str) -> None:
+    def appended(value: dict[str, Any]) -> dict[str, Any]:
+        data = json.dumps({"n": 1, "s": value}).encode()
+        return load(live, context, data, "name=nested&format=jsonl&append=true").json["result"]
+
+    assert appended({"id": 2**53 + 1, "sizes": [1]})["action"] == "created"
+    for value in ({"id": 1.5}, {"id": "007"}):
+        assert "The field 's.id' has different types" in appended(value).get("message", "")
+    assert "sizes:array<double>" in " ".join(appended({"id": 2, "sizes": [0.5]})["notes"])
+    assert rows(live, context, "select s.id, s.sizes from nested order by 1") == [
+        [2, [0.5]],
+        [2**53 + 1, [1]],
+    ]
+
+
 def test_an_exported_csv_file_loads_back_with_the_same_values(live: Live, context: str) -> None:
     source = r"""select * from values
         (9007199254740993, 0.1d, 12345678901234567890.12345, true, date'2026-03-04', timestamp_ntz'2026-03-04 10:00:00.123456',
