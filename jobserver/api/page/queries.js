@@ -42,9 +42,15 @@ export async function saveCsv(jobId, accept = "text/csv") {
   save("rows.csv", await get(path`jobs/${jobId}/result`, { headers: { Accept: accept }, read: (response) => response.blob() }));
 }
 
+/** In a JSON result, NaN and infinities are null. Only a query that is submitted for CSV keeps them. */
+function mayHideNaN({ schema, rows }) {
+  const hasNull = (value) => value === null || (typeof value === "object" && Object.values(value).some(hasNull));
+  return schema.some(({ type }, at) => /\b(double|float)\b/.test(type) && rows.some((row) => hasNull(row[at])));
+}
+
 /** Buttons that save every row of a statement. Only a query is ever run again for this. */
 export function downloads(asked, { jobId, result }) {
-  const isStored = !result.truncated && may("jobs:read");
+  const isStored = !result.truncated && may("jobs:read") && !(isQuery(asked.sql) && mayHideNaN(result));
   const again = async (name, accept) => save(name, (await runQuery(asked, { accept, limit: "all" })).file);
   const csv = (accept) => () => (isStored ? saveCsv(jobId, accept) : again("rows.csv", accept));
   const title = "Runs the query again to fetch all rows";

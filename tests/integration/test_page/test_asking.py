@@ -135,6 +135,13 @@ async def test_an_answer_that_is_cut_says_so_and_is_downloaded_whole(visit):
     assert pyarrow.parquet.read_metadata(await tab.download("Download Parquet")).num_rows == 24_000
 
 
+async def test_a_download_keeps_nan_and_infinity(visit):
+    tab = await visit("ask")
+    await tab.ask("select double('NaN') as x, double('inf') as y, double(null) as z")
+    await shows(tab.card("Result"), "1 row")
+    assert (await tab.download("Unescaped CSV")).read_bytes() == b"x,y,z\r\nNaN,Infinity,\r\n"
+
+
 async def test_a_query_is_one_job_though_the_server_of_page_and_context_dies_under_it(visit, live):
     owner = live.running("shop")["owner"]
     tab = await visit("ask", server=owner)
