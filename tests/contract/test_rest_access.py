@@ -110,7 +110,7 @@ def test_the_routes_of_the_contract_need_what_its_table_says() -> None:
     table = {line.name: line.cells["permission"] or None for line in lines("route")}
     ours = {f"{method} {path}": need for method, path, need in ROUTES}
     assert {key: ours[key] for key in table} == table
-    assert {need for need in ours.values() if need} == PERMISSIONS
+    assert {each for need in ours.values() if need for each in need.split(" or ")} == PERMISSIONS
 
 
 @pytest.mark.parametrize(

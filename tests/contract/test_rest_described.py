@@ -49,6 +49,10 @@ EXAMPLES = settings(
     derandomize=True,
     suppress_health_check=list(HealthCheck),
 )
+EXPECTED_500 = (
+    b'{"msg":"Session is in state dead',  # as in Livy
+    b'{"status":"CONTEXT INIT ERROR","result":{"message":"unknown context factory ',  # contract.md, 4.4
+)
 DOCUMENT = document(ALL_ROUTES)
 SCHEMA = schemathesis.openapi.from_dict(document(ALL_ROUTES))
 PROMISED = CHECKS.get_by_names(
@@ -166,7 +170,7 @@ def exchange(
             not re.search(r"(?i)(https?|ftp):", repr(case.body))
         )  # the server would ask that host for a file
         answer = case.call(base_url=url, allow_redirects=False, timeout=20)
-        if not answer.content.startswith(b'{"msg":"Session is in state dead'):  # Livy's clients expect a 500
+        if not answer.content.startswith(EXPECTED_500):
             case.validate_response(answer, checks=PROMISED)
 
     ask()

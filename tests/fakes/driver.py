@@ -179,6 +179,14 @@ class FakeDriver:
     def _on_ui(self, message: Message, writer: asyncio.StreamWriter) -> Message:
         return {"status": 302, "content_type": "", "location": "http://127.0.0.1:4040/jobs/", "body": ""}
 
+    def _on_endpoint(self, message: Message, writer: asyncio.StreamWriter) -> Message:
+        """The catalog has one table."""
+        table = {"catalog": "lake", "schema": "eu", "name": "<b>visits</b>", "type": "TABLE"}
+        columns = [{"name": "visit day", "type": "date"}, {"name": "visitors", "type": "bigint"}]
+        listings = {"tables": {"tables": [table], "functions": ["sum"]}, "columns": {"columns": columns}}
+        listing = listings.get(message.get("question", {}).get("do"))
+        return {"secret": "", "answer": listing and {**listing, "warnings": []}}
+
     def _on_hello(self, message: Message, writer: asyncio.StreamWriter) -> Message:
         self._nonce = secrets.token_hex(8)
         return {"context_id": self.context_id, "nonce": self._nonce, "has_owner": self._owner is not None}

@@ -207,14 +207,6 @@ class _Driver(KnownJobs):
         self.rebuilds = False
         """Whether its objects can be refreshed and reverted."""
 
-    def _on_endpoint(self, message: Message, writer: asyncio.StreamWriter) -> Message:
-        """The catalog has one table."""
-        table = {"catalog": "lake", "schema": "eu", "name": "<b>visits</b>", "type": "TABLE"}
-        columns = [{"name": "visit day", "type": "date"}, {"name": "visitors", "type": "bigint"}]
-        listings = {"tables": {"tables": [table], "functions": ["sum"]}, "columns": {"columns": columns}}
-        listing = listings.get(message.get("question", {}).get("do"))
-        return {"secret": "", "answer": listing and {**listing, "warnings": []}}
-
     def _kept(self, attempt: AttemptRef, message: Message, result: str | None) -> str | None:
         """Rows in another format than JSON are in the store."""
         form = ResultFormat(message["result_format"])

@@ -30,6 +30,7 @@ def lived(check, orphan_timeout):
     now = time.monotonic()
     driver = SimpleNamespace(
         binding=SimpleNamespace(role=Role.ACTIVE),
+        config=SimpleNamespace(pod_port=None),
         streams=False,
         has_owner=False,
         lifetime=Lifetime(orphan_timeout, 60, now, now),

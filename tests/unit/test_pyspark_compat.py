@@ -17,6 +17,7 @@ CHECKED = ("jobserver/driver", "jobserver/job_process", "sparkjobserver")
 NOT_OF_SPARK = {
     *("_1", "_2"),  # Scala tuples
     *("_exit", "_shutdown", "_run_exitfuncs", "_fields", "_replace", "_asdict"),  # the standard library
+    "_worksheet_path",  # openpyxl
     "_written",  # sparkjobserver.configuration
 }
 

@@ -87,7 +87,7 @@ class Column:
         self.is_empty = True
         self.nulls: dict[str, None] = {}
         """The placeholders that were found, in order."""
-        self._options, self._exact, self._typed = options, exact, typed
+        self._options, self.exact, self.typed = options, exact, typed
         self._was_exact = exact
         self._placeholders = frozenset() if options.nulls == () else PLACEHOLDERS
         self._ambiguous: dict[tuple[str, str], str] = {}
@@ -103,9 +103,9 @@ class Column:
         """Prepares for the values of another file, for which `other` was created. Raises UnreadableFile."""
         if type(other) is not type(self):
             raise UnreadableFile("Files of JSON objects cannot be loaded together with other formats.")
-        self._typed |= other._typed
-        self._exact = other._exact
-        self._was_exact |= other._exact
+        self.typed |= other.typed
+        self.exact = other.exact
+        self._was_exact |= other.exact
 
     def allow_only(self, kind: type | tuple[type, ...]) -> None:
         """Drops the interpretations of other classes, unless the type is stated."""
@@ -118,7 +118,7 @@ class Column:
 
     def tagged(self, cells: Sequence[str | None]) -> Sequence[str | None]:
         """Adds the prefix `TYPED` to each `Number` in a batch. `observe` expects this form."""
-        if not self._typed:
+        if not self.typed:
             return cells
         return [TYPED + cell if type(cell) is Number and cell != "NaN" else cell for cell in cells]
 
@@ -137,16 +137,16 @@ class Column:
         """
         cells = self._without_markers(cells)
         values = trimmed(cells)
-        keeps_spaces = self._exact or self.stated == "string"
+        keeps_spaces = self.exact or self.stated == "string"
         if not keeps_spaces and "padded" not in self._examples and not values.equals(cells):
             self._examples["padded"] = cells.filter(pc.not_equal(values, cells))[0].as_py()
         values = blank_to_null(values)
         self.is_empty = self.is_empty and values.null_count == len(values)
         if self._possible:
             self._observe_values(Cells(values), lines, place)
-        elif self.stated is None and self._placeholders and not self._exact:
+        elif self.stated is None and self._placeholders and not self.exact:
             self.nulls |= dict.fromkeys(pc.unique(values.filter(pc.is_in(values, _DOUBTFUL))).to_pylist())
-        return cells if self._exact else blank_to_null(cells) if keeps_spaces else values
+        return cells if self.exact else blank_to_null(cells) if keeps_spaces else values
 
     def _without_markers(self, cells: Any) -> Any:
         if not self._options.nulls:
@@ -221,7 +221,7 @@ class Column:
             for kind, pattern in _EXAMPLES.items():
                 if (
                     kind not in self._examples
-                    and (kind != "text" or self._typed)
+                    and (kind != "text" or self.typed)
                     and (found := pattern.search(shapes))
                 ):
                     self._examples[kind] = cells.example(found[0])
@@ -281,7 +281,7 @@ class Column:
             return None
         if chosen.holds_addresses:
             return "its values look like IP addresses"
-        if chosen.has_significant_zeros and self._typed and not self._options.decimal:
+        if chosen.has_significant_zeros and self.typed and not self._options.decimal:
             return "final zeros may matter, as in 1.1 and 1.10; the option 'decimal' converts it"
         return None if chosen.type() else "its numbers have too many digits; the option 'types' converts it"
 
@@ -317,7 +317,7 @@ class Column:
         return possible[choice]
 
     def _text_remarks(self, conventions: Conventions) -> Iterator[str]:
-        found = [] if self._exact or self.stated else [word for word in self.nulls if word in DOUBTFUL_WORDS]
+        found = [] if self.exact or self.stated else [word for word in self.nulls if word in DOUBTFUL_WORDS]
         self.nulls = {word: None for word in found if word in NULL_WORDS and word in conventions.nulls}
         if self._text_reason:
             yield f" is text {self._text_reason}"
@@ -355,7 +355,7 @@ class Column:
             yield ": numbers with more digits than a double holds were rounded"
         if self.stated:
             return
-        if doubtful := self._examples.get("text" if self._typed else "doubtful"):
+        if doubtful := self._examples.get("text" if self.typed else "doubtful"):
             yield f": text such as {quoted(doubtful)} was read as a number; the option 'text' overrides this"
         elif numbers.has_significant_zeros:
             yield ": final zeros were dropped, so 1.10 equals 1.1; the option 'text' overrides this"
@@ -368,7 +368,7 @@ class Column:
         if self.nulls:
             cells = without(cells, pc.is_in(cells, pa.array(list(self.nulls))))
         if self._chosen is None:
-            return untagged(cells) if self._typed else cells
+            return untagged(cells) if self.typed else cells
         if cells.null_count == len(cells):
             return pa.nulls(len(cells), self.type)
         try:
