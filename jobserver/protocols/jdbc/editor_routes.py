@@ -63,7 +63,10 @@ class _RestConnection(Connection):
 
     def _submission(self, text: str, details: dict[str, Any]) -> Submission:
         rest = {"args": self.query.args, "limit": self.query.limit, "format": self.form.value}
-        return replace(Connection._submission(self, text, {**details, "rest": rest}), result_format=self.form)
+        stored = (
+            ResultFormat.JSON if self.form is ResultFormat.CSV else self.form
+        )  # `valued` converts it to CSV
+        return replace(Connection._submission(self, text, {**details, "rest": rest}), result_format=stored)
 
 
 @_listing_route(
@@ -152,7 +155,7 @@ async def post_sql_statement(call: Call) -> HttpResponse | StreamedResponse:
     is_query = await processed(len(query.text), effect_of, query.text) is Effect.QUERY
     # A JDBC connection recognizes a retry by the number of the call, so derive one from the key and the body.
     number = None if key is None else int(request_digest("POST", key, "", body), 16)
-    if form is ResultFormat.CSV or not is_query:  # `valued` converts JSON to CSV
+    if not is_query:
         form = ResultFormat.JSON
     jdbc = JdbcCall(call.request.app[JDBC_PARTS], call.caller)
     connection = _RestConnection(jdbc, session, number, None, query=query, form=form)

@@ -135,10 +135,11 @@ async def test_an_answer_that_is_cut_says_so_and_is_downloaded_whole(visit):
     assert pyarrow.parquet.read_metadata(await tab.download("Download Parquet")).num_rows == 24_000
 
 
-async def test_a_download_keeps_nan_and_infinity(visit):
+async def test_a_download_keeps_nan_and_infinity_also_in_a_session(visit):
     tab = await visit("ask")
-    await tab.ask("select double('NaN') as x, double('inf') as y, double(null) as z")
-    await shows(tab.card("Result"), "1 row")
+    query = "select double('NaN') as x, double('inf') as y, double(null) as z"
+    await tab.ask(f"create temp view odd as {query}; table odd")
+    await tab.cells("NULL", "NULL", "NULL")
     assert (await tab.download("Unescaped CSV")).read_bytes() == b"x,y,z\r\nNaN,Infinity,\r\n"
 
 
