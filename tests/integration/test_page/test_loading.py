@@ -125,6 +125,8 @@ async def test_a_slow_upload_shows_its_progress(rest, new_tab):
         == len(content)
     )
     await network.send("Network.emulateNetworkConditions", slow | {"uploadThroughput": -1})
+    # The preview fills in the name, without which the form cannot be submitted.
+    await expect(tab.dialog.locator("input[name=name]")).to_have_value("slow", timeout=PATIENCE)
     await tab.confirm("Load")
     await shows(tab.card("Load files"), "into slow")
     await there_are(0, tab.page.get_by_role("alert"))
