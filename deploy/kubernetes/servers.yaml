@@ -74,7 +74,7 @@ spec:
       affinity: {}
       containers:
         - name: server
-          image: &image "jobserver:0.2.0"
+          image: &image "jobserver:0.3.0"
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: [jobserver-task]
           env:
