@@ -15,7 +15,7 @@ COMPILE := $(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver
 MARKED := tests/integration tests/accelerator
 OTHER_SUITES := spark or scala or parity or smoke
 
-.PHONY: setup setup-jre setup-spark35 demo drill fences gate smoke quick test spark extended release-check scala parity differential accelerator spark35 spark-release lake bench-lake sources sim reuse deployment hosts hadoop s3 postgres login spark-ui monitoring clients check format bench package image kubernetes lock settings pictures clean
+.PHONY: setup setup-jre setup-spark35 demo drill fences gate smoke quick test spark extended release-check scala parity differential accelerator spark35 spark-release lake bench-lake sources sim reuse soak deployment hosts hadoop s3 postgres login spark-ui monitoring clients check format bench package image kubernetes lock settings pictures clean
 
 setup: $(STAMP)
 
@@ -95,7 +95,7 @@ quick: setup
 	$(PYTEST) --verbosity=0 --numprocesses $(PROCESSES) --dist loadfile --random-order tests/unit $(PART)
 
 # The suites that CI does not run. `make hosts` and `make kubernetes` need root. RELEASED is the commit of the previous release.
-RELEASED := b4d756d
+RELEASED := 171e5a0
 release-check:
 	$(MAKE) quick
 	$(MAKE) extended
@@ -157,8 +157,13 @@ QUERIES ?= 100
 reuse: setup
 	REUSE_QUERIES=$(QUERIES) REUSE_SEED=$(FIRST) $(LONG_PYTEST) tests/integration/test_job_kinds/test_reuse*.py
 
-# Tests deploy/ with real servers and archives in about 15 minutes: upgrades, terminated scheduler tasks, and push.sh. With
-# FROM=190e955, the first upgrade starts from an archive of that commit. To run one part: PART="-k push"
+# Runs a mixed load with random faults on three servers, and fails on resource growth or on a lost or duplicated row.
+MINUTES ?= 60
+soak: setup
+	$(BIN)/python -m tests.soak --minutes $(MINUTES) --seed $(SEED)
+
+# Tests deploy/ with real servers and archives: upgrades, terminated scheduler tasks, and push.sh. With FROM=171e5a0, the first
+# upgrade starts from an archive of that commit. To run only the upgrade and rollback under load: PART="-k rolling"
 deployment: setup $(if $(FROM),build/$(FROM)/dist)
 	FROM=$(FROM) $(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/deployment $(PART)
 
@@ -227,7 +232,7 @@ format: setup
 	$(BIN)/ruff check --fix .
 	$(BIN)/python -m scripts.jvm_format
 
-bench: setup $(if $(filter dashboard,$(BENCH)),.venv-sail/.set-up)
+bench: setup $(if $(filter dashboard,$(or $(BENCH),dashboard)),.venv-sail/.set-up)
 	$(BIN)/python -m benchmarks --page docs/performance.md --page README.md $(BENCH)
 
 # Sail is a baseline of the `dashboard` benchmark. Its client cannot be installed beside pyspark.
