@@ -1,0 +1,65 @@
+"""Injects the drills' faults in random order. They never kill or freeze the surviving server or the other context's driver."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from random import Random
+
+from jobserver.drills import catalog
+from jobserver.drills.nemesis import Nemesis
+from jobserver.model.drills import Check, Verdict
+from tests.soak.clients import Clients
+
+OF_OWNER = ("kill-server", "kill-both", "freeze-server", "freeze-both")
+OTHERS = ("kill-driver", "switchover", "cut-servers", "kill-zookeeper", "freeze-database")
+SHORT_OUTAGE = 8.0
+"""The duration of a fault that does not need to cause a takeover, in seconds."""
+GRACE = "60s"
+"""How long a switchover waits. It would be rejected if it had to interrupt an append."""
+
+
+@dataclass(slots=True)
+class Faults:
+    """`periods` holds the monotonic start and end of each fault with its recovery. `failed` holds the checks that failed."""
+
+    target: Clients
+    survivor: str
+    random: Random
+    periods: list[tuple[float, float]] = field(default_factory=list)
+    failed: list[Check] = field(default_factory=list)
+
+    def inject(self, pause: float, stopped: Callable[[float], bool]) -> None:
+        """Injects faults until `stopped` returns true. `pause` is the mean time between a recovery and the next fault."""
+        target = self.target
+        takeover = target.cluster.faults(self.survivor)["seconds"]
+        for _, drill in catalog.schedule(catalog.named([*OF_OWNER, *OTHERS]), None, self.random):
+            if stopped(pause * self.random.uniform(0.5, 1.5)):
+                return
+            outage = takeover if drill.name in OF_OWNER else SHORT_OUTAGE
+            nemesis = Nemesis(target.cluster, target.context, target.jobs, self.random, outage)
+            begun = time.monotonic()
+            try:
+                self._strike(drill, nemesis)
+                after = nemesis.heal()
+                checks = [*nemesis.checks, *target.stream.check([])]
+            finally:
+                self.periods.append((begun, time.monotonic()))
+            print(
+                f"{time.strftime('%X')} {drill.name}: {after}, {time.monotonic() - begun:.0f} s", flush=True
+            )
+            # An inconclusive check of the driver only means that a slow driver was replaced, which is one more fault.
+            self.failed += [
+                replace(check, name=f"{drill.name}: {check.name}")
+                for check in checks
+                if check.verdict is not Verdict.OK and check.name != "driver"
+            ]
+
+    def _strike(self, drill: catalog.Drill, nemesis: Nemesis) -> None:
+        while nemesis.look().owner == self.survivor and drill.name in OF_OWNER:
+            self.target.context.switchover(GRACE)
+        if drill.name == "switchover":
+            self.target.context.switchover(GRACE)
+        else:
+            drill.strike(nemesis)

@@ -1,0 +1,144 @@
+"""Measures the cluster's processes, directories and latencies, and appends each sample to a file as a line of JSON."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import statistics
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+import psutil
+
+from jobserver.local.layout import read_driver
+from jobserver.local.processes import alive
+from jobserver.local.up import LocalCluster, healthy
+from tests.mariadb import Databases
+from tests.soak import growth
+from tests.soak.clients import Clients
+
+MEMORY, HEAP, THREADS, FILES = "resident memory (MB)", "live heap (MB)", "threads", "open files"
+DISK, LATENCY, PROCESSES, EXPIRED = "disk use (MB)", "latency (ms)", "child processes", "expired records"
+ROWS, LOAD = "stored rows", "load average per core"
+INTERVAL = 15.0
+HEAP_EVERY = 4
+"""Only every fourth sample measures the heap, because that needs a full collection."""
+LONG_LIVED = 120.0
+"""The age in seconds from which a child process of the surviving driver is measured."""
+MEGABYTE = 1e6
+
+Reading = tuple[str, str, float]
+"""A metric, the process or other subject that it was measured for, and its value."""
+Samples = dict[tuple[str, str], list[tuple[float, float]]]
+"""Pairs of (seconds, value), by metric and subject."""
+
+
+class Sampler:
+    """Samples a cluster. `steady` is the context without faults, and `faulty` the one with them."""
+
+    def __init__(self, local: LocalCluster, database: Databases, steady: Clients, faulty: Clients) -> None:
+        self._local, self._database = local, database
+        self._steady, self._contexts = steady, (steady, faulty)
+        self._steady_pid = steady.context.place().driver
+        self._last = self._begun = time.monotonic()
+
+    def record(self, file: Path, stopped: Callable[[float], bool]) -> None:
+        """Writes samples until `stopped` returns true."""
+        with file.open("w", buffering=1) as output:
+            count = 0
+            while not stopped(INTERVAL):
+                readings = [*self._of_processes(), *self._of_disks(), *self._of_clients()]
+                if count % HEAP_EVERY == 0:
+                    readings.append((HEAP, "steady JVM", self._steady.run("live_heap") / MEGABYTE))
+                print(
+                    json.dumps({"seconds": time.monotonic() - self._begun, "readings": readings}), file=output
+                )
+                count += 1
+
+    def _of_processes(self) -> Iterator[Reading]:
+        local = self._local
+        assert local.zookeeper.child
+        assert local.database
+        pids = {name: child.id.pid for name, child in local.servers.items()}
+        pids |= {"ZooKeeper": local.zookeeper.child.id.pid, "MariaDB": local.database.child.id.pid}
+        for context in self._steady.cluster.read("/cluster")["contexts"]:
+            if driver := context["driver"]:
+                name = "steady" if context["id"] == self._steady.context.id else "faulty"
+                pids |= {f"{name} driver": driver["pid"], f"{name} JVM": driver["jvm_pid"]}
+        children = psutil.Process(self._steady_pid).children(recursive=True)
+        yield PROCESSES, "steady driver", len(children)
+        for child in children:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                if child.pid not in pids.values() and time.time() - child.create_time() > LONG_LIVED:
+                    role = "DuckDB" if "jobserver.driver.accelerator.engine" in child.cmdline() else "Python"
+                    pids[f"steady {role} {child.pid}"] = child.pid
+        for name, pid in pids.items():
+            with contextlib.suppress(psutil.NoSuchProcess):  # a fault has killed it
+                process = psutil.Process(pid)
+                yield MEMORY, name, process.memory_info().rss / MEGABYTE
+                yield THREADS, name, process.num_threads()
+                yield FILES, name, process.num_fds()
+
+    def _of_disks(self) -> Iterator[Reading]:
+        layout = self._local.layout
+        drivers = {file.parent: read_driver(file) for file in layout.driver_files()}
+        running = {folder: driver.pid for folder, driver in drivers.items() if driver and alive(driver)}
+        for name, child in self._local.servers.items():
+            # The server's log is its standard output, which whoever starts a server must rotate.
+            yield DISK, name, _size(layout.server(name), but=[*running, child.log])
+            yield DISK, f"log of {name}", child.log.stat().st_size / MEGABYTE
+        for folder, pid in running.items():
+            if pid == self._steady_pid:
+                yield DISK, "steady driver", _size(folder)
+        yield DISK, "checkpoint store", _size(Path(self._local.picture.checkpoint_root))
+        yield DISK, "MariaDB", _size(layout.mariadb)
+        yield DISK, "ZooKeeper", _size(layout.zookeeper)
+
+    def _of_clients(self) -> Iterator[Reading]:
+        since, self._last = self._last, time.monotonic()
+        times = defaultdict(list)
+        for one in (*self._steady.history, *self._steady.sessions):
+            if since < one.ended <= self._last and one.acknowledged:
+                times[f"steady {one.kind}"].append(1000 * (one.ended - one.begun))
+        for name in self._local.servers:
+            begun = time.monotonic()
+            if healthy(self._local.url(name)):
+                times[name].append(1000 * (time.monotonic() - begun))
+        yield from ((LATENCY, name, statistics.median(values)) for name, values in times.items())
+        yield LOAD, "machine", os.getloadavg()[0] / len(os.sched_getaffinity(0))
+        yield ROWS, "steady", self._steady.stored_rows()
+        yield ROWS, "both", sum(clients.stored_rows() for clients in self._contexts)
+        for clients in self._contexts:
+            clients.read_runs(self._database)
+        overdue = (
+            f"ended_at < UTC_TIMESTAMP() - INTERVAL {growth.RETENTION + 180} SECOND"  # three cleanups late
+        )
+        for table in ("jobs", "sessions"):
+            yield (
+                EXPIRED,
+                table,
+                self._database.run(f"SELECT COUNT(*) FROM jobserver.{table} WHERE {overdue}")[0][0],
+            )
+
+
+def read(file: Path) -> Samples:
+    """Parses a file that `Sampler.record` wrote."""
+    samples: Samples = defaultdict(list)
+    for sample in map(json.loads, file.read_text().splitlines()):
+        for metric, subject, value in sample["readings"]:
+            samples[metric, subject].append((sample["seconds"], value))
+    return dict(samples)
+
+
+def _size(folder: Path, but: Sequence[Path] = ()) -> float:
+    """The megabytes in the blocks that a directory occupies, as `du` counts them."""
+    blocks = 0
+    for parent, folders, names in os.walk(folder):
+        folders[:] = [name for name in folders if Path(parent, name) not in but]
+        for path in (Path(parent, name) for name in (*folders, *names)):
+            with contextlib.suppress(FileNotFoundError):
+                blocks += 0 if path in but else path.lstat().st_blocks
+    return blocks * 512 / MEGABYTE
