@@ -31,7 +31,7 @@ IMAGE = "JOBSERVER_MARIADB_IMAGE"
 MYSQL = "JOBSERVER_MYSQL"
 POSTGRES = "JOBSERVER_POSTGRES"
 GROUPS_FILE = "groups_file"
-SUITE_MARKERS = {"spark", "scala", "parity", "smoke", "extended", "spark35", "spark35_all"}
+SUITE_MARKERS = {"spark", "scala", "parity", "smoke", "extended", "spark35", "spark35_all", "matrix"}
 MARKED_FOLDERS = ("integration", "accelerator")
 """The folders in which the Makefile looks for `SUITE_MARKERS`."""
 

@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from contextlib import closing
 
+import pytest
+
 from tests.accelerator import cases
 from tests.accelerator.engines import Engines
 from tests.accelerator.queries import Query
 from tests.accelerator.shapes import NORMAL, SHAPED, Request, ShapeRunner, generated_results
+
+pytestmark = pytest.mark.matrix
 
 SEED, SHAPES = 1, 15
 

@@ -21,12 +21,14 @@ from signals import kill_server, other_than
 from test_scala.building import EXAMPLES, JAR, compiled
 
 from jobserver.local.ports import LOOPBACK
+from jobserver.pyspark_compat import versions
 from tests.fakes import spark_connect
 from tests.fakes.hive_binary_client import BinaryClient
 from tests.fakes.hive_client import HiveClient
 
 pytestmark = [pytest.mark.smoke, pytest.mark.busy]
 
+HAS_CONNECT = not versions.installed().startswith("3.")
 CONTEXT = "shop"
 CONF = {"spark.jobserver.context": CONTEXT}
 TIMEOUT = 180
@@ -110,7 +112,9 @@ async def jdbc_binary(live: Live, survivor: str) -> AsyncIterator[HiveClient]:
 
 
 @pytest.fixture(scope="module")
-async def connect(live: Live, survivor: str) -> spark_connect.Client:
+async def connect(live: Live, survivor: str) -> spark_connect.Client | None:
+    if not HAS_CONNECT:
+        return None
     client = spark_connect.Client(live.cluster.connect_ports[survivor], context=CONTEXT)
     await client.run(VIEW.format(7))
     return client
@@ -123,7 +127,7 @@ def interrupted_job(
     livy: str,
     jdbc_http: HiveClient,
     jdbc_binary: HiveClient,
-    connect: spark_connect.Client,
+    connect: spark_connect.Client | None,
     tmp_path_factory: pytest.TempPathFactory,
 ) -> str:
     """Causes the failover once all sessions are open, and returns the ID of a job that was running."""
@@ -181,6 +185,7 @@ async def test_a_binary_jdbc_session_reads_its_view(jdbc_binary: HiveClient, fir
     assert await jdbc_binary.rows(QUERY.format("mine", first)) == [(total(5, first),)]
 
 
+@pytest.mark.skipif(not HAS_CONNECT, reason="Spark Connect needs PySpark 4")
 async def test_a_spark_connect_session_reads_its_view(connect: spark_connect.Client, first: int) -> None:
     connect.answers.clear()
     await connect.run(QUERY.format("mine", first))

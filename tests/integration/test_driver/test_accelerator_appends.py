@@ -7,6 +7,8 @@ import json
 import pytest
 from driver_client import CONTEXT, DriverProcess, Running, eventually
 
+pytestmark = pytest.mark.matrix
+
 SETTINGS = {
     "spark.master": "local[2]",
     "spark.sql.shuffle.partitions": "2",

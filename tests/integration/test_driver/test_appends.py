@@ -12,7 +12,7 @@ from driver_client import CONTEXT, DriverProcess, Running, eventually
 
 from tests.frozen import FOLDER
 
-pytestmark = pytest.mark.spark35
+pytestmark = [pytest.mark.spark35, pytest.mark.matrix]
 
 ON_SPARK = {**CONTEXT, "settings": {"accelerator-memory": "0"}}
 JOB = """

@@ -199,6 +199,7 @@ def test_every_other_kind_of_statement_in_the_grammar_is_refused(running):
     assert set(every) - set(covered) == refused_sql.ALLOWED_KINDS
 
 
+@pytest.mark.matrix
 def test_every_function_of_this_spark_is_allowed_or_has_been_reviewed_and_is_refused(running):
     others = {name for name in all_functions(running) if name.isidentifier()} - query_check.FUNCTIONS
     assert others - {"case", "range"} <= set(refused_sql.FUNCTIONS)

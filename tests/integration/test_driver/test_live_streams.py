@@ -6,10 +6,13 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
 from driver_client import Running, eventually
 
 from jobserver.model.cells import Cell, Language, closing_spec
 from jobserver.model.streams import StreamInfo, StreamState, stream_of
+
+pytestmark = pytest.mark.matrix
 
 STREAM = """
 import pathlib, time
