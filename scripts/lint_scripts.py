@@ -1,4 +1,4 @@
-"""`make check`: lints shell scripts with ShellCheck and JavaScript with Oxlint. Skips a linter that has no files to check."""
+"""`make check`: lints shell scripts with ShellCheck, JavaScript with Oxlint and GitHub workflows with actionlint."""
 
 from __future__ import annotations
 
@@ -18,9 +18,15 @@ def main() -> int:
     """Returns 1 if a linter reports a problem or is not installed."""
     shell = [name for name in checked_files("*") if _is_shell(name)]
     javascript = checked_files("*.js")
-    if not all([_lint((str(program("shellcheck")),), shell), _lint(OXLINT, javascript)]):
+    workflows = checked_files(".github/workflows/*.yml")
+    linted = [
+        _lint((str(program("shellcheck")),), shell),
+        _lint(OXLINT, javascript),
+        _lint((str(program("actionlint")),), workflows),
+    ]
+    if not all(linted):
         return 1
-    print(f"{len(shell)} shell and {len(javascript)} JavaScript files linted")
+    print(f"{len(shell)} shell, {len(javascript)} JavaScript and {len(workflows)} workflow files linted")
     return 0
 
 

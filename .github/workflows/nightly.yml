@@ -1,0 +1,57 @@
+name: Release check
+
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  # The checkout belongs to the runner's user, but the container runs as root.
+  GIT_CONFIG_COUNT: 1
+  GIT_CONFIG_KEY_0: safe.directory
+  GIT_CONFIG_VALUE_0: "*"
+
+jobs:
+  # A job may run for six hours, which is too short for all suites together.
+  # `kubernetes` is left out: it needs cgroup v1, which hosted runners do not have.
+  suites:
+    strategy:
+      fail-fast: false
+      matrix:
+        suites:
+          - check docs quick smoke test
+          - spark extended
+          - scala parity clients
+          - spark35
+          - matrix
+          - sim reuse accelerator
+          - differential
+          - deployment
+          - demo drill fences
+          - lake sources
+          - s3 postgres
+          - login spark-ui monitoring
+          - hadoop hosts
+          - soak
+    runs-on: ubuntu-24.04
+    container:
+      image: python:3.11-bookworm
+      options: --init --privileged # some tests create network namespaces
+    timeout-minutes: 350
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # `deployment` builds the previous release
+      - uses: ./.github/actions/prepare
+      - run: make release-check SUITES="${{ matrix.suites }}"
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: ${{ matrix.suites }}
+          path: |
+            build/release-check
+            build/broken-seeds
+            build/soak

@@ -1,0 +1,44 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    env:
+      PYTHON: python3.11 # the archive needs the Python version of the image
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: "17"
+      - run: make wheel package chart docs
+      - run: make image SAVE=dist/jobserver-image.tar
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release
+          path: dist
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: build/site
+
+  # In the repository's settings, Pages must use GitHub Actions, and the environment must allow release tags.
+  site:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      id-token: write
+      pages: write
+    environment: github-pages
+    steps:
+      - uses: actions/deploy-pages@v4
