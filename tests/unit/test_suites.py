@@ -6,20 +6,64 @@ import subprocess
 import sys
 from pathlib import Path
 
+import yaml
+
+from jobserver.pyspark_compat.versions import TESTED
+from scripts.matrix import ENTRIES
+from scripts.release_check import SUITES
 from tests.conftest import MARKED_FOLDERS, SUITE_MARKERS
 
 TESTS = Path(__file__).parents[1]
 MAKEFILE = re.sub(r"#.*", "", (TESTS.parent / "Makefile").read_text())
+NOT_SUITES = {
+    *(
+        "setup",
+        "setup-debian",
+        "setup-jre",
+        "setup-spark35",
+        "format",
+        "lock",
+        "settings",
+        "pictures",
+        "clean",
+    ),
+    *("wheel", "package", "image", "chart", "bench", "bench-lake"),
+    *("gate", "release-check"),  # these only combine other suites
+}
 
 
-def test_a_make_target_collects_every_folder_of_tests() -> None:
-    folders = {path.relative_to(TESTS).parts[0] for path in TESTS.rglob("test_*.py")}
-    assert folders - set(re.findall(r" tests/(\w+)(?![\w/])", MAKEFILE)) == set()
+def rule(target: str) -> str:
+    """The lines of the Makefile that define a target and its variables."""
+    lines = "".join(re.findall(rf"^{target}:.*\n(?:\t.*\n)*", MAKEFILE, re.MULTILINE))
+    return lines.replace("$(MARKED)", " ".join(f"tests/{name}" for name in MARKED_FOLDERS))
+
+
+def test_the_release_check_runs_every_suite_of_the_makefile() -> None:
+    targets = set(re.findall(r"^([a-z][\w-]*):", MAKEFILE, re.MULTILINE))
+    assert targets - NOT_SUITES == SUITES.keys()
+
+
+def test_a_suite_of_the_release_check_runs_every_folder_of_tests() -> None:
+    rules = "".join(map(rule, SUITES))
+    with_tests = {path.relative_to(TESTS).parts[0] for path in TESTS.rglob("test_*.py")}
+    assert with_tests - set(re.findall(r" tests/(\w+)(?![\w/])", rules)) == set()
+    programs = {path.parent.name for path in TESTS.glob("*/__main__.py")}
+    assert programs - set(re.findall(r" -m tests\.(\w+) ", rules)) == set()
+
+
+def test_the_nightly_workflow_runs_every_suite_that_a_hosted_runner_can() -> None:
+    workflow = yaml.safe_load((TESTS.parent / ".github/workflows/nightly.yml").read_text())
+    jobs = workflow["jobs"]["suites"]["strategy"]["matrix"]["suites"]
+    assert sorted([*" ".join(jobs).split(), "kubernetes"]) == sorted(SUITES)
+
+
+def test_the_matrix_has_an_entry_for_every_supported_spark_release() -> None:
+    assert tuple(ENTRIES) == TESTED
 
 
 def test_every_marker_that_make_test_excludes_has_its_own_target() -> None:
     excluded = re.search(r"^OTHER_SUITES := (.+)$", MAKEFILE, re.MULTILINE)[1].split(" or ")
-    assert set(excluded) <= SUITE_MARKERS & set(re.findall(r"-m '?(\w+)", MAKEFILE))
+    assert set(excluded) <= SUITE_MARKERS & set(re.findall(r"(?:-m '?|SMOKE := )(\w+)", MAKEFILE))
     assert f"MARKED := {' '.join(f'tests/{name}' for name in MARKED_FOLDERS)}\n" in MAKEFILE
 
 
