@@ -15,8 +15,11 @@ class Watch:
         self.context, self.objects, self.root = spark.sparkContext, env.named_objects, config["root"]
         self.before = set(self.context._jsc.getPersistentRDDs().keySet())
 
+    def cached(self):
+        return set(self.context._jsc.getPersistentRDDs().keySet()) - self.before
+
     def caches(self):
-        return len(set(self.context._jsc.getPersistentRDDs().keySet()) - self.before)
+        return len(self.cached())
 
     def folders(self, path):
         return len(os.listdir(f"{self.root}/{path}"))
@@ -66,9 +69,14 @@ def unstored(spark, env, config):
     update = lambda: env.named_objects.update("unstored", changing, strategy="none")
     derived = update().limit(5)
     first = ids(derived.select("*"))
+    held = watch.cached()
     for _ in range(6):
         update()
-    return {"caches": watch.until(watch.caches, 5, update), "same": ids(derived.select("*")) == first}
+    # Follow these particular caches. The total depends on how many updates fit between two garbage collections.
+    unreferenced = watch.cached() - held
+    assert unreferenced
+    left = watch.until(lambda: len(unreferenced & watch.cached()), 0, update)
+    return {"unreferenced": left, "held": len(held & watch.cached()), "same": ids(derived.select("*")) == first}
 
 def progress(spark, env, config):
     watch = Watch(spark, env, config)
@@ -102,9 +110,7 @@ def test_only_the_rdds_that_a_job_can_still_read_keep_their_files(running: Runni
 
 
 def test_rows_that_exist_only_in_the_cache_stay_the_same_while_a_job_holds_them(running: Running) -> None:
-    result = run(running, "unstored")
-    assert result["same"]
-    assert result["caches"] in range(2, 6)
+    assert run(running, "unstored") == {"unreferenced": 0, "held": 1, "same": True}
 
 
 def test_only_the_saved_progress_that_a_job_can_still_read_keeps_its_files(running: Running) -> None:
