@@ -169,7 +169,7 @@ ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 @contextlib.contextmanager
 def ending_signals() -> Iterator[None]:
-    """Within the block, termination signals raise `Stopped`."""
+    """Within the block, the first termination signal raises `Stopped`."""
     with _handling(_stop):
         yield
 
@@ -192,4 +192,8 @@ def _handling(handler: Any) -> Iterator[None]:
 
 
 def _stop(number: int, frame: FrameType | None) -> NoReturn:
+    # A second `Stopped` could arrive before `ignoring_signals` and skip the cleanup. With SIG_IGN, Python would report a
+    # signal that is already pending as an error.
+    for each in ENDING:
+        signal.signal(each, lambda *_: None)
     raise Stopped

@@ -568,6 +568,13 @@ def test_every_signal_that_asks_for_the_end_ends_the_command_the_same_way(number
         signal.raise_signal(number)
 
 
+def test_a_second_signal_before_the_cleanup_has_begun_does_not_skip_it():
+    with ending_signals():
+        with pytest.raises(Stopped):
+            signal.raise_signal(signal.SIGINT)
+        signal.raise_signal(signal.SIGTERM)
+
+
 def test_a_second_signal_does_not_disturb_the_cleaning_up():
     with ending_signals(), ignoring_signals():
         signal.raise_signal(signal.SIGINT)
