@@ -63,6 +63,8 @@ STEADY = {
     # With the whole heap resident from the start, any growth of the JVM's resident memory is outside the heap.
     "spark.driver.extraJavaOptions": "-Xms1g -XX:+AlwaysPreTouch",
 }
+FAULTY = {"spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m"}
+"""These drivers live for minutes, so Java's optimizing compiler would only add load."""
 
 
 def soak(local: LocalCluster, seconds: float, seed: int, output: Path) -> list[Check]:
@@ -72,7 +74,10 @@ def soak(local: LocalCluster, seconds: float, seed: int, output: Path) -> list[C
         cluster.ask(
             "POST", f"/binaries/{name}", Path(module.__file__).read_bytes(), {"Content-Type": TYPES[".py"]}
         )
-    steady, faulty = Clients(cluster, "steady", STEADY, NO_ERROR), Clients(cluster, CONTEXT, {}, INTERRUPTED)
+    steady, faulty = (
+        Clients(cluster, "steady", STEADY, NO_ERROR),
+        Clients(cluster, CONTEXT, FAULTY, INTERRUPTED),
+    )
     before = steady.context.place()
     survivor, server = before.owner, local.servers[before.owner]
     print(f"Server {survivor} (pid {server.id.pid}) and driver {before.driver} stay alive.", flush=True)

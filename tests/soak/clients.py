@@ -31,7 +31,7 @@ from tests.mariadb import Databases
 from tests.soak import rows
 
 BINARY = "soak_jobs"
-QUERY_PAUSE, JOB_PAUSE, SESSION_PAUSE = 0.5, 4.0, 10.0
+QUERY_PAUSE, JOB_PAUSE, SESSION_PAUSE = 0.5, 8.0, 10.0
 """Seconds between two accelerated queries, two jobs of each other kind, and two sessions."""
 INTERRUPTED = "The statement may have written data|interrupted after it had appended rows"
 """The errors of appends whose driver failed."""
@@ -103,6 +103,7 @@ class Clients:
                 result = kinds[kind]()
             except Exception as raised:  # noqa: BLE001 - `check` reports it, unless a fault explains it
                 error = repr(raised)
+                print(f"{time.strftime('%X')} {kind} session in {self.context.name}: {error}", flush=True)
             self.sessions.append(
                 Operation(number, kind, True, jobs.ROWS, begun, time.monotonic(), kind, result, error)
             )

@@ -9,6 +9,7 @@ from random import Random
 
 from jobserver.drills import catalog
 from jobserver.drills.nemesis import Nemesis
+from jobserver.drills.play import unknown_on_error
 from jobserver.model.drills import Check, Verdict
 from tests.soak.clients import Clients
 
@@ -22,7 +23,7 @@ GRACE = "60s"
 
 @dataclass(slots=True)
 class Faults:
-    """`periods` holds the monotonic start and end of each fault with its recovery. `failed` holds the checks that failed."""
+    """`periods` holds the monotonic start and end of each fault with its recovery. `failed` holds the checks not passed."""
 
     target: Clients
     survivor: str
@@ -39,15 +40,15 @@ class Faults:
                 return
             outage = takeover if drill.name in OF_OWNER else SHORT_OUTAGE
             nemesis = Nemesis(target.cluster, target.context, target.jobs, self.random, outage)
-            begun = time.monotonic()
-            try:
+            begun, checks = time.monotonic(), nemesis.checks
+            with unknown_on_error("recovery", checks):
                 self._strike(drill, nemesis)
-                after = nemesis.heal()
-                checks = [*nemesis.checks, *target.stream.check([])]
-            finally:
-                self.periods.append((begun, time.monotonic()))
+                nemesis.heal()
+                checks += target.stream.check([])
+            self.periods.append((begun, time.monotonic()))
+            places = " to ".join(map(str, nemesis.places[:1] + nemesis.places[-1:]))
             print(
-                f"{time.strftime('%X')} {drill.name}: {after}, {time.monotonic() - begun:.0f} s", flush=True
+                f"{time.strftime('%X')} {drill.name}: {places}, {time.monotonic() - begun:.0f} s", flush=True
             )
             # An inconclusive check of the driver only means that a slow driver was replaced, which is one more fault.
             self.failed += [

@@ -78,8 +78,10 @@ class Sampler:
         for name, pid in pids.items():
             with contextlib.suppress(psutil.NoSuchProcess):  # a fault has killed it
                 process = psutil.Process(pid)
-                yield MEMORY, name, process.memory_info().rss / MEGABYTE
-                yield THREADS, name, process.num_threads()
+                memory = process.memory_info()
+                # Mapped files are left out, because the kernel may evict their pages, which would hide growth.
+                yield MEMORY, name, (memory.rss - memory.shared) / MEGABYTE
+                yield THREADS, name, _threads(pid)
                 yield FILES, name, process.num_fds()
 
     def _of_disks(self) -> Iterator[Reading]:
@@ -131,6 +133,15 @@ def read(file: Path) -> Samples:
         for metric, subject, value in sample["readings"]:
             samples[metric, subject].append((sample["seconds"], value))
     return dict(samples)
+
+
+def _threads(pid: int) -> int:
+    """Counts threads, except those of Spark's block manager. Its two pools swing between 0 and their limit of 100 threads."""
+    count = 0
+    for thread in psutil.Process(pid).threads():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            count += not Path(f"/proc/{pid}/task/{thread.id}/comm").read_text().startswith("block-manager-")
+    return count
 
 
 def _size(folder: Path, but: Sequence[Path] = ()) -> float:
