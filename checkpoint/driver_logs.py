@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 
@@ -67,17 +68,37 @@ def folder_of(context_id: str) -> str:
     return f"drivers.logs/{layout.component(context_id)}"
 
 
+def rotate(file: Path, limit: int) -> None:
+    """Moves the content of a log with more than `limit` bytes to `<name>.1`, replacing that file. Raises OSError.
+
+    The log is copied and truncated, not renamed, because several processes hold it open for appending. Lines that they write
+    between these two steps are lost.
+    """
+    if file.exists() and file.stat().st_size > limit:
+        shutil.copy(file, _rotated(file))
+        os.truncate(file, 0)
+
+
 def tail_of(file: Path, limit: int) -> Tail:
-    """Reads the complete lines in the last `limit` bytes of a file. If the last line is longer than `limit`, returns its end."""
+    """Reads the complete lines in the last `limit` bytes of a log. If the last line is longer than `limit`, returns its end."""
+    data = _last_bytes(file, limit + 1)
+    data = _last_bytes(_rotated(file), limit + 1 - len(data)) + data
+    if truncated := len(data) > limit:
+        data = data[1:].partition(b"\n")[2] or data[1:]
+    return Tail(data.decode(errors="replace"), truncated)
+
+
+def _rotated(file: Path) -> Path:
+    return file.with_name(f"{file.name}.1")
+
+
+def _last_bytes(file: Path, count: int) -> bytes:
     try:
         with file.open("rb") as opened:
-            start = opened.seek(max(opened.seek(0, os.SEEK_END) - limit, 0))
-            data = opened.read(limit)
+            opened.seek(max(opened.seek(0, os.SEEK_END) - count, 0))
+            return opened.read(count)
     except FileNotFoundError:
-        return Tail("", False)
-    if start:
-        data = data.partition(b"\n")[2] or data
-    return Tail(data.decode(errors="replace"), start > 0)
+        return b""
 
 
 def save(files: FileStore, origin: Origin, directory: Path, now: float) -> None:

@@ -1,4 +1,4 @@
-"""Saves the end of an active driver's logs in the checkpoint store whenever they have grown.
+"""Saves the end of an active driver's logs in the checkpoint store whenever they have grown, and rotates large logs.
 
 The server that started the driver saves them once more after the driver has exited (`standby/driver_folders.py`), so that a
 dying driver never waits for the store.
@@ -6,6 +6,7 @@ dying driver never waits for the store.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import logging
 import threading
@@ -22,6 +23,8 @@ log = logging.getLogger(__name__)
 
 INTERVAL = 5.0
 """Seconds between checks for new log lines. If the driver's host fails, the lines of the last interval can be lost."""
+ROTATE_BYTES = 32 * 2**20
+"""The size at which a log is rotated. Spark logs warnings for ordinary queries, so the logs would otherwise grow forever."""
 
 
 class LogSaver:
@@ -50,9 +53,12 @@ class LogSaver:
             self.save_changes()
 
     def save_changes(self) -> None:
-        """Saves the logs unless they are unchanged. An outage of the store is logged once."""
+        """Rotates large logs, and saves the logs unless they are unchanged. An outage of the store is logged once."""
+        paths = [self._directory / name for name in driver_logs.FILES.values()]
+        for path in paths:
+            with contextlib.suppress(OSError):  # the disk may be full; the next call tries again
+                driver_logs.rotate(path, ROTATE_BYTES)
         try:
-            paths = (self._directory / name for name in driver_logs.FILES.values())
             sizes = [path.stat().st_size for path in paths if path.exists()]
             if sizes != self._saved_sizes and (files := self._files()) is not None:
                 driver_logs.save(files, self._origin, self._directory, time.time())

@@ -9,7 +9,7 @@ from checkpoint import driver_logs, layout
 from checkpoint.driver_logs import Excerpt, Origin, Tail
 from checkpoint.errors import Corrupt, StoreUnavailable
 from checkpoint.stores.opening import open_store
-from jobserver.driver.log_saver import LogSaver
+from jobserver.driver.log_saver import ROTATE_BYTES, LogSaver
 from jobserver.standby.driver_folders import save_final_logs
 from tests.frozen import FOLDER
 
@@ -44,6 +44,19 @@ def texts(files):
 def test_a_tail_is_bounded_and_begins_with_a_complete_line(tmp_path, content, expected):
     (tmp_path / "log").write_text(content)
     assert driver_logs.tail_of(tmp_path / "log", 8) == expected
+
+
+@pytest.mark.parametrize(("source", "name"), driver_logs.FILES.items())
+def test_a_running_drivers_log_is_bounded_and_its_tail_spans_a_rotation(files, directory, source, name):
+    saver = LogSaver(lambda: files, ORIGIN, directory)
+    with (directory / name).open("ab", buffering=0) as log:
+        for number in range(3):
+            log.write(b"x" * ROTATE_BYTES + b"\nbefore %d\n" % number)
+            saver.save_changes()
+        log.write(b"after\n")
+    saver.save_changes()
+    assert sum(file.stat().st_size for file in directory.iterdir()) < ROTATE_BYTES + 100
+    assert driver_logs.load(files, "c1")[0].tails[source] == Tail("before 2\nafter\n", True)
 
 
 @pytest.mark.parametrize("end", ["", "\n"])
