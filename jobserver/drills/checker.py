@@ -13,7 +13,7 @@ The checks of a scorecard fail in these cases:
 * `progress`: a step that was acknowledged to the long-running job is missing from its result.
 * `superseded`: an owner wrote a job's state after a higher epoch had started.
 * `epochs`, `owner`: the epoch decreased, an epoch had two owners or drivers, or two servers still own the context.
-* `leftovers`: a replaced driver's processes or Spark files still exist after a wait of `--patience` plus a minute. The last row,
+* `leftovers`: a replaced driver's processes or Spark files still exist after a wait of `--timeout` plus a minute. The last row,
   `clean-up`, also fails if the context's znode or checkpoint still exists.
 """
 

@@ -450,6 +450,31 @@ async def test_parameters_of_a_query_are_numbers_and_texts_as_they_were_typed(
     assert (refused[0], refused[2]) == (1, "--arg expects name=value, not 'least'\n")
 
 
+@pytest.mark.parametrize(
+    ("option", "cached"),
+    [("--result-cache", True), ("--no-result-cache", False), ("--reuse", True), ("--no-reuse", False)],
+)
+async def test_the_result_cache_option_also_works_under_its_old_name(
+    url: str, behind: OneServer, option: str, cached: bool
+) -> None:
+    assert (await command(url, "sql", "select 1", option))[0] == 0
+    assert behind.submissions[-1].reuse is cached
+
+
+@pytest.mark.parametrize(
+    ("options", "seconds"), [([], 120), (["--timeout", "7"], 7), (["--patience", "7"], 7)]
+)
+def test_the_timeout_of_a_drill_also_works_under_its_old_name(
+    monkeypatch: pytest.MonkeyPatch, options: list[str], seconds: int
+) -> None:
+    timeouts = []
+    monkeypatch.setattr(
+        "jobserver.cli.drill.run_remote", lambda _, order, __: timeouts.append(order.patience)
+    )
+    assert CliRunner().invoke(app, ["drill", "kill-both", "--url", DEAD, *options]).exit_code == 0
+    assert timeouts == [seconds]
+
+
 async def test_a_statement_may_begin_with_a_comment(url: str, behind: OneServer) -> None:
     for statement in (
         "-- Sales by month\nselect 1",

@@ -84,9 +84,10 @@ def drill(
             help="Duration of a freeze or network partition, in seconds. The default is long enough for a takeover.",
         ),
     ] = None,
-    patience: Annotated[
-        float, typer.Option(min=1, help="Timeout in seconds, after which an outcome is reported as unknown.")
+    timeout: Annotated[
+        float, typer.Option(min=1, help="Seconds after which an outcome is reported as unknown.")
     ] = 120,
+    patience: Annotated[float | None, typer.Option(min=1, hidden=True, help="Alias of --timeout.")] = None,
     workload: Annotated[
         WorkloadKind,
         typer.Option(
@@ -147,7 +148,7 @@ def drill(
         scala_jar=drill.scala_jar() if workload is WorkloadKind.SCALA else None,
         stream=workload is WorkloadKind.STREAM,
     )
-    order = drill.DrillOptions(programme, patience, json_file, junit)
+    order = drill.DrillOptions(programme, patience or timeout, json_file, junit)
     if local:
         from jobserver.cli import demo
 

@@ -217,9 +217,10 @@ def sql(
     escape: Annotated[
         bool, typer.Option(help="In CSV, keep spreadsheets from evaluating text as a formula.")
     ] = True,
-    reuse: Annotated[
+    result_cache: Annotated[
         bool, typer.Option(help="Use the result cache if the named objects have not changed.")
     ] = True,
+    reuse: Annotated[bool, typer.Option(hidden=True, help="Alias of --result-cache.")] = True,
     accelerate: AccelerateOption = True,
     timeout: TimeoutOption = None,
     as_json: JsonOption = False,
@@ -235,7 +236,7 @@ def sql(
         sql=statement,
         context=context,
         config=config,
-        parameters={"limit": limit, "reuse": None if reuse else "false"},
+        parameters={"limit": limit, "reuse": None if result_cache and reuse else "false"},
         accelerate=accelerate,
     )
     if out is not None:
