@@ -44,6 +44,12 @@ def slow(spark, env, config):
 """
 
 
+@pytest.fixture
+def python(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The interpreter for which the archives were built."""
+    monkeypatch.setenv("PYTHON", str(Path(sys.base_prefix) / "bin" / "python{}.{}".format(*sys.version_info)))
+
+
 @pytest.fixture(scope="session")
 def today(tmp_path_factory: pytest.TempPathFactory) -> Release:
     """What `make package` makes of this work tree."""

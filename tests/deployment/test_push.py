@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -24,11 +22,7 @@ from tests.integration.forked_servers import ask
 from tests.integration.test_push import Machines, machines  # noqa: F401
 from tests.mariadb import Databases
 
-
-@pytest.fixture(autouse=True)
-def python(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The interpreter for which the archives were built."""
-    monkeypatch.setenv("PYTHON", str(Path(sys.base_prefix) / "bin" / "python{}.{}".format(*sys.version_info)))
+pytestmark = pytest.mark.usefixtures("python")
 
 
 async def test_a_real_archive_comes_to_one_machine_after_the_other(
@@ -51,6 +45,8 @@ async def test_a_real_archive_comes_to_one_machine_after_the_other(
 @pytest.fixture
 def on_mariadb(machines: Machines, databases: Databases, before: Release) -> Iterator[Machines]:  # noqa: F811
     """The machines, configured for a MariaDB whose tables the previous release has created."""
+    if before.version != "0.1.0":
+        pytest.skip("test_rolling_upgrade.py upgrades from 0.2.0 and later")
     url = databases.new()
     for name in machines.urls:
         file = machines.folder / name / "server.yaml"
@@ -67,7 +63,7 @@ def on_mariadb(machines: Machines, databases: Databases, before: Release) -> Ite
     end_all(naming(machines.folder), grace=0)  # drivers outlive their servers
 
 
-async def test_an_upgrade_and_its_rollback_under_load_fail_no_request(
+async def test_an_upgrade_from_0_1_0_and_its_rollback_under_load_fail_no_request(
     on_mariadb: Machines, before: Release, today: Release
 ) -> None:
     """The first new server upgrades the schema while old ones write, and the old ones then start on the new schema."""
@@ -94,7 +90,7 @@ async def test_an_upgrade_and_its_rollback_under_load_fail_no_request(
 
     def scenario() -> None:
         push(before, str(before.archive))
-        assert before.version != "0.1.0" or revision() < schema.newest_revision()
+        assert revision() < schema.newest_revision()
         with under_load(live, create_context(live)) as load:
             for release, argument in ((today, str(today.archive)), (before, before.version)):
                 push(release, argument)
