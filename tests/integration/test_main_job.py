@@ -317,7 +317,6 @@ def test_a_deleted_context_ends_its_driver_and_jobs_and_its_name_is_free(live: L
     assert live.ask("DELETE", f"/contexts/{name}").status == 200
 
 
-@pytest.mark.extended("tests/contract")
 def test_the_contract_of_the_api_holds_on_the_live_cluster(live: Live) -> None:
     """The contract's tests, once more, against a server that does not own most of the contexts."""
     folder = Path(__file__).parents[1] / "contract"

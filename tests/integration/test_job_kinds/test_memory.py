@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 
-import pytest
 from live_cluster import Live
 
 from jobserver.local.processes import identify
@@ -19,7 +18,6 @@ def read(spark, env, config):
 """
 
 
-@pytest.mark.extended("tests/sim/test_memory.py")
 def test_an_idle_context_sleeps_for_a_session_whose_deletion_stops_its_start(live: Live) -> None:
     refused = live.ask("POST", "/contexts/huge?launcher.spark.driver.memory=500g")
     assert (refused.status, "largest budget of any server is 32768 MiB" in refused.json["result"]) == (
