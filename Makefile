@@ -204,7 +204,7 @@ build/%/dist:
 	$(MAKE) --no-print-directory -C build/$* setup
 	cd build/$* && $(BIN)/python -W ignore -m scripts.package
 
-check: setup
+check: setup docs
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
