@@ -1,4 +1,4 @@
-"""Runs the named benchmarks and prints their results. Without a name, measures the ten headline figures."""
+"""Runs the named benchmarks and prints their results. Without a name, measures the headline figures."""
 
 from __future__ import annotations
 

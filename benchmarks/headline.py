@@ -1,4 +1,4 @@
-"""The ten headline figures: the benchmark runs that measure them, and their Markdown table. Pure.
+"""The headline figures: the benchmark runs that measure them, and their Markdown table. Pure.
 
 In the documentation, the table is between the lines `<!-- measured -->` and `<!-- end -->`.
 """
@@ -13,6 +13,8 @@ from benchmarks.measure import Section, Series, percentile
 from benchmarks.report import quantity
 
 RUNS: dict[str, tuple[int, dict[str, tuple[str, ...]]]] = {
+    "dashboard": (4, {}),
+    "appends": (5, {}),
     "sync_jobs": (5, {"functions": ("answer", "totals")}),
     "scala_jobs": (20, {}),
     "queries": (3, {}),
@@ -30,7 +32,8 @@ class Figure:
     """One row of the table.
 
     `benchmark` and `series` identify the series to show. `baseline` is the label of that series' baseline, or empty to omit the
-    baseline. If `rate` is true, the values are seconds per response, and the row shows responses per second.
+    baseline. `peers` has the names and labels of further series to compare with. If `rate` is true, the values are seconds per
+    response, and the row shows responses per second.
     """
 
     label: str
@@ -38,30 +41,45 @@ class Figure:
     series: str
     baseline: str = ""
     rate: bool = False
+    peers: tuple[tuple[str, str], ...] = ()
 
 
 FIGURES = (
+    Figure(
+        "Dashboard query on a million rows",
+        "dashboard",
+        "mean, warm, over REST",
+        "in plain PySpark",
+        peers=(("mean, warm, Sail", "in Sail"), ("mean, warm, DuckDB alone", "in DuckDB alone")),
+    ),
+    Figure(
+        "Dashboard queries, 8 clients", "dashboard", "8 clients, over REST", "in plain PySpark", rate=True
+    ),
+    Figure(
+        "Appending 1,000 rows to ten million",
+        "appends",
+        "1,000 rows to a named DataFrame of 10,000,000",
+        "as a Parquet file",
+    ),
     Figure("Failover: server killed", "failover_adopted", "owner server killed", "without a failure"),
     Figure("Failover: driver killed, hot standby", "failover_hot", "driver killed", "without a failure"),
     Figure("Failover: driver killed, warm standby", "failover", "driver killed", "without a failure"),
     Figure("Switchover: longest response", "switchover", "switchover: longest response", "without a move"),
-    Figure("Latency of a trivial Python job", "sync_jobs", "trivial Python job, through the owner"),
+    Figure("Trivial Python job", "sync_jobs", "trivial Python job, through the owner"),
     Figure(
-        "Latency of a Python query",
+        "Python query that Spark executes",
         "sync_jobs",
         "group-by, 1M cached rows, through the owner",
         "in plain PySpark",
     ),
     Figure(
-        "Latency of a Scala query",
+        "Scala query that Spark executes",
         "scala_jobs",
         "scan of 1M cached elements, through the owner",
         "in plain Spark",
     ),
-    Figure("Latency of a result cache hit", "queries", "group-by, cache hit"),
-    Figure(
-        "Throughput of the result cache, 64 clients", "queries", "group-by, cache hit, 64 clients", rate=True
-    ),
+    Figure("Result cache hit", "queries", "group-by, cache hit"),
+    Figure("Result cache hits, 64 clients", "queries", "group-by, cache hit, 64 clients", rate=True),
     Figure("First query of a sleeping context", "waking", "group-by that wakes its context", "when awake"),
 )
 FAILED_REQUESTS = ("switchover", "failed requests per move")
@@ -70,7 +88,7 @@ _BLOCK = re.compile(r"(?<=<!-- measured -->\n).*?(?=<!-- end -->)", re.DOTALL)
 
 def markdown(measured: Mapping[str, Section], environment: str) -> str:
     """Returns the Markdown table of figures, followed by the text `environment`. Raises ValueError if a figure is missing."""
-    rows = [_row(figure, _series(measured, figure.benchmark, figure.series)) for figure in FIGURES]
+    rows = [_row(figure, measured) for figure in FIGURES]
     failed = sum(_series(measured, *FAILED_REQUESTS).values)
     head = ["| Measurement | Median | p95 | Baseline (median) |", "|---|---|---|---|"]
     return "\n".join(
@@ -93,10 +111,14 @@ def _series(measured: Mapping[str, Section], benchmark: str, name: str) -> Serie
     raise ValueError(f"the benchmark {benchmark} did not measure {name!r}")
 
 
-def _row(figure: Figure, series: Series) -> str:
-    values = [percentile(series.values, share) for share in (0.5, 0.95)]
-    cells = [f"{1 / value:,.0f}/s" if figure.rate else quantity(value, series.unit) for value in values]
-    baseline = "-"
-    if figure.baseline and series.baseline:
-        baseline = f"{quantity(percentile(series.baseline.values, 0.5), series.unit)} {figure.baseline}"
-    return f"| {' | '.join([figure.label, *cells, baseline])} |"
+def _row(figure: Figure, measured: Mapping[str, Section]) -> str:
+    def shown(series: Series, share: float = 0.5) -> str:
+        value = percentile(series.values, share)
+        return f"{1 / value:,.{0 if value < 0.1 else 1}f}/s" if figure.rate else quantity(value, series.unit)
+
+    ours = _series(measured, figure.benchmark, figure.series)
+    others = [(ours.baseline, figure.baseline)] if figure.baseline and ours.baseline else []
+    others += [(_series(measured, figure.benchmark, name), label) for name, label in figure.peers]
+    baselines = ", ".join(f"{shown(series)} {label}" for series, label in others)
+    p95 = shown(ours, 0.95) if len(ours.values) > 1 else "-"
+    return f"| {figure.label} | {shown(ours)} | {p95} | {baselines or '-'} |"

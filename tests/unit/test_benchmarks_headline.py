@@ -21,7 +21,8 @@ def section(benchmark, *_):
         for figure in FIGURES
         if figure.benchmark == benchmark
     ]
-    return Section(benchmark, "", [*series, Series(FAILED_REQUESTS[1], "", values=[0, 2, 1])])
+    peers = [Series(name, values=[0.02]) for figure in FIGURES for name, _ in figure.peers]
+    return Section(benchmark, "", [*series, *peers, Series(FAILED_REQUESTS[1], "", values=[0, 2, 1])])
 
 
 @pytest.fixture
@@ -44,7 +45,8 @@ def test_the_default_run_replaces_only_the_table(run, tmp_path):
     text = (tmp_path / "page.md").read_text()
     assert text.startswith("# Page\n\n<!-- measured -->\n| Measurement |")
     assert "| Failover: server killed | 0.500 ms | 2.00 s | 100 ms without a failure |\n" in text
-    assert "64 clients | 2,000/s |" in text
+    assert "64 clients | 2,000/s | 0.5/s | - |" in text
+    assert "| 100 ms in plain PySpark, 20.0 ms in Sail, 20.0 ms in DuckDB alone |" in text
     assert text.endswith("during the switchovers: 3.\nMeasured here.\n<!-- end -->\n\nText.\n")
 
 
@@ -84,8 +86,7 @@ def test_each_run_contributes_a_figure_and_passes_valid_arguments(name):
 
 
 @pytest.mark.parametrize("page", ["README.md", "docs/performance.md"])
-def test_the_published_tables_list_the_ten_figures(page):
+def test_the_published_tables_list_the_headline_figures(page):
     table = (ROOT / page).read_text().partition("<!-- measured -->")[2].partition("<!-- end -->")[0]
     labels = re.findall(r"^\| (.+?) \|", table, re.MULTILINE)[1:]
     assert labels == [figure.label for figure in FIGURES]
-    assert len(labels) == 10
