@@ -68,7 +68,7 @@ export function saveQuery(known, { sql, args, context }) {
       field(
         "Name",
         h("input", { name: "name", value: known, required: true }),
-        "The query is visible to all users. The current parameter values become its defaults.",
+        "Other users can see the query: your team, or everyone if there are no teams. The current parameter values become its defaults.",
       ),
       may("jobs:read") ? checkbox("replace", "Overwrite an existing query") : h("p", "An existing query is overwritten."),
     ],
