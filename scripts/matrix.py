@@ -36,7 +36,7 @@ ENTRIES = {
     "4.2": Entry(17, "3.13"),
     "4.3": Entry(21, "3.14"),
 }
-"""One entry for each Spark release. docs/versions.md has the same table."""
+"""One entry for each Spark release. docs/versions.md lists those that have passed."""
 
 
 def java_home(version: int) -> Path:
@@ -85,11 +85,12 @@ def run(release: str) -> bool:
         "PYTHON": str(interpreter(entry.python)),
     }
     make = ["make", "--no-print-directory", f"VENV={venv}", f"SPARK={RELEASES[release]}"]
-    commands = [
-        [*make, "smoke", "SMOKE=smoke or matrix and not extended"],
-        [f"{venv}/bin/python", "-m", "scripts.spark_internals"],
-    ]
-    return all(subprocess.call(command, cwd=ROOT, env=os.environ | variables) == 0 for command in commands)
+    if subprocess.call(
+        [*make, "smoke", "SMOKE=smoke or matrix and not extended"], cwd=ROOT, env=os.environ | variables
+    ):
+        return False
+    # This check uses Java only for downloads, and only the default Java is known to trust the system's certificates.
+    return subprocess.call([f"{venv}/bin/python", "-m", "scripts.spark_internals"], cwd=ROOT) == 0
 
 
 def main() -> int:
