@@ -61,7 +61,8 @@ SETTINGS = {
 STEADY = {
     "reuse-memory": "256KiB",  # full within the warm-up
     # With the whole heap resident from the start, any growth of the JVM's resident memory is outside the heap.
-    "spark.driver.extraJavaOptions": "-Xms1g -XX:+AlwaysPreTouch",
+    # By default, a full collection may leave dead objects in 5% of the old generation, which would count as live heap.
+    "spark.driver.extraJavaOptions": "-Xms1g -XX:+AlwaysPreTouch -XX:MarkSweepDeadRatio=0",
 }
 FAULTY = {"spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m"}
 """These drivers live for minutes, so Java's optimizing compiler would only add load."""
