@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from checkpoint import driver_logs
 from jobserver.driver.jvm import kerberos
 from jobserver.driver.jvm.masked_log import MaskedLog
 from jobserver.driver.jvm.yielding import CompilerPriority
@@ -139,9 +140,9 @@ def _die_with_parent() -> None:
 def _end_of(log: MaskedLog) -> str:
     log.flush()
     with contextlib.suppress(OSError):
-        text = log.path.read_text(errors="replace")
+        text = driver_logs.tail_of(log.path, 2**20).text
         messages = "\n".join(
             line for line in text.splitlines() if not line.startswith("\t")
         )  # omit stack frames, which start with a tab
-        return kerberos.failure(text) or messages[-2000:].strip()
+        return kerberos.failure(text) or messages[-2000:].strip() or "(no log)"
     return "(no log)"
