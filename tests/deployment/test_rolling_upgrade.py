@@ -23,8 +23,8 @@ from jobserver.store import schema
 from tests.deployment.agents import READY, Release
 from tests.deployment.conftest import CONTEXT, ROOT
 from tests.deployment.rollout import Rollout
-from tests.integration.conftest import java, zookeeper  # noqa: F401
-from tests.integration.test_push import Machines, machines  # noqa: F401
+from tests.integration.conftest import java, zookeeper  # noqa: F401 - fixtures
+from tests.integration.test_push import Machines, machines  # noqa: F401 - fixtures
 from tests.mariadb import Databases
 
 pytestmark = pytest.mark.usefixtures("python")
@@ -82,7 +82,7 @@ class Program:
 
 
 @pytest.fixture
-async def rollout(machines: Machines, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Rollout]:  # noqa: F811
+async def rollout(machines: Machines, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Rollout]:  # noqa: F811 - a fixture
     monkeypatch.setenv("HOME", str(machines.folder))  # push.sh reads ~/.netrc
     running = Rollout(machines, asyncio.get_running_loop())
     yield running
@@ -94,7 +94,7 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
     before: Release,
     today: Release,
     rollout: Rollout,
-    java: Path,  # noqa: F811
+    java: Path,  # noqa: F811 - a fixture
 ) -> None:
     if before.version == "0.1.0":
         pytest.skip("0.1.0 has no Scala API; test_push.py upgrades from it")
@@ -160,7 +160,7 @@ async def test_a_rollback_without_its_preparation_loses_no_appended_rows_and_no_
     await asyncio.to_thread(scenario)
 
 
-def deploy_application(rollout: Rollout, release: Release, java: Path) -> Program:  # noqa: F811
+def deploy_application(rollout: Rollout, release: Release, java: Path) -> Program:  # noqa: F811 - a fixture
     """Compiles the jar as docs/scala.md describes, and stores the application's data."""
     compiler = [java, "-cp", rollout.run(release, "classpath").strip(), "scala.tools.nsc.Main", "-usejavacp"]
     subprocess.run([*compiler, "-d", rollout.folder / "stock.jar", APPLICATION / "Stock.scala"], check=True)

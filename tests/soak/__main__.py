@@ -125,7 +125,7 @@ def _supervise(
                 if time.monotonic() > deadline or any(future.done() for future in futures):
                     stop.set()
                 local.start_ended()
-                time.sleep(1)
+                time.sleep(1)  # the interval for restarting processes that faults have killed
         finally:
             stop.set()
     errors = [error for future in futures if (error := future.exception())]

@@ -83,7 +83,7 @@ class Client(JobClient):
         path = f"/sessions/{session}/statements"
         statement, deadline = self.send("POST", path, {"code": code}), time.monotonic() + TIMEOUT
         while statement["state"] in ("waiting", "running") and time.monotonic() < deadline:
-            time.sleep(0.3)
+            time.sleep(0.3)  # Livy has no request that waits for a statement
             statement = self.read(f"{path}/{statement['id']}")
         assert (statement["output"] or {}).get("status") == "ok", statement
         return statement["output"]["data"]["text/plain"].strip()
