@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from random import Random
 
+from jobserver.driver.spark.root import MAJOR
 from tests.accelerator.queries import Query
 from tests.accelerator.tables import Table, rows_of
 
@@ -162,6 +163,7 @@ _TRAP_QUERIES = """select sum(l) from t; select avg(m) from t; select avg(i) fro
     select max(double(cast(exact1 as decimal(20, 2)))) from bounds
     select corr(id, 0 * id) from t; select min(d) from t; select median(d) from t; select min(zero), max(zero) from large
     select a.k, max_by(a.i, b.o) from a join b on a.k = b.k group by 1 order by 1; select round(sum(d1 * 1e12D), 2) from bounds
+    select id, max_by(d, i), min_by(d, i) from t group by id order by id
     select zero from large limit 10; select -(cast(l as decimal(19, 0)) * 12345678901234567BD) from t order by id
     select abs(cast(l as decimal(19, 0)) * -12345678901234567BD) from t order by id"""
 _GENERATED_CODE = """select id from t where i = 0 or (id / i > 1 and id / i < 2) order by id
@@ -169,8 +171,13 @@ _GENERATED_CODE = """select id from t where i = 0 or (id / i > 1 and id / i < 2)
     select count(*) from t where i = 0 or (id / i > 1 and id / i < 2); select count(*) from t where l is not null and id / i > 0
     select max(q) from (select id, sum(id) / sum(i) q from t group by id); select id / i from t order by id limit 1
     select count(*) from t where id < 0 or i = (select i from t); select (select l from t) from t where id * id = 2
-    select count(*) from t a where i = (select i from t b where b.id >= a.id)
+    select concat_ws(case when id = 1 then '-' when id = 3 then '+' end, 'a', 'b') from t
+    select s, concat_ws(s, 'a', 'b') from (select case when id = 1 then '-' when id = 3 then '+' end s from t)
+    select max(float(x)) from (select k, max(if(k % 2 = 0, -1, 1)) * 0D x from a group by k)
+    select max(array(x)) from (select k, max(if(k % 2 = 0, -1, 1)) * 0D x from a group by k)
     select assert_true(i <> hash(100000L)) from large where k = 5 limit 13000"""
+if MAJOR >= 4:  # Spark 3.5 rejects a correlated scalar subquery without an aggregate
+    _GENERATED_CODE += "; select count(*) from t a where i = (select i from t b where b.id >= a.id)"
 _AT_BOUNDS = """max(high# + 1); min(low# - 1); max(abs(low#)); max(-low#); max(low# div -1); max(root# * root#)
     max(half# + half#); sum(half#); avg(exact#); max(exact# / 1); max(cast(m# as decimal(4, 2))); max(cast(d# as int))
     max(cast(high# + 1L as int))"""

@@ -82,7 +82,8 @@ RARE = {
         cast({str} as int); greatest({int}, {int}); instr({str}, {str}); unix_timestamp({date})
         bround({int}, {places}); {int} & {int}; extract(yearofweek from {date})""",
     "dec": "try_cast({num} as {decimal}); bround({dec}, {places}); floor({dec}, {places}); least({dec}, {dec})",
-    "dbl": "try_divide({int}, {int}); sqrt({dbl}); cast({num} as float); greatest({dbl}, {dbl}); cast({ts} as double)",
+    "dbl": """try_divide({int}, {int}); sqrt({dbl}); cast({num} as float); greatest({dbl}, {dbl})
+        cast(cast({ts} as timestamp) as double)""",
     "str": """cast({any} as string); left({str}, {small}); right({str}, {small}); replace({str}, {str}, {str})
         concat_ws('-', {str}, {str}); trim(both {str!} from {str})""",
     "date": "add_months({date}, {small}); cast({str} as date); {date} + interval 1 month",

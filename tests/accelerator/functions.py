@@ -35,8 +35,8 @@ _TEMPLATES = {
         lower({str}); upper({str}); initcap({str}); replace({str}, {str}, {str}); replace({str}, {separator})
         split_part({str}, {separator}, {nth}); substring_index({str}, 'a', 1); substring_index({str}, ' ', -1)
         left({str}, {int} % 4); right({str}, {width}); substring({str}, instr({str}, 'a'), {int} % 4)
-        lpad({str}, {width}, 'é-'); rpad({str}, {width}); lpad({int}, 3, '0'); concat_ws({str}, {str}, {str}); reverse({str})
-        repeat({str}, {int} % 3); translate({str}, 'aéa😀b', '😀xy'); trim(both {separator} from {str})
+        lpad({str}, {width}, 'é-'); rpad({str}, {width}); lpad({int}, 3, '0'); concat_ws({separator}, {str}, {str})
+        reverse({str}); repeat({str}, {int} % 3); translate({str}, 'aéa😀b', '😀xy'); trim(both {separator} from {str})
         trim(leading {str} from {str}); trim(trailing 'cé' from {str}); regexp_extract({str}, {regex}, 1)
         regexp_extract({str}, {regex}, 0); regexp_replace({str}, {regex}, '<$1é$0>')""",
     "date": """add_months({date}, {int} % 30); {date} + interval 1 month; {date} - interval 2 years; {date} + interval 3 days

@@ -84,8 +84,10 @@ private final class AggregateCall(
   private def count(argument: Value, rows: Group) = Value(over("count", argument, rows), LongType, Whole(0, input.rows))
 
   /** Spark returns the first of 0.0 and -0.0 that it meets, so such a result is left to Spark. */
-  private def extreme(function: String, argument: Value): Value = {
-    val best = pick(function, argument)
+  private def extreme(function: String, argument: Value): Value = unlessSignedZero(pick(function, argument), argument)
+
+  /** Leaves the query to Spark if `best` is zero and one of the group's arguments is -0.0. */
+  private def unlessSignedZero(best: Value, argument: Value): Value = {
     if (!argument.mayBeMinusZero) best
     else {
       val minusZero = group(s"bool_or(${argument.sql} = 0 AND signbit(${argument.sql}))")
@@ -98,10 +100,11 @@ private final class AggregateCall(
     val rows = group.where(s"${key.sql} IS NOT NULL")
     def by(tie: String) = rows(s"arg_${function}_null(${result.sql}, row(${key.normalized.sql}, $tie))")
     def byValue(order: String) = by(s"create_sort_key(${result.key.sql}, '$order')")
-    result.copy(sql = input.scan.filter(_ => hashed).map(scan => by(sign + scan.position)).getOrElse {
+    val best = result.copy(sql = input.scan.filter(_ => hashed).map(scan => by(sign + scan.position)).getOrElse {
       val (one, other) = (byValue("ASC NULLS FIRST"), byValue("DESC NULLS LAST"))
       s"if($one IS DISTINCT FROM $other, ${Value.LeaveToSpark}, $one)"
     })
+    unlessSignedZero(best, result) // with a row as the key, DuckDB returns 0.0 for -0.0
   }
 
   /** The bounds hold for every partial sum, too, so Spark cannot overflow midway. */

@@ -215,6 +215,12 @@ object Expressions {
 
   private def isNumber(node: Expression) = Numbers.isExact(node.dataType) || node.dataType == DoubleType
 
+  /** If a separator is null, Spark's generated code may use the previous row's. A column may be computed in the same code. */
+  def dependsOnPreviousRow(node: Expression): Boolean = node match {
+    case ConcatWs(separator +: _) => separator.nullable && !separator.foldable
+    case _                        => false
+  }
+
   def dividesByVariable(node: Expression): Boolean = node match {
     case division: DivModLike => !division.right.foldable
     case _                    => false

@@ -5,7 +5,7 @@ import scala.util.Try
 import org.apache.spark.sql.catalyst.InternalRow
 import org.apache.spark.sql.catalyst.expressions.aggregate._
 import org.apache.spark.sql.catalyst.plans.logical._
-import org.apache.spark.sql.types.DoubleType
+import org.apache.spark.sql.types.{DataType, DoubleType, FloatType}
 
 /** A subtree of a plan that the accelerator computes. `obstacle` says why it is not the whole plan. */
 final class Part(val plan: LogicalPlan, val query: Query, val obstacle: Option[String]) {
@@ -49,12 +49,16 @@ object Planning {
     case call: AggregateExpression =>
       call.aggregateFunction match {
         case _: Count            => false
-        case _: Min | _: Max     => call.dataType == DoubleType
+        case _: Min | _: Max     => hasDistinctTies(call.dataType)
         case _: Sum | _: Average => call.dataType == DoubleType && Sums.inSparkOrder
         case _                   => true
       }
     case _ => false
   })
+
+  /** Whether different values may compare as equal, as 0.0 and -0.0 do, also in arrays and structs, or collated strings. */
+  private def hasDistinctTies(dataType: DataType): Boolean =
+    dataType == DoubleType || dataType == FloatType || Value.storedType(dataType).isEmpty
 
   /** The plan with the rows in place of the parts. A single partition saves Spark the shuffles above them. */
   def withRows(root: LogicalPlan, rows: Seq[(Part, Array[InternalRow])]): LogicalPlan =

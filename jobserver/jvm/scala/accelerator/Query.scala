@@ -116,7 +116,8 @@ object Step {
     part.isInstanceOf[UserDefinedExpression] || !isOurs
   }
 
-  def canEvaluate(node: Expression): Boolean = isBuiltIn(node) && !SubqueryExpression.hasSubquery(node)
+  def canEvaluate(node: Expression): Boolean =
+    isBuiltIn(node) && !SubqueryExpression.hasSubquery(node) && !node.exists(Expressions.dependsOnPreviousRow)
 
   final case class Project(expressions: Seq[Expression]) extends Step {
     def run(rows: Seq[InternalRow], columns: Seq[Attribute]): Seq[InternalRow] = evaluate(rows, columns)

@@ -63,7 +63,7 @@ final class Strings(translated: Expression => Value, parameters: Parameters) {
     case node: Concat if node.children.nonEmpty =>
       val texts = node.children.map(string)
       built(texts.map(_.sql).mkString("(", " || ", ")"), texts, texts.map(_.text.length).sum)
-    case node: ConcatWs if node.children.length > 1 =>
+    case node: ConcatWs if node.children.length > 1 && !Expressions.dependsOnPreviousRow(node) =>
       val texts = node.children.map(string)
       built(sql("concat_ws", texts), texts, texts.map(_.text.length + texts.head.text.length).sum)
     case node: StringReplace =>
