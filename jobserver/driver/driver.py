@@ -198,6 +198,7 @@ class Driver:
             shelf,
             self._filled_late,
             self.accelerator.preload,
+            self.accelerator.is_followed,
         )
         try:
             if not self.rehearsal.warm:  # the full warm-up already includes Parquet
@@ -239,7 +240,7 @@ class Driver:
         with self._changing:  # waits until the activation is complete
             registry = self._registry
         if registry is not None:
-            registry.drop_if_replaced(held)
+            self._background.submit(lambda: registry.catch_up(held))
 
     def standby_progress(self) -> dict[str, Any] | None:
         """This hot standby's progress in following the checkpoint and warming up. None if the driver is not a hot standby."""

@@ -111,6 +111,16 @@ class Engines:
         self._accelerator.registerSegments(name, serial, java, version, "\n".join(ancestors), parts, rows)
         return frame
 
+    def register_again(self, name: str, version: str, frame: DataFrame) -> Callable[[], None]:
+        """Registers a version under a second serial, and returns a function that releases that registration."""
+        serial = next(self._serials)
+        self._accelerator.register(name, serial, frame._jdf, version)
+        return lambda: self._accelerator.release(serial, frame._jdf)
+
+    def spark_jobs(self) -> int:
+        """The number of jobs that Spark has started."""
+        return self._spark.sparkContext._jsc.sc().dagScheduler().numTotalJobs()
+
     def load(self, version: DataFrame) -> str | None:
         """Waits until a version is loaded. Returns None, or why it is not."""
         reason: str | None = self._accelerator.preload(version._jdf)

@@ -7,6 +7,7 @@ import re
 import statistics
 from collections import defaultdict
 from collections.abc import Iterable
+from random import Random
 
 import pytest
 
@@ -14,7 +15,7 @@ from tests.accelerator import cases, tpcds
 from tests.accelerator.comparison import Comparison, Outcome, Tally, Verdict, difference, within_tolerance
 from tests.accelerator.engines import Engines, generated_comparisons
 from tests.accelerator.queries import Query
-from tests.accelerator.tables import Table
+from tests.accelerator.tables import COLUMNS, Table, rows_of
 
 SEED, QUERIES = 1, 120
 
@@ -169,6 +170,44 @@ class TestAppends:
         merged = [segments[0], engines.segment(_numbers(5000, 5800, 3), cached=cached)]
         assert engines.load(engines.register("t", "merged", merged, *versions)) is None
         _assert_accelerated(engines, "v1", "v3", "v4", "merged")
+
+    @pytest.mark.matrix
+    def test_small_segments_of_all_types_are_loaded_without_a_spark_job(self, engines: Engines) -> None:
+        engines.use([])
+        texts = (rows_of(Random(rows), rows) for rows in (1, 0, 3100))
+        segments = [engines.segment(f"select array(id) as unsupported, * from ({text})") for text in texts]
+        version = engines.register("t", "v1", segments)
+        before = engines.spark_jobs()
+        assert engines.load(version) is None
+        assert engines.spark_jobs() == before
+        query = Query(
+            f"select id, {', '.join(column.name for column in COLUMNS)} from v1 where id <> 7", defaults=True
+        )
+        found = engines.compare(query)
+        assert found.verdict is Verdict.ROWS, found
+
+    def test_the_rows_of_segments_without_a_supported_column_are_counted(self, engines: Engines) -> None:
+        engines.use([])
+        segments = [engines.segment(f"select array(id) as ids from range({rows})") for rows in (3, 2500)]
+        assert engines.load(engines.register("t", "v1", segments)) is None
+        assert engines.plan("select count(*) from v1")() == ("[[2503]]", [None])
+
+    def test_a_large_segment_is_loaded_after_the_rows_that_are_present(self, engines: Engines) -> None:
+        engines.use([])
+        assert engines.load(engines.register("t", "v1", [engines.segment(_numbers(0, 1500))])) is None
+        segments = [engines.segment(_numbers(0, 150_000, 3))]
+        assert engines.load(engines.register("t", "v9", segments, "v1")) is None
+        _assert_accelerated(engines, "v1", "v9")
+
+    def test_a_version_that_is_restored_twice_during_a_takeover_keeps_its_copy(
+        self, engines: Engines
+    ) -> None:
+        engines.use([])
+        version = engines.register("t", "v1", [engines.segment(_numbers(0, 100))])
+        assert engines.load(version) is None
+        release = engines.register_again("t", "v1", version)
+        release()
+        assert engines.plan("select count(*), max(id) from v1")() == ("[[100,99]]", [None])
 
     def test_rows_that_are_loaded_are_not_read_again(self, engines: Engines) -> None:
         engines.use([])

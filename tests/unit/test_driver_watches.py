@@ -177,3 +177,23 @@ def test_what_a_standby_cannot_cache_does_not_keep_it_from_the_rest():
     filled = Filled(cached_record("a"), cached_record("b"), meanwhile=fail)
     filled.standby.fill()
     assert len(filled.warmed) == 2
+
+
+def test_a_standby_preloads_each_version_that_is_used_often_or_in_the_active_drivers_accelerator():
+    records = {name: cached_record(name, used=4 * (name == "often")) for name in ("often", "loaded", "other")}
+    preloaded = []
+
+    def restore(record):
+        return LiveVersion(record.name, "dataframe", record.version, "value", ObjectOptions(), record)
+
+    standby = Standby(
+        lambda known: SimpleNamespace(objects=dict(records), name="m"),
+        SimpleNamespace(restore=restore, try_out=lambda held: None, discard=lambda held: None),
+        lambda held: None,
+        lambda held: preloaded.append((held.name, held.version)),
+        lambda name: name == "loaded",
+    )
+    standby.look()
+    records["loaded"] = cached_record("loaded", "2-1")
+    standby.look()
+    assert sorted(preloaded) == [("loaded", "1-1"), ("loaded", "2-1"), ("often", "1-1")]

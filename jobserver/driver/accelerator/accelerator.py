@@ -139,12 +139,12 @@ class Accelerator:
         """Make a hot standby preload the active driver's `loaded_columns` instead of all columns, which may not fit."""
         before, self._active_columns = self._active_columns, columns
         for name, held in prepared.items():
-            if (
-                held.record is not None
-                and held.record.used
-                and columns.get(name) not in (None, before.get(name))
-            ):
+            if columns.get(name) not in (None, before.get(name)):
                 self.preload(held)
+
+    def is_followed(self, name: str) -> bool:
+        """Whether the last call of `follow_columns` listed this named DataFrame."""
+        return name in self._active_columns
 
     def preload(self, held: LiveVersion) -> None:
         """Load a DataFrame version into DuckDB in the background. Used by a hot standby."""

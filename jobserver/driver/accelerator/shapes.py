@@ -165,7 +165,7 @@ class Shapes:
         marked = source.analyze(*query.with_placeholders(varying)) if varying else original
         java = self._plan_in_jvm(marked, original, query.text, len(varying), source.row_limit)
         fields = json.loads(java.description())
-        if not versions.issuperset(fields["versions"]):
+        if any(versions.isdisjoint(serials) for serials in fields["versions"]):
             raise ValueError("it reads other versions than its text names")
         fixed = {at: literal.value for at, literal in enumerate(query.literals) if at not in varying}
         zone = values.Zone(fields["changes"], fields["offsets"])

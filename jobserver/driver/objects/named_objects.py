@@ -92,7 +92,7 @@ class Registry:
         self.appends.changed = self._seals.expires = self.maintenance.request
         for held in (prepared or {}).values():
             if held.warm or held.segments:  # loaded while this driver was a standby, so it may be outdated
-                background.submit(partial(self._catch_up, held))
+                background.submit(partial(self.catch_up, held))
         if self._versions.stored:
             self._pace.when_due(self.maintenance.resume)
         if self._versions.stored and fill_caches:
@@ -100,7 +100,7 @@ class Registry:
         if journal:
             journal.sweep_due = lambda: (background.submit(self._sweep), None)[1]
 
-    def _catch_up(self, prepared: LiveVersion) -> None:
+    def catch_up(self, prepared: LiveVersion) -> None:
         """Frees a version that this driver loaded as a standby, if the version is outdated.
 
         If the committed version has segments, it is restored first, so that the segments that both versions share stay cached.
@@ -110,7 +110,7 @@ class Registry:
             if record is not None and record.segments and self.held(prepared.name) is None:
                 self.find(prepared.name, BUILD_LIMIT)
         finally:
-            self.drop_if_replaced(prepared)
+            self._restoration.drop_if_replaced(prepared)
 
     # Reads by jobs
 
@@ -174,10 +174,6 @@ class Registry:
         """Protect a path in the context's folder from checkpoint cleanup while the attempt runs."""
         with self._versions.lock:
             self._versions.hold(path, ref)
-
-    def drop_if_replaced(self, held: LiveVersion) -> None:
-        """Free a version's cache if that version has been replaced and no attempt uses it."""
-        self._restoration.drop_if_replaced(held)
 
     def released_by(self, ref: AttemptRef) -> None:
         """An attempt has ended: free the replaced versions that only this attempt still used."""

@@ -397,5 +397,5 @@ def kind_of(value: Any) -> Kind:
 
 
 def key_of(held: LiveVersion) -> str:
-    """The key under which jobs fetch this version from the JVM."""
-    return f"{held.name}/{held.version}"
+    """The key under which jobs fetch this version from the JVM. A takeover or a rollback can restore a version twice."""
+    return f"{held.name}/{held.version}/{held.serial}"

@@ -33,7 +33,7 @@ class Standby:
 
     * `follow`: a callback that takes the previous checkpoint state and reads the newest one.
     * `filled_late`: called with an object whose caching or loading finishes after `end()` has returned the prepared objects.
-    * `preload`: a callback that is called once for each prepared object that the context's jobs have used.
+    * `preload`: called once for each prepared version that jobs use often, or for whose name `accelerated` returns true.
     """
 
     def __init__(
@@ -42,11 +42,13 @@ class Standby:
         shelf: ObjectStorage,
         filled_late: Callable[[LiveVersion], None],
         preload: Callable[[LiveVersion], None] = lambda held: None,
+        accelerated: Callable[[str], bool] = lambda name: False,
     ) -> None:
         self._newest = follow
         self._shelf = shelf
         self._filled_late = filled_late
         self._preload = preload
+        self._accelerated = accelerated
         self._preloaded: set[int] = set()
         self._ended = threading.Event()
         self._looking = threading.Lock()
@@ -102,7 +104,11 @@ class Standby:
             self._newest_read, self._looked_at = base.name, began
 
     def _preload_used(self) -> None:
-        used = {held.serial: held for name, held in self._prepared.items() if self._wanted[name].used}
+        used = {
+            held.serial: held
+            for name, held in self._prepared.items()
+            if self._wanted[name].used or self._accelerated(name)
+        }
         for serial in used.keys() - self._preloaded:
             self._preload(used[serial])
         self._preloaded = set(used)

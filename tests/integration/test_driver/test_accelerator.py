@@ -60,7 +60,7 @@ def engine_of(running):
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
-    """A hot standby that has taken over from a driver with a much used DataFrame."""
+    """A hot standby that has taken over from a driver that has run one query on a DataFrame."""
     folder = tmp_path_factory.mktemp("accelerated")
     first = DriverProcess(folder, spark_conf=SETTINGS)
     try:
@@ -68,8 +68,7 @@ def running(tmp_path_factory):
         old.value(
             JOB, "job:update", name="numbers", sql=f"select id, id % 7 as part from range(0, {ROWS}, 1, 3)"
         )
-        for _ in range(8):
-            old.value(JOB, sql=TOTAL)
+        old.value(JOB, sql=TOTAL)
         store = str(folder / "checkpoints")
         second = DriverProcess(
             folder / "second", driver_id="second", checkpoint_root=store, spark_conf=SETTINGS

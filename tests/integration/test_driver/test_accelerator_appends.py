@@ -140,7 +140,7 @@ def test_queries_stop_returning_the_rows_that_retention_has_removed(running):
 
 @pytest.mark.extended("test_a_standby_that_skipped_versions_continues_inside_a_merged_segment")
 def test_a_hot_standby_keeps_its_table_through_appends(running, folder):
-    for _ in range(8):  # a standby preloads only what jobs use often
+    for _ in range(8):  # a standby preloads what jobs use often
         query(running)
     store = str(folder / "checkpoints")
     second = DriverProcess(folder / "second", driver_id="second", checkpoint_root=store, spark_conf=SETTINGS)

@@ -60,7 +60,7 @@ final class Copy(engine: Engine, val name: String, schema: StructType, val posit
     val before = contents
     val counts =
       if (segment.rows.exists(_ <= present)) partitionsOf(segment)
-      else withSettingsOf(segment.frame)(insert(segment.frame, present, check))
+      else withSettingsOf(segment.frame)(insert(segment, present, check))
     if (segment.rows.exists(_ != counts.sum)) {
       throw new IllegalStateException(s"a segment has ${counts.sum} rows instead of ${segment.rows.get}")
     }
@@ -88,7 +88,21 @@ final class Copy(engine: Engine, val name: String, schema: StructType, val posit
   }
 
   /** Returns the number of rows in each partition, including the skipped rows. */
-  private def insert(frame: DataFrame, skipped: Long, check: () => Unit): Seq[Long] = {
+  private def insert(segment: Segment, skipped: Long, check: () => Unit): Seq[Long] = {
+    def insertPartitions(count: Int)(read: Int => (Batches => Long) => Long) =
+      (0 until count).foldLeft(Vector.empty[Long]) { (counts, index) =>
+        counts :+ read(index)(insertBatches(_, skipped - counts.sum, check))
+      }
+    SmallSegment.of(segment, columns.map(_._2)) match {
+      case Some(small) => insertPartitions(small.partitionCount)(small.read[Long])
+      case None =>
+        val batches = batchesOf(segment.frame).persist(StorageLevel.DISK_ONLY)
+        try insertPartitions(batches.getNumPartitions)(readWithTask(batches))
+        finally batches.unpersist(blocking = false)
+    }
+  }
+
+  private def batchesOf(frame: DataFrame): RDD[Array[Byte]] = {
     if (frame.sparkSession.conf.get("spark.sql.execution.arrow.useLargeVarTypes", "false").toBoolean) {
       throw Unsupported("spark.sql.execution.arrow.useLargeVarTypes is set")
     }
@@ -97,33 +111,32 @@ final class Copy(engine: Engine, val name: String, schema: StructType, val posit
     // The class that has this method is in another package since Spark 4.
     val batches = selected.getClass.getMethod("toArrowBatchRdd").invoke(selected).asInstanceOf[RDD[Array[Byte]]]
     cache = selected.queryExecution.optimizedPlan.collectFirst { case cached: InMemoryRelation => cached.cacheBuilder }
-    batches.persist(StorageLevel.DISK_ONLY)
-    try
-      batches.partitions.indices.foldLeft(Vector.empty[Long]) { (counts, index) =>
-        counts :+ insertPartition(batches, index, skipped - counts.sum, check)
-      }
-    finally batches.unpersist(blocking = false)
+    batches
   }
 
   /**
    * One task at a time, so that jobs keep the other cores. The task writes to disk, and the driver streams the block,
-   * because a partition may not fit into its heap. Returns the number of rows.
+   * because a partition may not fit into its heap.
    */
-  private def insertPartition(batches: RDD[Array[Byte]], index: Int, skipped: Long, check: () => Unit): Long = {
+  private def readWithTask(batches: RDD[Array[Byte]])(index: Int)(consume: Batches => Long): Long = {
     // An empty set is a filter that lets nothing pass. Executors could not load a function of ours.
     batches.filter(new mutable.HashSet[Array[Byte]]).toJavaRDD().collectPartitions(Array(index))
     val block = SparkEnv.get.blockManager.get[Array[Byte]](RDDBlockId(batches.id, index))
     val stream =
       block.getOrElse(throw new IllegalStateException("an executor was lost")).data.map(_.asInstanceOf[Array[Byte]])
-    var rows = 0L
-    try
-      while (stream.hasNext) {
-        val chunk = mutable.ArrayBuffer(stream.next())
-        while (stream.hasNext && chunk.map(_.length.toLong).sum < ChunkBytes) chunk += stream.next()
-        rows += insertChunk(chunk.toSeq, skipped - rows)
-        check()
-      }
+    try consume(stream)
     finally stream.size // the end of the stream releases the block
+  }
+
+  /** Returns the number of rows, including the skipped rows. */
+  private def insertBatches(stream: Batches, skipped: Long, check: () => Unit): Long = {
+    var rows = 0L
+    while (stream.hasNext) {
+      val chunk = mutable.ArrayBuffer(stream.next())
+      while (stream.hasNext && chunk.map(_.length.toLong).sum < ChunkBytes) chunk += stream.next()
+      rows += insertChunk(chunk.toSeq, skipped - rows)
+      check()
+    }
     rows
   }
 
@@ -162,6 +175,8 @@ final class Copy(engine: Engine, val name: String, schema: StructType, val posit
 }
 
 object Copy {
+  private type Batches = Iterator[Array[Byte]]
+
   private val BlockSize = 65536
   private val ChunkBytes = 8 << 20
 

@@ -7,12 +7,16 @@ final case class Segment(key: String, frame: DataFrame, rows: Option[Long])
 
 /** A version of a named DataFrame or lake table. `stored`: it reads fixed files. Otherwise only Spark's cache fixes its rows. */
 final class Version(
-    val serial: Long,
+    serial: Long,
     val frame: DataFrame,
     val stored: Boolean,
     val segments: Seq[Segment],
     val lineage: Lineage
 ) {
+
+  /** The driver's IDs for this version. There are two if a standby was still restoring it when it was activated. */
+  @volatile var serials: Set[Long] = Set(serial)
+
   def name: String = lineage.name
 }
 

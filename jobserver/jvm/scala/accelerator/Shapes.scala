@@ -140,7 +140,7 @@ object Shape {
       "slots" -> slots.map(slot => Seq[Any](slot.literal, slot.types.map(_.catalogString).asJava).asJava).asJava,
       "steps" -> query.steps.nonEmpty,
       "types" -> query.output.map(_.dataType.catalogString).asJava,
-      "versions" -> versions.map(_.serial).asJava,
+      "versions" -> versions.map(_.serials.asJava).asJava,
       "changes" -> (changes ++ later.take(1)).map(_.toEpochSecond).asJava,
       "offsets" -> offsets.map(_.getTotalSeconds).asJava
     )

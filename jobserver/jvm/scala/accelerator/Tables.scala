@@ -74,7 +74,9 @@ final class Tables(context: SparkContext, memory: Long, start: () => Engine) ext
       parts: Seq[(DataFrame, Option[Long])]
   ): Unit = synchronized {
     val plan = frame.queryExecution.analyzed
-    for (key <- keyOf(plan)) {
+    val known = find(plan).filter(version => version.stored && !isReplaced(version.lineage))
+    known.foreach(_.serials += serial)
+    for (key <- keyOf(plan) if known.isEmpty) {
       val stored = plan.isInstanceOf[DataSourceV2Relation]
       val segments = (if (parts.isEmpty) Seq(frame -> None) else parts).map { case (part, rows) =>
         Segment(keyOf(part.queryExecution.analyzed).get, part, rows)
@@ -111,11 +113,8 @@ final class Tables(context: SparkContext, memory: Long, start: () => Engine) ext
   def release(version: Version): Unit = synchronized(remove(version))
 
   def release(serial: Long, frame: DataFrame): Unit = synchronized {
-    for (
-      key <- keyOf(frame.queryExecution.analyzed); version <- Option(versions.get(key)) if version.serial == serial
-    ) {
-      versions.remove(key)
-      remove(version)
+    for (key <- keyOf(frame.queryExecution.analyzed); version <- Option(versions.get(key))) {
+      if (version.serials == Set(serial)) remove(versions.remove(key)) else version.serials -= serial
     }
   }
 
