@@ -235,6 +235,18 @@ def test_an_overwrite_from_its_own_rows_is_refused_after_any_change(table: Table
     assert table.rows() == before
 
 
+def test_an_overwrite_does_not_undo_a_rollback_that_a_compaction_has_followed(table: Table) -> None:
+    append_each(table, range(1, 8))
+    older = table.record
+    table.append([8])
+    read = (table.record.version,)
+    table.registry.put_back(older)
+    assert table.compact()
+    with pytest.raises(AppendRefused, match="would be lost"):
+        table.appends.append(table.name, Frame([8], read=read), replace=True)
+    assert table.rows() == list(range(8))
+
+
 def test_an_overwrite_from_its_own_rows_is_accepted_after_compaction_and_retention(table: Table) -> None:
     append_each(table, range(1, 8))
     read = (table.record.version,)

@@ -217,8 +217,8 @@ class Appends:
     def _check_unchanged(self, record: NamedObject, read: Sequence[str]) -> None:
         """Refuses an overwrite that would undo an append, update or rollback that followed one of the versions in `read`."""
         held = self._versions.held(record.name)
-        first = (held and held.rows_since) or record.version
-        if not all(first <= version <= record.version for version in read):
+        first, second = (held and held.rows_since) or (record.version, record.version)
+        if not all(version == first or second <= version <= record.version for version in read):
             raise AppendRefused(
                 f"named DataFrame {record.name!r} was changed after this overwrite read it, and that change would be lost; "
                 "nothing was written. Try again, or use `update` of the named objects API, which makes other writers wait"
@@ -248,9 +248,9 @@ class Appends:
     ) -> LiveVersion:
         """Commits a version made of `segments`. `same_data` marks maintenance, which does not conflict with an overwrite."""
         previous = self._versions.held(record.name)
-        rows_since = ((previous and previous.rows_since) or record.version) if same_data else ""
         filled = [segment for segment in segments if segment.rows] or segments[:1]
         version = self._journal.next_version()
+        rows_since = ((previous and previous.rows_since) or (record.version, version)) if same_data else None
         try:
             return self._commit(
                 with_segments(record, version, filled, extends=extends), written, rows_since, appended
@@ -262,7 +262,7 @@ class Appends:
         self,
         record: NamedObject,
         written: Sequence[WrittenSegment],
-        rows_since: str = "",
+        rows_since: tuple[str, str] | None = None,
         appended: Mapping[str, Appended] = {},
     ) -> LiveVersion:
         """Commits a new version and makes it visible to readers."""

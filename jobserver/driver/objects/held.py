@@ -73,7 +73,8 @@ class LiveVersion:
     * `rebuilt`: the data was recomputed, by rerunning a job or from changed files, and may differ from the acknowledged data.
     * `reads`: the IDs of its segments' folders, if it has been appended to. `users`: the attempts that pin it (`pins.py`).
     * `segments`: the folders that a DataFrame reads, in the order of its rows. Empty if it does not read checkpoint files.
-    * `rows_since`: if only compaction and retention separate it from earlier versions, the ID of the first of those.
+    * `rows_since`: if only compaction and retention separate it from earlier versions, the IDs of the first two of those.
+      After a rollback, the versions between these two IDs have other rows.
     * `warm`: filling of the cache has started. `full`: a standby has finished filling it.
     * `made_at`, `used_at`: Unix time in seconds.
     * `not_durable`: why an object that should have been written exists only in memory.
@@ -100,7 +101,7 @@ class LiveVersion:
     not_durable: str | None = None
     computation: Computation | None = None
     segments: tuple[LiveSegment, ...] = ()
-    rows_since: str = ""
+    rows_since: tuple[str, str] | None = None
     serial: int = field(default_factory=itertools.count().__next__, init=False)
 
 
