@@ -67,6 +67,20 @@ def overwrite_derived(spark, env, config):
     spark.sql("insert overwrite other select id + 1 from other where 'a' = 'a'")
     return spark.table("other").first().id
 
+def padded(spark, env, config):
+    spark.sql("create table plain (id int, code char(3), name varchar(2), codes array<char(2)>) using parquet")
+    spark.sql("insert into plain values (0, 'a', 'b', array('c'))")
+    env.named_objects.update("padded", lambda: spark.table("plain"))
+    def outcome(text):
+        try:
+            return spark.sql(text).toJSON().collect()
+        except Exception as error:
+            return "too long" if "length limitation" in str(error) else str(error)
+    try:
+        return [[outcome(text.format(table)) for text in config["texts"]] for table in ("plain", "padded")]
+    finally:
+        spark.sql("drop table plain")
+
 def expiring(spark, env, config):
     def build():
         return spark.sql(f"select age, cast(now() - make_dt_interval(age) as {config['type']}) `the time` "
@@ -129,6 +143,19 @@ def test_a_compaction_changes_no_row_and_leaves_no_cache_that_would_prevent_slee
     assert drivers.shown("events")["changed_at"] == changed_at
     assert drivers.job("differences", end=1016) == []
     assert eventually(lambda: drivers.active.client.ask("rest", seconds=10)["unsaved"] == [])
+
+
+def test_char_and_varchar_columns_are_padded_and_checked_as_in_a_parquet_table(drivers):
+    texts = [
+        "insert into {} values (1, 'a', 'b   ', array('d')), (2, null, null, null)",
+        "insert into {} values (3, 'long', 'b', null)",
+        "insert into {} values (4, 'a', 'long', null)",
+        "select * from {} order by id",
+        "select count(*) n from {} where code = 'a'",
+    ]
+    plain, named = drivers.job("padded", texts=texts)
+    assert plain[:3] == [[], "too long", "too long"]
+    assert named == plain
 
 
 @pytest.mark.parametrize("kind", ["timestamp", "timestamp_ntz", "date"])

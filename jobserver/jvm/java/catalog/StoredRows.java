@@ -146,7 +146,9 @@ public final class StoredRows {
     private static Rows tableOf(Object frame) {
         try {
             QueryExecution query = (QueryExecution) Reflection.call(frame, "queryExecution");
-            return (Rows) ((DataSourceV2Relation) query.analyzed()).table();
+            // The analyzer adds a projection above the table to pad CHAR columns.
+            Object read = SessionParts.list(query.analyzed().collectLeaves()).get(0);
+            return (Rows) ((DataSourceV2Relation) read).table();
         } catch (ReflectiveOperationException error) {
             throw new IllegalStateException(error);
         }
