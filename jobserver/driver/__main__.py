@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from jobserver.driver.allocator import share_one_arena
 from jobserver.driver.config import BrokenConfig, DriverConfig
 from jobserver.driver.jvm import archive, bytecode_patches, credentials, kerberos
 from jobserver.driver.jvm.java import find_java
@@ -90,6 +91,7 @@ class ShutdownControl:
 
 
 def main() -> None:
+    share_one_arena()
     parser = argparse.ArgumentParser(prog="jobserver.driver")
     parser.add_argument("--config", type=Path, required=True)
     parser.add_argument("--ready-fd", type=int, default=1)

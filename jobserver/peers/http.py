@@ -21,6 +21,9 @@ from jobserver.peers.wire import answer_of, parameters_of, path_of
 SECRET_HEADER = "X-Jobserver-Secret"
 GRACE = 2.0
 """Seconds to wait for a response beyond the request's own timeout."""
+IDLE_TIMEOUT = 1.5
+"""Seconds after which an idle connection is closed. aiohttp uses its idle connections in turn, so with a long timeout, occasional
+requests would keep open all the connections that a burst of requests or a frozen peer has caused."""
 
 
 class HttpPeers:
@@ -31,7 +34,7 @@ class HttpPeers:
             headers={SECRET_HEADER: secret},
             # Do not cache DNS answers, because a replaced pod keeps its name but gets a new address.
             connector=aiohttp.TCPConnector(
-                limit=0, keepalive_timeout=60, ssl=tls or True, use_dns_cache=False
+                limit=0, keepalive_timeout=IDLE_TIMEOUT, ssl=tls or True, use_dns_cache=False
             ),
             cookie_jar=aiohttp.DummyCookieJar(),
         )
