@@ -94,8 +94,10 @@ class Cluster:
         self.urls.update({server: one["url"] for server, one in found.items() if server in self.urls})
         return found
 
-    def until(self, what: str, look: Callable[[], T | None], longer: float = 0.0) -> T:
-        """Polls `look` until it returns a truthy value. Raises TimedOut after `patience` plus `longer` seconds."""
+    def until(
+        self, what: str, look: Callable[[], T | None], longer: float = 0.0, pause: float = POLL_INTERVAL
+    ) -> T:
+        """Polls `look` every `pause` seconds until it is truthy. Raises TimedOut after `patience` plus `longer` seconds."""
         deadline = time.monotonic() + self.patience + longer
         while True:
             trouble = ""
@@ -106,7 +108,7 @@ class Cluster:
                 trouble = f" ({error.message})"
             if time.monotonic() > deadline:
                 raise TimedOut(f"timed out after {self.patience + longer:g} s waiting for {what}{trouble}")
-            time.sleep(POLL_INTERVAL)
+            time.sleep(pause)
 
 
 def trouble_of(server: Mapping[str, Any]) -> str | None:

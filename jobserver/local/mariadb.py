@@ -122,6 +122,7 @@ class MariaDbServer:
             "--character-set-server=utf8mb4",
             "--innodb-buffer-pool-size=128M",
             "--innodb-log-file-size=128M",
+            "--innodb-autoextend-increment=4",  # MB, as for the files of tables; the default is 64
         ]
 
 

@@ -104,7 +104,8 @@ def soak(local: LocalCluster, seconds: float, seed: int, output: Path) -> list[C
             "survivors", f"{survivor} and its driver stayed alive", [f"{before} became {after}"] * (not kept)
         )
     )
-    checks += faults.failed or [judged("faults", f"recovered from {len(faults.periods)} faults")]
+    none = ["no fault was injected"] * (not faults.periods)
+    checks += faults.failed or [judged("faults", f"recovered from {len(faults.periods)} faults", none)]
     for clients in (steady, faulty):
         print(f"Jobs of {clients.context.name}: {dict(Counter(one.kind for one in clients.history))}")
         checks += clients.check(database, faults.periods)

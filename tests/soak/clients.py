@@ -118,7 +118,10 @@ class Clients:
         session = post("/sessions", {"kind": kind, "conf": {"spark.jobserver.context": self.context.name}})
         try:
             statement = post(f"{session}/statements", {"code": code})
-            output = self.cluster.until("a statement", lambda: self.cluster.read(statement)["output"])
+            # The server holds each poll. The usual pause would be added to the latency of some statements only.
+            output = self.cluster.until(
+                "a statement", lambda: self.cluster.read(statement)["output"], pause=0.01
+            )
             assert output["status"] == "ok", output
             return output["data"]
         finally:

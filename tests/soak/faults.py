@@ -50,11 +50,10 @@ class Faults:
             print(
                 f"{time.strftime('%X')} {drill.name}: {places}, {time.monotonic() - begun:.0f} s", flush=True
             )
-            # An inconclusive check of the driver only means that a slow driver was replaced, which is one more fault.
             self.failed += [
                 replace(check, name=f"{drill.name}: {check.name}")
                 for check in checks
-                if check.verdict is not Verdict.OK and check.name != "driver"
+                if check.verdict is not Verdict.OK
             ]
 
     def _strike(self, drill: catalog.Drill, nemesis: Nemesis) -> None:

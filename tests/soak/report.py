@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pygal
 
+from jobserver.drills.checker import judged
 from jobserver.model.drills import Check
 from tests.soak import growth
 from tests.soak.samples import (
@@ -49,7 +50,9 @@ def growth_checks(samples: Samples, survivor: str) -> list[Check]:
             rows = samples[ROWS, "both" if subject == "checkpoint store" else "steady"]
             name = f"{subject}: {metric}"
             checks.append(growth.growth(name, values, limit, rows, load if metric == LATENCY else ()))
-    return checks
+    missing = not any(check.name.startswith("steady DuckDB") for check in checks)
+    findings = ["no DuckDB process lived through the judged period"] * missing
+    return [*checks, judged("accelerator", "its process stayed alive", unknown=findings)]
 
 
 def plot(samples: Samples, folder: Path) -> None:
