@@ -32,11 +32,14 @@ class Entry:
 ENTRIES = {
     "3.5": Entry(17, "3.11"),
     "4.0": Entry(21, "3.12"),
-    "4.1": Entry(17, "3.11"),
+    "4.1": Entry(21, "3.11"),
     "4.2": Entry(17, "3.13"),
     "4.3": Entry(21, "3.14"),
 }
 """One entry for each Spark release. docs/versions.md lists those that have passed."""
+_BUILD_API = """from jobserver.jvm.build import api_jars
+from jobserver.local.java import find_java
+api_jars(find_java().command)"""
 
 
 def java_home(version: int) -> Path:
@@ -85,12 +88,14 @@ def run(release: str) -> bool:
         "PYTHON": str(interpreter(entry.python)),
     }
     make = ["make", "--no-print-directory", f"VENV={venv}", f"SPARK={RELEASES[release]}"]
-    if subprocess.call(
-        [*make, "smoke", "SMOKE=smoke or matrix and not extended"], cwd=ROOT, env=os.environ | variables
-    ):
-        return False
-    # This check uses Java only for downloads, and only the default Java is known to trust the system's certificates.
-    return subprocess.call([f"{venv}/bin/python", "-m", "scripts.spark_internals"], cwd=ROOT) == 0
+    # The steps that download use the default Java, because only that one is known to trust the system's certificates.
+    steps: tuple[tuple[list[str], dict[str, str]], ...] = (
+        ([*make, "setup"], variables),
+        ([f"{venv}/bin/python", "-c", _BUILD_API], {}),
+        ([f"{venv}/bin/python", "-m", "scripts.spark_internals"], {}),
+        ([*make, "smoke", "SMOKE=smoke or matrix and not extended"], variables),
+    )
+    return all(subprocess.call(command, cwd=ROOT, env=os.environ | more) == 0 for command, more in steps)
 
 
 def main() -> int:

@@ -52,9 +52,15 @@ def _retrieve(java: Path, organisation: str, name: str, version: str, folder: Pa
 
 
 def _why(words: str) -> str:
-    """Returns the line of Ivy's output that names the error, or else the last line."""
+    """Returns the cause from Ivy's output. Ivy reports "not found" after any failure, so other causes take precedence."""
+    if "PKIX path" in words:
+        return (
+            "Java does not trust the server's certificate; behind a proxy, set "
+            "JAVA_TOOL_OPTIONS=-Djavax.net.ssl.trustStore=FILE to a trust store with the proxy's certificate"
+        )
     lines = [line.strip(" \t:") for line in words.splitlines() if line.strip(" \t:")]
-    telling = [line for line in lines if re.search(r"UnknownHost|timed? ?out|refused|not found", line, re.I)]
+    causes = (r"UnknownHost|timed? ?out|refused", "not found")
+    telling = [line for cause in causes for line in lines if re.search(cause, line, re.I)]
     return (telling or lines or ["Ivy said nothing"])[0 if telling else -1]
 
 

@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from jobserver.jars import ivy
 from jobserver.jars.locations import spark_jars
 from jobserver.local.java import feature_version, find_java
 from jobserver.model.errors import LocalPartFailed
@@ -77,6 +78,22 @@ def test_sparks_jars_hold_zookeeper_and_ivy():
     names = [jar.name for jar in spark_jars().iterdir()]
     assert any(name.startswith("zookeeper-3.") for name in names)
     assert any(name.startswith("ivy-") for name in names)
+
+
+@pytest.mark.parametrize(
+    ("error", "cause"),
+    [
+        ("HttpClientHandler: (certificate_unknown) PKIX path building failed", "does not trust.*trustStore"),
+        ("HttpClientHandler: Connection refused", "Connection refused"),
+        ("", "module not found"),
+    ],
+)
+def test_a_failed_download_names_its_cause(tmp_path, error, cause):
+    java = tmp_path / "java"
+    java.write_text(f"#!/bin/sh\necho 'module not found: a#b;1'\necho '{error}'\nexit 1\n")
+    java.chmod(0o755)
+    with pytest.raises(LocalPartFailed, match=cause):
+        ivy.fetch(java, "a", "b", "1", tmp_path)
 
 
 def test_looking_for_sparks_jars_imports_no_spark():
