@@ -26,12 +26,7 @@ from jobserver.driver.jvm.yielding import LOW_PRIORITY_NICENESS, may_be_lowered
 from jobserver.driver.standby.rehearsal import GROUP, ROUNDS, queries
 from jobserver.model.protocol import CONTEXT_WAITING_SIGNAL
 
-pytestmark = [
-    pytest.mark.spark,
-    pytest.mark.spark35_all,
-    pytest.mark.rank(9),
-    pytest.mark.extended("tests/unit/test_driver_rehearsal.py, tests/unit/test_driver_yielding.py"),
-]
+pytestmark = [pytest.mark.spark, pytest.mark.spark35_all, pytest.mark.rank(9)]
 
 CONTEXT = {"id": "ctx-1", "name": "shared", "settings": {}}
 LIMIT = 60.0

@@ -216,7 +216,9 @@ def test_the_cluster_route_shows_the_memory_of_a_real_driver(history):
 
 def test_every_log_line_is_json_and_a_failed_job_is_found_by_its_id(history):
     lines = history.log()
-    [line] = [line for line in lines if line.get("job_id") == history.failed_job]
+    of_job = [line for line in lines if line.get("job_id") == history.failed_job]
+    assert [line["path"] for line in of_job if "path" in line] == ["/jobs"]
+    [line] = [line for line in of_job if "path" not in line]
     assert (line["context"], line["user"], line["status"]) == ("shop", "anonymous", "ERROR")
     assert sum(line.get("path") == "/jobs" and line.get("context") == "shop" for line in lines) == 10
     assert any(line.get("path", "").startswith("/contexts/password=") for line in lines)

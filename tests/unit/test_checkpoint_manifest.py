@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import cProfile
+import gc
 import hashlib
 import hmac
 import json
@@ -182,7 +183,11 @@ def test_lines_that_do_not_fit_their_names_are_damage(find: bytes, put: bytes) -
         len(decode(genuine(body.replace(find, put)), SECRET, layout.manifest_name(1, 1)).objects)
 
 
-def test_reading_a_manifest_costs_the_same_calls_for_one_object_and_for_ten_thousand() -> None:
+def test_reading_a_manifest_costs_the_same_calls_for_one_object_and_for_ten_thousand(request) -> None:
+    # A garbage collection would add the calls of Hypothesis's callback, and of the finalizers of other tests' objects.
+    gc.disable()
+    request.addfinalizer(gc.enable)
+
     def calls(count: int) -> int:
         """Steps of Python from the bytes to the contents after them and after a pin; the objects are there all the same."""
         item = NamedObject("x", Kind.VALUE, "v", "materialize", "sync", inline=b"1")

@@ -15,17 +15,22 @@ from live_cluster import Live, Reply
 SHOWING = """
 import logging, sys, threading, time
 
+def wait_for(env, name):
+    while env.named_objects.get("go-" + name) is None:
+        time.sleep(0.02)  # polls until the test has run the job `go`
+
 def reports(spark, env, config):
     print("before", flush=True)
     env.report(0.25, "warming up")
-    while env.named_objects.get("go-" + config["name"]) is None:
-        time.sleep(0.02)
+    wait_for(env, config["name"])
     env.report(0.5, "counting")
     def slowly(x):
         time.sleep(config["task"])
         return x
     count = spark.sparkContext.parallelize(range(8), 8).map(slowly).count()
     print("after")
+    if "end" in config:
+        wait_for(env, config["end"])
     return count
 
 def go(spark, env, config):
@@ -121,7 +126,9 @@ class Events:
 def test_events_tell_states_and_progress_and_go_on_behind_the_last_that_was_seen(
     live: Live, context: str, showing: str
 ) -> None:
-    job_id = live.start(showing, "showing:reports", context, {"name": "events", "task": 0.1})
+    job_id = live.start(
+        showing, "showing:reports", context, {"name": "events", "task": 0.1, "end": "events-end"}
+    )
     owner, other = owner_and_other(live, context)
     first = Events(live, job_id, other)
     live.eventually(lambda: first.seen, lambda seen: any(kind == "progress" for _, kind, _ in seen))
@@ -129,6 +136,11 @@ def test_events_tell_states_and_progress_and_go_on_behind_the_last_that_was_seen
     last = first.seen[-1][0]
     resumed = Events(live, job_id, owner, last)
     live.value(showing, "showing:go", context, {"name": "events"})
+    # Progress is polled, so the job must keep running until the stream has sent its last report.
+    live.eventually(
+        lambda: [data.get("message") for _, _, data in resumed.seen], lambda seen: "counting" in seen
+    )
+    live.value(showing, "showing:go", context, {"name": "events-end"})
     assert resumed.ended.wait(60)
     assert first.ended.wait(60)
     for stream in (first, resumed):
@@ -136,7 +148,6 @@ def test_events_tell_states_and_progress_and_go_on_behind_the_last_that_was_seen
         ids = [tuple(map(int, seen[0].split("."))) for seen in stream.seen]
         assert ids == sorted(set(ids)), "every event once, in order"
     assert resumed.states == ["FINISHED"]
-    assert any(data["message"] == "counting" for _, kind, data in resumed.seen if kind == "progress")
     again = Events(live, job_id, owner)
     assert again.ended.wait(60)
     assert again.states == ["RUNNING", "FINISHED"]
