@@ -24,10 +24,12 @@ $(STAMP): requirements.lock pyproject.toml scripts/setup.sh
 	@touch $(STAMP)
 
 # Installs the programs that the checks and the suites need, except micromamba. It needs root.
+# Debian's npm conflicts with other Node.js packages, so an existing npm is kept.
 setup-debian:
 	apt-get update -qq
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium curl default-jdk-headless gcc iproute2 \
-	  krb5-admin-server krb5-kdc krb5-user libkrb5-dev maven nftables npm openssh-client procps util-linux
+	  krb5-admin-server krb5-kdc krb5-user libkrb5-dev maven nftables openssh-client procps util-linux \
+	  $$(command -v npm >/dev/null || echo npm)
 
 demo: setup
 	@$(BIN)/python -m jobserver.cli.main demo $(if $(TLS),--tls)
