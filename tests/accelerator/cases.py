@@ -178,6 +178,15 @@ _GENERATED_CODE = """select id from t where i = 0 or (id / i > 1 and id / i < 2)
     select assert_true(i <> hash(100000L)) from large where k = 5 limit 13000"""
 if MAJOR >= 4:  # Spark 3.5 rejects a correlated scalar subquery without an aggregate
     _GENERATED_CODE += "; select count(*) from t a where i = (select i from t b where b.id >= a.id)"
+_GROUPS = "(select 4 - abs(k) % 5 k, count(*) n from a group by 1) where n > 0"
+_ON_GROUPS = [
+    f"select count(concat_ws(case when k = {k} then '-' when k = 2 then '+' end, 'a', 'b')) from {_GROUPS}"
+    for k in (0, 1, 3)
+]
+if MAJOR >= 4:  # Spark 3.5 has no collations
+    _ON_GROUPS += [
+        f"select distinct collate(if(k = {k}, 'a', 'A'), 'UTF8_LCASE') from {_GROUPS}" for k in range(5)
+    ]
 _AT_BOUNDS = """max(high# + 1); min(low# - 1); max(abs(low#)); max(-low#); max(low# div -1); max(root# * root#)
     max(half# + half#); sum(half#); avg(exact#); max(exact# / 1); max(cast(m# as decimal(4, 2))); max(cast(d# as int))
     max(cast(high# + 1L as int))"""
@@ -192,5 +201,5 @@ TRAPS = tuple(
     )
     for ansi in (True, False)
 )
-TRAPS += tuple(Query(text, defaults=True) for text in _split(_GENERATED_CODE))
+TRAPS += tuple(Query(text, defaults=True) for text in (*_split(_GENERATED_CODE), *_ON_GROUPS))
 """These may run on either engine, but must have Spark's outcome."""

@@ -5,7 +5,7 @@ import scala.util.Try
 import org.apache.spark.sql.catalyst.InternalRow
 import org.apache.spark.sql.catalyst.expressions.aggregate._
 import org.apache.spark.sql.catalyst.plans.logical._
-import org.apache.spark.sql.types.{DataType, DoubleType, FloatType}
+import org.apache.spark.sql.types.{DataType, DoubleType, FloatType, StringType}
 
 /** A subtree of a plan that the accelerator computes. `obstacle` says why it is not the whole plan. */
 final class Part(val plan: LogicalPlan, val query: Query, val obstacle: Option[String]) {
@@ -45,7 +45,7 @@ object Planning {
   }
 
   /** The parts return their groups in another order than Spark would. */
-  private def dependsOnOrder(plan: LogicalPlan): Boolean = plan.expressions.exists(_.exists {
+  private def dependsOnOrder(plan: LogicalPlan): Boolean = hasCollatedKey(plan) || plan.expressions.exists(_.exists {
     case call: AggregateExpression =>
       call.aggregateFunction match {
         case _: Count            => false
@@ -53,8 +53,17 @@ object Planning {
         case _: Sum | _: Average => call.dataType == DoubleType && Sums.inSparkOrder
         case _                   => true
       }
-    case _ => false
+    case other => Expressions.dependsOnPreviousRow(other)
   })
+
+  /** Of the keys that are equal under a collation, an aggregation returns the first. */
+  private def hasCollatedKey(plan: LogicalPlan): Boolean = {
+    def isCollated(dataType: DataType) = dataType.isInstanceOf[StringType] && dataType != StringType
+    plan match {
+      case node: Aggregate => node.groupingExpressions.exists(_.dataType.existsRecursively(isCollated))
+      case _               => false
+    }
+  }
 
   /** Whether different values may compare as equal, as 0.0 and -0.0 do, also in arrays and structs, or collated strings. */
   private def hasDistinctTies(dataType: DataType): Boolean =
