@@ -23,5 +23,5 @@ def test_a_held_rdd_and_a_stream_that_joins_a_dataframe_keep_only_their_own_vers
         "folders": [2, 2],
         "caches": 2,
         "derived": 30,
-        "joined": [42, 42],
+        "joined": [42, 42, 42],
     }

@@ -3,7 +3,7 @@ package looping
 
 import com.typesafe.config.Config
 import java.io.File
-import java.util.concurrent.LinkedBlockingQueue
+import java.util.concurrent.{CountDownLatch, LinkedBlockingQueue}
 import org.apache.spark.SparkContext
 import org.apache.spark.sql.{DataFrame, SparkSession}
 import org.apache.spark.storage.StorageLevel
@@ -35,7 +35,13 @@ object Updates extends SparkJob with NamedRddSupport {
 
     val derived = namedRdds.update("looped_rdd", sc.parallelize(1 to 5, 1)).map(_ * 2)
     val answers = new LinkedBlockingQueue[Int]
-    val collect: (DataFrame, Long) => Unit = (batch, _) => batch.collect().foreach(row => answers.put(row.getInt(0)))
+    // The stream waits in its first batch until the caches are freed. A batch that is planned before its cache is freed builds
+    // that cache again, and Spark's stream thread keeps the plans of its first batches until the stream ends.
+    val freed = new CountDownLatch(1)
+    val collect: (DataFrame, Long) => Unit = { (batch, _) =>
+      batch.collect().foreach(row => answers.put(row.getInt(0)))
+      freed.await()
+    }
     val source = spark.readStream.format("rate-micro-batch").option("rowsPerBatch", 1).option("numPartitions", 1).load()
     val query = source
       .crossJoin(update(42))
@@ -45,19 +51,20 @@ object Updates extends SparkJob with NamedRddSupport {
       .foreachBatch(collect)
       .start()
     try {
+      val before = answers.poll(1, MINUTES)
       for (round <- 1 to 3) {
         namedRdds.update("looped_rdd", sc.parallelize(Seq(round), 1))
         update(round)
       }
-      // Cheap commits move the old versions out of the retained manifests, and trigger cleanups.
       val deadline = 2.minutes.fromNow
+      while (caches > 2 && deadline.hasTimeLeft()) Thread.sleep(20) // the driver frees them in the background
+      freed.countDown()
+      // Cheap commits move the old versions out of the retained manifests, and trigger cleanups.
       while (folders("looped_rdd") + folders("looped_frame") > 4 && deadline.hasTimeLeft()) {
         namedObjects.update("tick", Tick())
       }
-      // A batch that was planned before its cache was freed builds that cache again. Spark frees it once it is garbage.
-      while (caches > 2 && deadline.hasTimeLeft()) System.gc()
       answers.clear()
-      val joined = Seq.fill(2)(answers.poll(1, MINUTES))
+      val joined = before +: Seq.fill(2)(answers.poll(1, MINUTES))
       Map(
         "folders" -> Seq(folders("looped_rdd"), folders("looped_frame")),
         "caches" -> caches,
