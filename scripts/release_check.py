@@ -16,6 +16,7 @@ import random
 import re
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
@@ -75,9 +76,10 @@ def revision() -> str:
 
 
 def seed_of(folder: Path) -> int:
-    """The seed that is saved in `folder`. The first call chooses it."""
-    with contextlib.suppress(FileExistsError), (folder / "seed").open("x") as file:
-        file.write(str(random.randrange(10**6, 10**9)))
+    """The seed that is saved in `folder`. The first call chooses it, even if several checks start at once."""
+    with tempfile.NamedTemporaryFile("w", dir=folder) as draft, contextlib.suppress(FileExistsError):
+        print(random.randrange(10**6, 10**9), file=draft, flush=True)
+        os.link(draft.name, folder / "seed")
     return int((folder / "seed").read_text())
 
 
