@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
+import re
 import signal
 import struct
 import subprocess
@@ -26,6 +27,10 @@ ORPHAN_LIMIT = 120.0
 
 HEAP_FULL = 52
 """The exit code with which Spark ends a JVM that is out of memory (its SparkExitCode.OOM)."""
+_EXITING_WITH_HEAP_FULL = re.compile(
+    r"SparkUncaughtExceptionHandler: Uncaught exception in .*\njava\.lang\.OutOfMemoryError"
+)
+"""What Spark logs before it begins to exit with `HEAP_FULL`."""
 
 _PARENT = os.getppid()
 _POLL = 0.005
@@ -81,6 +86,9 @@ class Jvm:
         def wait() -> None:
             code = self.process.wait()
             self.log.flush()
+            # With a full heap, Spark's shutdown can be so slow that `end` kills the JVM. Only its log then shows the cause.
+            if code == -signal.SIGKILL and _EXITING_WITH_HEAP_FULL.search(_tail_of(self.log)):
+                code = HEAP_FULL
             ended(code)
 
         watcher = threading.Thread(target=wait, name="jvm-watch", daemon=True)
@@ -138,11 +146,13 @@ def _die_with_parent() -> None:
 
 
 def _end_of(log: MaskedLog) -> str:
+    text = _tail_of(log)
+    without_stack_frames = "\n".join(line for line in text.splitlines() if not line.startswith("\t"))
+    return kerberos.failure(text) or without_stack_frames[-2000:].strip() or "(no log)"
+
+
+def _tail_of(log: MaskedLog) -> str:
     log.flush()
     with contextlib.suppress(OSError):
-        text = driver_logs.tail_of(log.path, 2**20).text
-        messages = "\n".join(
-            line for line in text.splitlines() if not line.startswith("\t")
-        )  # omit stack frames, which start with a tab
-        return kerberos.failure(text) or messages[-2000:].strip() or "(no log)"
-    return "(no log)"
+        return driver_logs.tail_of(log.path, 2**20).text
+    return ""
