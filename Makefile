@@ -109,7 +109,7 @@ RELEASED := 171e5a0
 release-check: setup
 	@$(BIN)/python -m scripts.release_check $(SUITES)
 
-# Spark tests on Spark 3.5, in a separate environment. Java 17 is required. ALL=1 adds the slower ones, which CI does not run.
+# Spark tests on Spark 3.5, in a separate environment. Java 17 is required. ALL=1 adds the slower ones.
 SPARK35 := VENV=.venv-spark35 SPARK=3.5.9
 setup-spark35:
 	@$(MAKE) --no-print-directory setup $(SPARK35)
