@@ -172,7 +172,6 @@ def test_the_exit_of_a_main_method_fails_its_job_and_not_the_context(live, local
     assert live.driver(local) == driver
 
 
-@pytest.mark.extended("tests/clients/test_airflow.py")
 def test_a_livy_batch_runs_a_main_method(live, first, tmp_path):
     (file := tmp_path / "program.jar").write_bytes(package(first, "kinds"))
     batch = {"file": f"local:{file}", "className": "kinds.Program", "args": ["x"]}
