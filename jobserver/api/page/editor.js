@@ -33,7 +33,11 @@ export function sqlEditor(catalog, edited, signal) {
   editor.renderer.setScrollMargin(6, 6);
   // Tab moves the focus, and the other commands would load more files.
   editor.commands.removeCommands(["indent", "outdent", "gotoline", "showSettingsMenu", "openCommandPalette"]);
-  editor.commands.on("afterExec", ({ args }) => args === "." && completion.showPopup(editor));
+  editor.commands.on("afterExec", ({ args }) => {
+    if (args === ".") completion.showPopup(editor);
+    // Ace filters the list in a timer, but a busy browser handles keys first. Enter would then insert an outdated entry.
+    else if (completion.completions) completion.updateCompletions(true);
+  });
   editor.on("change", edited);
   const input = editor.textInput.getElement();
   input.setAttribute("aria-label", "SQL"); // Ace sets it only after the cursor has moved

@@ -22,6 +22,10 @@ SPLIT = """async (scripts) => {
 }"""
 COLORED = """all => all.filter((one) => /^ace_(keyword|function|string|numeric|comment|parameter)$/.test(one.className))
     .map((one) => [one.className.slice(4), one.textContent])"""
+TYPE_AND_ENTER = """(input, text) => {
+    for (const letter of text) document.execCommand("insertText", false, letter);
+    input.dispatchEvent(new KeyboardEvent("keydown", { key: "Enter", keyCode: 13 }));
+}"""
 
 
 @pytest.fixture
@@ -76,6 +80,17 @@ async def test_completion_quotes_names_and_resolves_an_alias(tab):
     assert await tab.sql() == "from lake.eu.`<b>visits</b>` as v select v.`visit day`"
     await keys.press("Tab")
     await there_are(1, tab.button("Run query").and_(tab.page.locator(":focus")))
+
+
+@pytest.mark.parametrize(("typed", "expected"), [("visito", "visitors"), ("other", "other")])
+async def test_completion_follows_keys_that_arrive_before_any_timer(tab, typed, expected):
+    await shows(tab.card("Catalog"), "visit daydate")
+    start = "from lake.eu.`<b>visits</b>` as v select v"
+    await tab.write(start)
+    await tab.page.keyboard.type(".")
+    await shows(tab.page.locator(".ace_autocomplete"), "visit day", "visitors")
+    await tab.editor.evaluate(TYPE_AND_ENTER, typed)
+    assert await tab.sql() == f"{start}.{expected}"
 
 
 async def test_tabs_keep_their_text_and_results_through_navigation_and_a_reload(tab, rest, answer):
