@@ -74,6 +74,18 @@ def test_the_java_of_the_installed_package_is_the_last_choice(tmp_path, monkeypa
     assert find_java(environ={"PATH": ""}).command == command
 
 
+@pytest.mark.parametrize(("spark", "expected"), [("3.5.9", 17), ("4.1.4", 17), ("4.2.1", 25), ("4.10.0", 25)])
+def test_a_java_that_is_too_new_for_spark_is_the_last_choice(tmp_path, monkeypatch, spark, expected):
+    monkeypatch.setattr("jobserver.local.java.metadata.version", lambda name: spark)
+    monkeypatch.setattr("jobserver.local.java.package_folder", lambda name: tmp_path)
+    system = java_in(tmp_path / "system", "25.0.1")
+    environ = {"PATH": str(system.parent)}
+    assert find_java(environ=environ).command == system
+    java_in(tmp_path / "java-runtime", "17.0.1")
+    assert find_java(environ=environ).version == expected
+    assert find_java(system, environ).command == system
+
+
 def test_sparks_jars_hold_zookeeper_and_ivy():
     names = [jar.name for jar in spark_jars().iterdir()]
     assert any(name.startswith("zookeeper-3.") for name in names)
