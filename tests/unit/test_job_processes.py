@@ -22,6 +22,7 @@ from jobserver.driver.jobs import processes
 from jobserver.driver.jobs.orders import JobFailed, RunOrder
 from jobserver.driver.jobs.processes import JobProcesses, Kills
 from jobserver.driver.jobs.python_jobs import PythonJobs, facts_of
+from jobserver.driver.jobs.rebuilding import makes
 from jobserver.driver.jobs.requests import Requests
 from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.driver.threads.killing import Killer
@@ -81,9 +82,9 @@ class Driver:
         self._numbers = itertools.count(1)
 
     def _answer(self, process, channel):
-        Requests(SimpleNamespace(processes=self.processes), process, channel).serve()
+        Requests(SimpleNamespace(processes=self.processes, exchange=MagicMock()), process, channel).serve()
 
-    def run(self, source, main="job:run", config="{}", started=lambda run: None):
+    def run(self, source, main="job:run", config="{}", started=lambda run: None, objects=None):
         """Run a job of this module and give its process back. Raises what says that it failed."""
         run = Run(next(self._numbers))
         data = source.encode()
@@ -91,7 +92,9 @@ class Driver:
         self.place.stored[code.source.digest] = data
         binary = SimpleNamespace(name="b", type=BinaryType.PYTHON, digest=code.source.digest, path=None)
         order = RunOrder(run.attempt.ref, main, (binary,), config, Pool.BATCH)
-        job = self.jobs.begin(order, run.attempt, JobEnvironment(run.attempt.ref.job_id, None, None, epoch=1))
+        job = self.jobs.begin(
+            order, run.attempt, JobEnvironment(run.attempt.ref.job_id, objects, None, epoch=1)
+        )
         started(run)
         try:
             run.problems = job.validate()
@@ -327,6 +330,14 @@ def test_what_the_driver_does_in_spark_for_a_job_ends_with_its_process(driver):
     with pytest.raises(JobFailed):
         driver.run(job("os._exit(1)"), started=runs.append)
     driver.spark.java.scala_context.cancelJobGroup.assert_called_with(runs[0].attempt.group)
+
+
+def test_a_rebuild_stops_its_job_at_the_object_even_if_the_signal_is_late(driver, monkeypatch, tmp_path):
+    send = driver.processes.signal
+    monkeypatch.setattr(driver.processes, "signal", lambda *order: threading.Timer(0.3, send, order).start())
+    code = job(f"try:\n  env.named_objects.update('a', list)\nfinally:\n  os.mkdir('{tmp_path}/continued')")
+    assert makes("a", None, lambda build, options: None, lambda objects: driver.run(code, objects=objects))
+    assert not (tmp_path / "continued").exists()
 
 
 def test_code_that_cannot_be_loaded_is_refused(driver):

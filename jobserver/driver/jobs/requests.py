@@ -77,6 +77,8 @@ class Requests(Conversation):
             # The job is no longer needed (for example, a rebuild has built its object), so its process is killed.
             self._process.stopped_by = stop
             self._services.processes.signal(self._process, signal.SIGKILL)
+            # The signal is asynchronous. If the connection closed first, the job would run on and report that as its failure.
+            self._process.ended.wait()
             raise ChannelClosed from stop
 
     def _built(self, name: str) -> Any:
