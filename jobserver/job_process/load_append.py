@@ -6,6 +6,7 @@ from typing import Any
 
 from pyspark.errors import AnalysisException
 from pyspark.sql import functions
+from pyspark.sql.types import ArrayType, AtomicType, DataType, MapType, StringType, StructField, StructType
 
 from jobserver.job_process.tabular.errors import UnreadableFile, listed, quoted
 
@@ -48,7 +49,9 @@ def aligned(table: Any, rows: Any, notes: list[str]) -> tuple[Any, Any]:
     if missing := [name for name in table.columns if name not in rows.columns]:
         notes.append(f"The file does not have the columns {listed(missing)}, so they are null in its rows.")
     table, rows = _cast(table, types), _cast(rows, types)
+    before = dict(table.dtypes)
     try:
+        table, rows = _with_typed_fields(table, rows), _with_typed_fields(rows, table)
         widened = table.unionByName(rows.limit(0), allowMissingColumns=True)
         fitted = table.limit(0).unionByName(rows, allowMissingColumns=True)
     except AnalysisException as error:
@@ -59,9 +62,37 @@ def aligned(table: Any, rows: Any, notes: list[str]) -> tuple[Any, Any]:
         if kind.startswith(_NESTED) and name in table.columns and name in rows.columns:
             for frame in (table, rows):
                 _check_nested(name, frame, functions.col(identifier(name)), widened.schema[name].dataType)
-            if kind != (old := dict(table.dtypes)[name]):
-                notes.append(_CHANGED.format(quoted(name), old, kind))
+            if kind != before[name]:
+                notes.append(_CHANGED.format(quoted(name), before[name], kind))
     return widened, fitted
+
+
+def _with_typed_fields(frame: Any, other: Any) -> Any:
+    """Gives nested string fields the types that they have in `other`. Raises UnreadableFile unless they hold only nulls.
+
+    Without ANSI mode, a union would instead convert the values of `other` to strings.
+    """
+    others = {field.name: field.dataType for field in other.schema}
+    for field in frame.schema:
+        kind = _typed(field.dataType, others.get(field.name))
+        if kind.simpleString() != field.dataType.simpleString():
+            column = functions.col(identifier(field.name))
+            _check_nested(field.name, frame, column, kind)
+            frame = frame.withColumn(field.name, column.cast(kind))
+    return frame
+
+
+def _typed(own: DataType, other: DataType | None) -> DataType:
+    if isinstance(own, StructType) and isinstance(other, StructType):
+        others = {field.name.lower(): field.dataType for field in other}
+        return StructType(
+            [StructField(field.name, _typed(field.dataType, others.get(field.name.lower()))) for field in own]
+        )
+    if isinstance(own, ArrayType) and isinstance(other, ArrayType):
+        return ArrayType(_typed(own.elementType, other.elementType))
+    if isinstance(own, MapType) and isinstance(other, MapType):
+        return MapType(_typed(own.keyType, other.keyType), _typed(own.valueType, other.valueType))
+    return other if own == StringType() and isinstance(other, AtomicType) else own
 
 
 def _check_nested(path: str, frame: Any, values: Any, kind: Any) -> None:

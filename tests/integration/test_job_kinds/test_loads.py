@@ -147,6 +147,22 @@ def test_an_append_changes_no_nested_value(live: Live, context: str) -> None:
     ]
 
 
+@pytest.mark.spark35
+def test_a_nested_field_of_nulls_turns_no_value_into_text(live: Live, context: str) -> None:
+    values = [
+        {"id": None, "flags": []},
+        {"id": 7, "flags": [True]},
+        {"id": None, "flags": [None]},
+    ]
+    for number, value in enumerate(values):
+        data = json.dumps({"n": number, "s.t": value}).encode()
+        reply = load(live, context, data, "name=sparse&format=jsonl&append=true")
+        assert "action" in reply.json["result"], str(reply)
+    assert rows(live, context, "select `s.t`.id, `s.t`.flags from sparse order by n") == [
+        list(value.values()) for value in values
+    ]
+
+
 def test_an_exported_csv_file_loads_back_with_the_same_values(live: Live, context: str) -> None:
     source = r"""select * from values
         (9007199254740993, 0.1d, 12345678901234567890.12345, true, date'2026-03-04', timestamp_ntz'2026-03-04 10:00:00.123456',
