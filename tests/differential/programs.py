@@ -54,6 +54,8 @@ ARGUMENTS = {
     "mllib/sampled_rdds.py": ["data/mllib/sample_binary_classification_data.txt"],
     "ml/dataframe_example.py": ["data/mllib/sample_libsvm_data.txt"],
 }
+UNORDERED = {"sql/udtf.py": 'spark.table("values_table")'}
+"""DataFrames whose row order varies on plain Spark, which reads files of equal size in directory order. Both sides sort them."""
 
 _NETWORK = re.compile(r"\w://|socket|kafka|jdbc|localhost|\.remote\(|urllib|requests", re.IGNORECASE)
 _RANDOM = re.compile(
@@ -196,6 +198,8 @@ def _obstacle(code: str) -> str | None:
 
 def _compare_example(sides: Sides, ways: Ways, name: str) -> Verdict:
     source = (EXAMPLES / name).read_text()
+    if frame := UNORDERED.get(name):
+        source = source.replace(frame, f"{frame}.sort({frame}.columns)")
     arguments = [str(PACKAGE / one) if one.startswith("data/") else one for one in ARGUMENTS.get(name, ())]
     plain = sides.plain.call("run_script", str(_with_absolute_paths(source, sides)), arguments)
     if plain["error"]:
