@@ -6,11 +6,13 @@ from typing import Any
 
 from pyspark.errors import AnalysisException
 from pyspark.sql import functions
-from pyspark.sql.types import ArrayType, AtomicType, DataType, MapType, StringType, StructField, StructType
+from pyspark.sql.types import ArrayType, DataType, DoubleType, MapType, NullType, StructField, StructType
 
 from jobserver.job_process.tabular.errors import UnreadableFile, listed, quoted
 
 _NUMBERS = {"tinyint", "smallint", "int", "bigint", "float", "double", "decimal"}
+_ONE_SPELLING = {"boolean", "tinyint", "smallint", "int", "bigint"}
+"""The types whose values keep their spelling when they are cast to a string. A double such as 1.10 does not."""
 _TIMES = {"date", "timestamp", "timestamp_ntz"}
 _NESTED = ("struct<", "array<", "map<")
 _CHANGED = "Column {} was changed from {} to {} to hold the new values."
@@ -37,10 +39,12 @@ def aligned(table: Any, rows: Any, notes: list[str]) -> tuple[Any, Any]:
             f"The file has none of the table's columns, which are {listed(table.columns, 50)}."
         )
     rows = rows.toDF(*(known.get(name.lower(), (name,))[0] for name in rows.columns))
-    types = {}
+    types, nested = {}, []
     for name, new in rows.dtypes:
         old = known.get(name.lower(), (name, new))[1]
-        if old != new and not (old.startswith(_NESTED) and new.startswith(_NESTED)):
+        if old != new and old.startswith(_NESTED) and new.startswith(_NESTED):
+            nested.append(name)
+        elif old != new:
             types[name] = _common_type(name, (table, old), (rows, new), notes)
     if added:
         notes.append(
@@ -49,72 +53,107 @@ def aligned(table: Any, rows: Any, notes: list[str]) -> tuple[Any, Any]:
     if missing := [name for name in table.columns if name not in rows.columns]:
         notes.append(f"The file does not have the columns {listed(missing)}, so they are null in its rows.")
     table, rows = _cast(table, types), _cast(rows, types)
-    before = dict(table.dtypes)
     try:
-        table, rows = _with_typed_fields(table, rows), _with_typed_fields(rows, table)
+        for name in nested:
+            table, rows = _aligned_nested(name, table, rows, notes)
         widened = table.unionByName(rows.limit(0), allowMissingColumns=True)
         fitted = table.limit(0).unionByName(rows, allowMissingColumns=True)
     except AnalysisException as error:
         raise UnreadableFile(
             f"The nested columns do not match those of the table: {str(error).splitlines()[0]}"
         ) from None
-    for name, kind in widened.dtypes:
-        if kind.startswith(_NESTED) and name in table.columns and name in rows.columns:
-            for frame in (table, rows):
-                _check_nested(name, frame, functions.col(identifier(name)), widened.schema[name].dataType)
-            if kind != before[name]:
-                notes.append(_CHANGED.format(quoted(name), before[name], kind))
     return widened, fitted
 
 
-def _with_typed_fields(frame: Any, other: Any) -> Any:
-    """Gives nested string fields the types that they have in `other`. Raises UnreadableFile unless they hold only nulls.
-
-    Without ANSI mode, a union would instead convert the values of `other` to strings.
-    """
-    others = {field.name: field.dataType for field in other.schema}
-    for field in frame.schema:
-        kind = _typed(field.dataType, others.get(field.name))
-        if kind.simpleString() != field.dataType.simpleString():
-            column = functions.col(identifier(field.name))
-            _check_nested(field.name, frame, column, kind)
-            frame = frame.withColumn(field.name, column.cast(kind))
-    return frame
+def _aligned_nested(name: str, table: Any, rows: Any, notes: list[str]) -> tuple[Any, Any]:
+    """Gives a nested column one type in both DataFrames. The type that a union would choose depends on ANSI mode."""
+    column = functions.col(identifier(name))
+    old, new = table.schema[name].dataType, rows.schema[name].dataType
+    kind = _nested_type(name, table.select(column), rows.select(column))
+    if kind.simpleString() != old.simpleString():
+        notes.append(_CHANGED.format(quoted(name), old.simpleString(), kind.simpleString()))
+    return table.withColumn(name, _converted(column, old, kind)), rows.withColumn(
+        name, _converted(column, new, kind)
+    )
 
 
-def _typed(own: DataType, other: DataType | None) -> DataType:
-    if isinstance(own, StructType) and isinstance(other, StructType):
-        others = {field.name.lower(): field.dataType for field in other}
-        return StructType(
-            [StructField(field.name, _typed(field.dataType, others.get(field.name.lower()))) for field in own]
-        )
-    if isinstance(own, ArrayType) and isinstance(other, ArrayType):
-        return ArrayType(_typed(own.elementType, other.elementType))
-    if isinstance(own, MapType) and isinstance(other, MapType):
-        return MapType(_typed(own.keyType, other.keyType), _typed(own.valueType, other.valueType))
-    return other if own == StringType() and isinstance(other, AtomicType) else own
+def _nested_type(path: str, table: Any, rows: Any) -> DataType:
+    """A type for all values of two single-column DataFrames. New struct fields come last. Raises UnreadableFile."""
+    table, rows, value = table.toDF("value"), rows.toDF("value"), functions.col("value")
+    old: DataType = table.schema[0].dataType
+    new: DataType = rows.schema[0].dataType
+
+    def of_elements(array: Any) -> DataType:
+        return _nested_type(path, *(frame.select(functions.explode(array)) for frame in (table, rows)))
+
+    if old.simpleString() == new.simpleString():
+        return old
+    if isinstance(old, ArrayType) and isinstance(new, ArrayType):
+        return ArrayType(of_elements(value))
+    if isinstance(old, MapType) and isinstance(new, MapType):
+        return MapType(of_elements(functions.map_keys(value)), of_elements(functions.map_values(value)))
+    if isinstance(old, StructType) and isinstance(new, StructType):
+        merged, added = StructType(), list(new)
+        for field in old:
+            kind = field.dataType
+            if match := _field(new, field.name):
+                kind = _nested_type(
+                    f"{path}.{field.name}", table.select(value[field.name]), rows.select(value[match.name])
+                )
+                added = [each for each in added if each is not match]
+            merged.add(field.name, kind)
+        return StructType([*merged, *added])
+    return _leaf_type(path, table, rows)
 
 
-def _check_nested(path: str, frame: Any, values: Any, kind: Any) -> None:
-    """Raises UnreadableFile unless the type `kind` can hold every field and element of the column expression `values`."""
-    frame = frame.select(values.alias("value"))
-    own, value = frame.schema[0].dataType, frame["value"]
+def _leaf_type(path: str, table: Any, rows: Any) -> DataType:
+    """Prefers the table's type. Readers give the type string to a field that has only nulls, and to an empty list's elements."""
+    kinds: list[DataType] = [table.schema[0].dataType, rows.schema[0].dataType]
+    old, new = (kind.simpleString() for kind in kinds)
+    if rows.where("value is not null").isEmpty():
+        return kinds[0]
+    if old in ("string", "void") and table.where("value is not null").isEmpty():
+        return kinds[1]
+    if old == "string" and new in _ONE_SPELLING:
+        return kinds[0]
+    for kind in (*kinds, DoubleType()):
+        name = kind.simpleString()
+        if name != "string" and _holds(name, "value", rows, new) and _holds(name, "value", table, old):
+            return kind
+    raise UnreadableFile(
+        f"The field {quoted(path)} has different types in the table ({old}) and the file ({new}), and converting it would "
+        "change its values. Correct the file, or load it into another table."
+    )
+
+
+def _field(struct: StructType, name: str) -> StructField | None:
+    matches = [field for field in struct if field.name.lower() == name.lower()]
+    if len(matches) > 1:
+        raise UnreadableFile(f"Several nested fields are named {quoted(name)}, ignoring case. Rename one.")
+    return matches[0] if matches else None
+
+
+def _converted(value: Any, own: DataType, kind: DataType) -> Any:
+    """Converts a column expression to the type that `_nested_type` chose. A cast cannot add fields, or match them by name."""
     if own.simpleString() == kind.simpleString():
-        return
-    if own.typeName() == "struct":
-        wanted = {field.name.lower(): field.dataType for field in kind}
-        for name in own.names:
-            _check_nested(f"{path}.{name}", frame, value[name], wanted[name.lower()])
-    elif own.typeName() == "array":
-        _check_nested(path, frame, functions.explode(value), kind.elementType)
-    elif own.typeName() == "map":
-        _check_nested(path, frame, functions.explode(functions.map_keys(value)), kind.keyType)
-        _check_nested(path, frame, functions.explode(functions.map_values(value)), kind.valueType)
-    elif not _holds(kind.simpleString(), "value", frame, own.simpleString()):
-        raise UnreadableFile(
-            f"The field {quoted(path)} has different types in the table and the file, and converting {own.simpleString()} "
-            f"to {kind.simpleString()} would change its values."
+        return value
+    if isinstance(own, ArrayType) and isinstance(kind, ArrayType):
+        return functions.transform(value, lambda each: _converted(each, own.elementType, kind.elementType))
+    if isinstance(own, MapType) and isinstance(kind, MapType):
+        value = functions.transform_keys(value, lambda key, _: _converted(key, own.keyType, kind.keyType))
+        return functions.transform_values(
+            value, lambda _, each: _converted(each, own.valueType, kind.valueType)
         )
+    if isinstance(own, StructType) and isinstance(kind, StructType):
+        fields = []
+        for field in kind:
+            match = _field(own, field.name)
+            source = (value[match.name], match.dataType) if match else (functions.lit(None), NullType())
+            fields.append(_converted(*source, field.dataType).alias(field.name))
+        return functions.when(value.isNotNull(), functions.struct(*fields))
+    return (value if _is_castable(own.simpleString(), kind.simpleString()) else functions.lit(None)).cast(
+        kind
+    )
 
 
 def _common_type(name: str, table: tuple[Any, str], rows: tuple[Any, str], notes: list[str]) -> str:

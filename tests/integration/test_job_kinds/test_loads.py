@@ -148,19 +148,23 @@ def test_an_append_changes_no_nested_value(live: Live, context: str) -> None:
 
 
 @pytest.mark.spark35
-def test_a_nested_field_of_nulls_turns_no_value_into_text(live: Live, context: str) -> None:
+def test_nested_nulls_and_empty_lists_take_the_types_of_other_rows(live: Live, context: str) -> None:
     values = [
-        {"id": None, "flags": []},
-        {"id": 7, "flags": [True]},
-        {"id": None, "flags": [None]},
+        {"id": None, "items": [], "owner": None, "code": "x"},
+        {"id": 7, "items": [{"sizes": [1]}, None], "owner": {"active": True}, "code": "y"},
+        {"code": 1, "owner": None, "items": [{"sizes": None}], "id": None},
+        {"id": 8, "items": []},
     ]
     for number, value in enumerate(values):
         data = json.dumps({"n": number, "s.t": value}).encode()
         reply = load(live, context, data, "name=sparse&format=jsonl&append=true")
         assert "action" in reply.json["result"], str(reply)
-    assert rows(live, context, "select `s.t`.id, `s.t`.flags from sparse order by n") == [
-        list(value.values()) for value in values
-    ]
+    stored = rows(
+        live, context, "select to_json(`s.t`, map('ignoreNullFields', 'false')) from sparse order by n"
+    )
+    values[2]["code"] = "1"
+    values[3] |= {"owner": None, "code": None}
+    assert [json.loads(text) for (text,) in stored] == values
 
 
 def test_an_exported_csv_file_loads_back_with_the_same_values(live: Live, context: str) -> None:
