@@ -35,6 +35,9 @@ ASK_TIMEOUT = 1.0
 """The timeout for a hot standby to report how far it has read the checkpoint, in seconds."""
 RESPONSE_TIMEOUT = 5.0
 """A standby driver that does not respond within this many seconds is killed."""
+INITIAL_WARM_UP_SHARE = 2 / 3
+"""After this share of its timeout, a planned move accepts a driver that is still in its initial warm-up. On a busy machine, that
+warm-up could otherwise use up the timeout, and the move would be refused although the driver is running."""
 WARM_UP_TIMEOUT = 20.0
 """How long a planned move may wait for the new driver to warm up with the context's queries, in seconds."""
 WARM_UP_POLL_INTERVAL = 0.25
@@ -166,9 +169,14 @@ class HotStandbys:
         self._promised[context_id] = now() + seconds + MOVE_RESERVATION_TIME
         starting = self._in_background(self._ready(context, seconds))
         warm_up = seconds if warm_up is None else min(warm_up, seconds)
-        await asyncio.wait([self._in_background(self._warmed(context, starting))], timeout=warm_up)
-        if warm_up < seconds and not starting.done() and context_id not in self._bound:
+        warming = self._in_background(self._warmed(context, starting))
+        first_wait = min(warm_up, seconds * INITIAL_WARM_UP_SHARE)
+        await asyncio.wait([warming], timeout=first_wait)
+        if not starting.done() and context_id not in self._bound:
             self._stop_waiting_for_warm_up(context_id)
+        if not warming.done():
+            await asyncio.wait([warming], timeout=warm_up - first_wait)
+        if context_id not in self._bound:
             await asyncio.wait([starting], timeout=seconds - warm_up)
         if context_id not in self._bound:
             self._promised.pop(context_id, None)

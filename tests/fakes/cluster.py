@@ -256,3 +256,16 @@ async def until(condition: Any, what: str, seconds: float = 5.0) -> None:
         while not condition():
             await asyncio.sleep(0.005)
     assert condition(), what
+
+
+def hold_starts(cluster):
+    """Blocks every driver start until the returned event is set. The returned list gets an entry for each start."""
+    proceed, starts, start = asyncio.Event(), [], cluster.launcher.start
+
+    async def held(spec, *, warm_up):
+        starts.append(spec)
+        await proceed.wait()
+        return await start(spec, warm_up=warm_up)
+
+    cluster.launcher.start = held
+    return proceed, starts

@@ -15,7 +15,7 @@ from jobserver.model.protocol import Request
 from jobserver.owner.jobs.waiters import Until
 from jobserver.peers.questions import Move, UnsupportedRequest
 from jobserver.standby import hot
-from tests.fakes.cluster import FakeCluster, submission, until
+from tests.fakes.cluster import FakeCluster, hold_starts, submission, until
 
 
 @pytest.fixture
@@ -64,18 +64,13 @@ async def test_a_driver_that_is_ready_too_late_for_a_move_is_kept_a_while_for_th
 ):
     context, _, other = moved
     await other.pool.close()
-    cluster.launcher.warm_slowly = True
+    proceed, _ = hold_starts(cluster)
     with pytest.raises(MoveRefused, match="could not prepare a driver"):
         await other.standbys.make_ready(context.id, 0.01)
     monkeypatch.setattr(hot, "now", lambda: now() + 10 * hot.MOVE_RESERVATION_TIME)
-
-    def bound():
-        for driver in cluster.launcher.living():
-            driver.end_warm_up(warm=True)
-        return other.standbys.driver_of(context.id)
-
-    await until(bound, "the driver is ready")
-    late = bound()
+    proceed.set()
+    await until(lambda: other.standbys.driver_of(context.id), "the driver is ready")
+    late = other.standbys.driver_of(context.id)
     await other.standbys.tend()
     assert other.standbys.hot == (context.id,)
     if tried_again:

@@ -13,7 +13,8 @@ from jobserver.model import JobState
 from jobserver.model.errors import JobServerError
 from jobserver.model.protocol import Request
 from jobserver.service import drain
-from tests.fakes.cluster import FakeCluster, submission, until
+from jobserver.standby import hot
+from tests.fakes.cluster import FakeCluster, hold_starts, submission, until
 
 
 @pytest.fixture
@@ -28,19 +29,6 @@ async def owner_and_other(cluster, **settings):
     context = await servers[0].contexts.create("ctx", settings)
     owner = cluster.owner(context.id)
     return context, owner, next(server for server in servers if server is not owner)
-
-
-def hold_starts(cluster):
-    """Blocks every driver start until the returned event is set. The returned list gets an entry for each start."""
-    proceed, starts, start = asyncio.Event(), [], cluster.launcher.start
-
-    async def held(spec, *, warm_up):
-        starts.append(spec)
-        await proceed.wait()
-        return await start(spec, warm_up=warm_up)
-
-    cluster.launcher.start = held
-    return proceed, starts
 
 
 async def lose_pod(cluster, owner, driver):
@@ -105,6 +93,15 @@ async def test_a_standby_that_waits_for_the_start_lock_is_not_started_after_a_ta
 )
 def test_the_wait_for_a_warm_up_leaves_time_for_the_other_moves(contexts, seconds, grace, expected):
     assert warm_up_of_each(contexts, seconds, grace) == expected
+
+
+async def test_a_switchover_succeeds_although_its_driver_does_not_finish_its_warm_up(cluster, monkeypatch):
+    monkeypatch.setattr(hot, "INITIAL_WARM_UP_SHARE", 0.001)
+    context, _, other = await owner_and_other(cluster, standby="cold")
+    cluster.launcher.warm_slowly = True
+    await other.switchover.by_name("ctx", None, 5.0, keep_driver=False)
+    assert (cluster.owner(context.id), len(cluster.launcher.drivers)) == (other, 2)
+    assert cluster.driver().filled
 
 
 async def test_a_shutdown_drain_moves_every_context_although_no_driver_finishes_its_warm_up(
