@@ -17,6 +17,10 @@ def run(address, texts):
     return statements.run(_session(address), texts)
 
 
+def doctest_names(modules):
+    return [name for module in modules for name in doctests.docstrings(module)]
+
+
 def run_doctests(address, names):
     return doctests.run(names, lambda: _session(address))
 

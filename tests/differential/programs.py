@@ -136,6 +136,11 @@ def _compare_over_connect(sides: Sides, report: Report, chosen: Sequence[Doctest
         for _, name in chosen:
             report.add("doctests", "connect", name, not_judged("Spark Connect needs Spark 4"))
         return
+    available = set(sides.connect.call("doctest_names", SQL_MODULES))
+    for _, name in chosen:
+        if name not in available:
+            report.add("doctests", "connect", name, not_judged("pyspark-client does not have this docstring"))
+    chosen = [(module, name) for module, name in chosen if name in available]
     with sides.applications() as context:
         _add(
             report,
