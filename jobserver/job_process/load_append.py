@@ -15,6 +15,7 @@ _ONE_SPELLING = {"boolean", "tinyint", "smallint", "int", "bigint"}
 """The types whose values keep their spelling when they are cast to a string. A double such as 1.10 does not."""
 _TIMES = {"date", "timestamp", "timestamp_ntz"}
 _NESTED = ("struct<", "array<", "map<")
+_MIXED_ZONES = "Column {} mixes times with and without a zone, so Spark's time zone was used."
 _CHANGED = "Column {} was changed from {} to {} to hold the new values."
 
 
@@ -69,7 +70,7 @@ def _aligned_nested(name: str, table: Any, rows: Any, notes: list[str]) -> tuple
     """Gives a nested column one type in both DataFrames. The type that a union would choose depends on ANSI mode."""
     column = functions.col(identifier(name))
     old, new = table.schema[name].dataType, rows.schema[name].dataType
-    kind = _nested_type(name, table.select(column), rows.select(column))
+    kind = _nested_type(name, table.select(column), rows.select(column), notes)
     if kind.simpleString() != old.simpleString():
         notes.append(_CHANGED.format(quoted(name), old.simpleString(), kind.simpleString()))
     return table.withColumn(name, _converted(column, old, kind)), rows.withColumn(
@@ -77,14 +78,15 @@ def _aligned_nested(name: str, table: Any, rows: Any, notes: list[str]) -> tuple
     )
 
 
-def _nested_type(path: str, table: Any, rows: Any) -> DataType:
+def _nested_type(path: str, table: Any, rows: Any, notes: list[str]) -> DataType:
     """A type for all values of two single-column DataFrames. New struct fields come last. Raises UnreadableFile."""
     table, rows, value = table.toDF("value"), rows.toDF("value"), functions.col("value")
     old: DataType = table.schema[0].dataType
     new: DataType = rows.schema[0].dataType
 
     def of_elements(array: Any) -> DataType:
-        return _nested_type(path, *(frame.select(functions.explode(array)) for frame in (table, rows)))
+        elements = functions.explode(array)
+        return _nested_type(path, table.select(elements), rows.select(elements), notes)
 
     if old.simpleString() == new.simpleString():
         return old
@@ -98,15 +100,18 @@ def _nested_type(path: str, table: Any, rows: Any) -> DataType:
             kind = field.dataType
             if match := _field(new, field.name):
                 kind = _nested_type(
-                    f"{path}.{field.name}", table.select(value[field.name]), rows.select(value[match.name])
+                    f"{path}.{field.name}",
+                    table.select(value[field.name]),
+                    rows.select(value[match.name]),
+                    notes,
                 )
                 added = [each for each in added if each is not match]
             merged.add(field.name, kind)
         return StructType([*merged, *added])
-    return _leaf_type(path, table, rows)
+    return _leaf_type(path, table, rows, notes)
 
 
-def _leaf_type(path: str, table: Any, rows: Any) -> DataType:
+def _leaf_type(path: str, table: Any, rows: Any, notes: list[str]) -> DataType:
     """Prefers the table's type. Readers give the type string to a field that has only nulls, and to an empty list's elements."""
     kinds: list[DataType] = [table.schema[0].dataType, rows.schema[0].dataType]
     old, new = (kind.simpleString() for kind in kinds)
@@ -115,8 +120,14 @@ def _leaf_type(path: str, table: Any, rows: Any) -> DataType:
     if old in ("string", "void") and table.where("value is not null").isEmpty():
         return kinds[1]
     if old == "string" and new in _ONE_SPELLING:
+        notes.append(f"The field {quoted(path)} is text in the table, so its new values were stored as text.")
         return kinds[0]
-    for kind in (*kinds, DoubleType()):
+    if {old, new} == {"timestamp", "timestamp_ntz"}:
+        notes.append(_MIXED_ZONES.format(quoted(path)))
+    if {old.partition("(")[0], new.partition("(")[0]} <= _NUMBERS:
+        wider = table.union(rows).schema[0].dataType  # decimals stay exact
+        kinds = [DoubleType()] if "float" in (old, new) else [kinds[0], wider]
+    for kind in kinds:
         name = kind.simpleString()
         if name != "string" and _holds(name, "value", rows, new) and _holds(name, "value", table, old):
             return kind
@@ -165,9 +176,7 @@ def _common_type(name: str, table: tuple[Any, str], rows: tuple[Any, str], notes
             if kind != old:
                 notes.append(_CHANGED.format(quoted(name), old, kind))
             if {old, new} == {"timestamp", "timestamp_ntz"}:
-                notes.append(
-                    f"Column {quoted(name)} mixes times with and without a zone, so Spark's time zone was used."
-                )
+                notes.append(_MIXED_ZONES.format(quoted(name)))
             return kind
     why = "".join(f" {note}" for note in notes if note.startswith(f"Column {quoted(name)} is text"))
     raise UnreadableFile(

@@ -8,6 +8,7 @@ import os
 import signal
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -165,6 +166,17 @@ def test_nested_nulls_and_empty_lists_take_the_types_of_other_rows(live: Live, c
     values[2]["code"] = "1"
     values[3] |= {"owner": None, "code": None}
     assert [json.loads(text) for (text,) in stored] == values
+
+
+def test_nested_decimals_stay_exact_and_a_removed_zone_is_reported(live: Live, context: str) -> None:
+    for price, at in (("999.99", "2026-03-04T10:00"), ("1.234", "2026-03-04T10:00Z")):
+        value, file = {"price": Decimal(price), "at": datetime.fromisoformat(at)}, io.BytesIO()
+        pq.write_table(pa.table({"s": [value]}), file)
+        result = load(live, context, file.getvalue(), "name=exact&format=parquet&append=true").json["result"]
+    assert "'s.at' mixes times with and without a zone" in " ".join(result["notes"])
+    assert rows(live, context, "select typeof(max(s.price)), string(sum(s.price)) from exact") == [
+        ["decimal(6,3)", "1001.224"]
+    ]
 
 
 def test_an_exported_csv_file_loads_back_with_the_same_values(live: Live, context: str) -> None:
