@@ -200,6 +200,7 @@ class HotStandbys:
             try:  # download the packages before taking the lock
                 await self._pool.packages.resolved(self._spec_of(context))
             except ContextInitFailed:
+                self._hurry.pop(context.id, None)
                 return  # `PackageCache` has logged the error, and `make_ready` will refuse the move
         async with self._tending:
             if context.id not in self._bound and not self._arrived(context.id, owner):
