@@ -18,7 +18,9 @@ def run(address, texts):
 
 
 def doctest_names(modules):
-    return [name for module in modules for name in doctests.docstrings(module)]
+    found = {module: doctests.docstrings(module) for module in modules}
+    assert all(found.values()), f"no doctests in {[module for module in modules if not found[module]]}"
+    return [name for names in found.values() for name in names]
 
 
 def run_doctests(address, names):
