@@ -53,6 +53,7 @@ class _Replay:
     def __init__(self, sides: Sides, ways: Ways, context: str) -> None:
         self._sides, self._plain, self._ways, self._context = sides, sides.plain, ways, context
         self._named: dict[str, str] = {}
+        self._dropped: list[str] = []
 
     def kill(self) -> None:
         self._sides.kill_driver(self._context)
@@ -70,7 +71,14 @@ class _Replay:
             seen = self._ways.script(step.texts, dict(step.settings))
         else:
             seen = getattr(self._ways, step.way)(step.texts)
-        return [judge(*plain, outcome) for plain, outcome in zip(self._on_plain(step), seen, strict=True)]
+        verdicts = [judge(*plain, outcome) for plain, outcome in zip(self._on_plain(step), seen, strict=True)]
+        while self._dropped:  # later steps need every named DataFrame
+            name = self._dropped.pop()
+            (gone,) = self._ways.rest([f"DESCRIBE default.{name}"])
+            assert "TABLE_OR_VIEW_NOT_FOUND" in gone.get("error", ""), f"{step} did not drop {name}: {seen}"
+            created = self._update(Update("python", name, self._named[name]))
+            assert created is EQUAL, created
+        return verdicts
 
     def _update(self, step: Update) -> Verdict:
         self._named[step.name] = step.query
@@ -91,7 +99,7 @@ class _Replay:
         assert not any("error" in outcome for outcome in outcomes), outcomes
 
     def _on_plain(self, step: Statements) -> Iterator[tuple[Outcome, bool]]:
-        """The outcome of each statement, and whether it dropped the view of a named DataFrame, which is then defined again."""
+        """The outcome of each statement, and whether it was a DROP VIEW of a named DataFrame, which is then defined again."""
         session = step.way if step.way in SESSIONS else uuid.uuid4().hex
         self._plain.call("configure", session, dict(step.settings))
         self._plain.call("forget_file_listings", session)
@@ -100,9 +108,14 @@ class _Replay:
             if text.startswith("INSERT") and (view := _NAMED_VIEW.match(outcome.get("error", ""))):
                 outcome = self._insert(view["name"].lower(), text, session)
             dropped = [name for name in self._named if text.startswith("DROP") and not self._exists(name)]
+            refused = text.startswith("DROP VIEW") and bool(dropped)
             for name in dropped:
-                self._define(name)
-            yield outcome, bool(dropped)
+                if refused:
+                    self._define(name)
+                else:
+                    self._plain.call("in_python", [f"DROP VIEW global_temp.{name}"])
+                    self._dropped.append(name)
+            yield outcome, refused
 
     def _insert(self, name: str, text: str, session: str) -> Outcome:
         """Emulates an INSERT that Spark has refused because its target is the view of a named DataFrame."""
