@@ -115,6 +115,23 @@ def test_captured_changes_replace_a_statement_only_if_they_cover_its_effects(tex
     assert plans.meaning(sql(text)).captured is captured
 
 
+@pytest.mark.parametrize(
+    ("call", "target"),
+    [
+        (sql("CACHE LAZY TABLE default.events;"), "default.events"),
+        (sql("cache /* why */ table `a``b c` options ('storageLevel' = 'DISK_ONLY')"), "a`b c"),
+        (sql("uncache table if exists system.session.v"), "v"),
+        (catalog(Catalog.CACHE_TABLE), "v"),
+        (catalog(Catalog.UNCACHE_TABLE), "v"),
+        (sql("cache table v as select 1"), None),
+        (sql("cache table v options ('storageLevel' 'DISK_ONLY') (select 1)"), None),
+        (sql(f"cache table v {' ' * plans.LONGEST_TEXT} as select 1"), None),
+    ],
+)
+def test_a_cache_statement_has_a_target_unless_it_creates_a_view(call, target):
+    assert plans.cache_target(plans.meaning(call).text) == target
+
+
 def test_the_job_of_a_dataframe_names_what_it_reads():
     assert (
         plans.meaning(Message(nested(3, 1, 8, 1, 4, 1, 2, 1, 1, value="sales"))).text == "DataFrame of sales"

@@ -77,7 +77,7 @@ class ConnectEndpoint:
         self._service.start(context)
         self.port: int = self._service.localPort()
 
-    def answer(self, question: dict[str, Any]) -> list[str] | str | None:
+    def answer(self, question: dict[str, Any]) -> list[str] | str | bool | None:
         session = question["session"]
         match question["do"]:
             case "open":
@@ -96,6 +96,9 @@ class ConnectEndpoint:
             case "restore":
                 holder = self._holder(session, question["spark"])
                 return SessionState(self._spark, holder.session()).restore(question["changes"])
+            case "has_view":
+                catalog = self._holder(session, question["spark"]).session().sessionState().catalog()
+                return bool(catalog.getRawTempView(question["name"]).isDefined())
             case "explain_worker":
                 return explain_failed_start(handles.jvm(self._spark.context))
             case other:

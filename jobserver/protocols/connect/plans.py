@@ -98,6 +98,11 @@ _VIEW = re.compile(
     r"(?i)(?:create (?:or replace )?temp(?:orary)? view|(drop) (?:view|table)) (?:if (?:not )?exists )?+"
     r"(?:(?:system \. )?session \. )?(`(?:[^`]|``)++`|\w++)(?! \.| \$|(?<=identifier) \()"
 )
+_NAME = r"(?:`(?:[^`]|``)++`|\w++)"
+_CACHE = re.compile(
+    r"(?i)(?:cache (?:lazy )?table|uncache table(?: if exists)?) (?:(?:system \. )?session \. )?"
+    rf"({_NAME}(?: \. {_NAME})*+)(?: options \([^()]*\))?(?: ;)*"
+)
 _MAY_CHANGE_SESSION = re.compile(
     r"(?i)(?:alter view|alter table (?:\w+|(?:`[^`]*`)+) rename to|execute immediate|(?:\w+ : )?begin)\b"
     r"|drop (?:view|table) (?:if exists )?(?:identifier \(|(?:\w+ )?\$\{[^.]*$)"
@@ -185,6 +190,12 @@ def _of_sql(sql: str) -> PlanClassification:
         return PlanClassification(effect, text)
     missed = step.removes or any(_NOT_CAPTURED.search(_outline(one)) for one in executed(head))
     return PlanClassification(effect, text, step, captured=not missed)
+
+
+def cache_target(sql: str) -> str | None:
+    """Returns the name of the existing table or view that a CACHE TABLE or UNCACHE TABLE statement applies to, or None."""
+    found = _CACHE.fullmatch(_outline(sql)) if len(sql) < LONGEST_TEXT else None  # a longer text is truncated
+    return ".".join(map(unquoted, re.findall(_NAME, found[1]))) if found else None
 
 
 def _outline(sql: str) -> str:

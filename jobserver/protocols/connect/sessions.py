@@ -76,6 +76,19 @@ async def register_secrets(session: Session, spark: SparkSession, given: ClientI
             await spark.channel.way.ask(do="mask", session=session.id, given=given)
 
 
+async def _changes_shared_cache(session: Session, spark: SparkSession, given: ClientInput) -> bool:
+    """Whether a statement caches or uncaches something other than a temporary view of the session.
+
+    A replay of such a statement would ignore that other sessions have since dropped, cached or uncached the table.
+    """
+    if isinstance(given, str) and (name := plans.cache_target(given)) is not None:
+        with contextlib.suppress(BadRequest):  # a driver of version 0.2.0 does not support `has_view`
+            return not await spark.channel.way.ask(
+                do="has_view", session=session.id, spark=spark.id, name=name
+            )
+    return False
+
+
 class SparkSessions:
     """Manages the Spark sessions that back the clients' sessions."""
 
@@ -203,6 +216,8 @@ class SparkSessions:
         step = Step(**entry.document["step"])
         async for given in given_in(self._records, session, entry):
             await register_secrets(session, spark, given)
+            if await _changes_shared_cache(session, spark, given):
+                return entry.number, step, None
         if "changes" in entry.document:
             request = {"session": session.id, "spark": spark.id, "changes": entry.document["changes"]}
             # A driver of version 0.1.0 rejects `restore` with BadRequest. The step's stored request is then replayed below.

@@ -151,6 +151,21 @@ TABLES = [
     "create view state_raw.orders as select 6 as n",
     "create table state_both (n int) using csv",
     "create global temp view state_both as select 2 as n",
+    *(f"create table state_marts.{name} (n int) using csv" for name in ("dropped", "recreated", "uncached")),
+]
+CACHES = [
+    "create temp view warm as select id from range(11)",
+    "cache lazy table WARM",
+    "uncache table dropped",
+    "cache lazy table state_marts.dropped",
+    "cache lazy table recreated",
+    "cache lazy table uncached options ('storageLevel' 'DISK_ONLY')",
+]
+CACHE_REMOVALS = [
+    "drop table dropped",
+    "drop table recreated",
+    "create table recreated (n int) using csv",
+    "uncache table uncached",
 ]
 
 
@@ -213,6 +228,10 @@ def restored(live, context, tmp_path_factory):
         for case in CASES.values():
             for text in case.statements:
                 rows(filled(text, protocol, folder))
+        for text in CACHES:
+            rows(text)
+    for text in CACHE_REMOVALS:
+        sessions["jdbc"](text)
     (folder / "gone.csv").unlink()
     old = live.running(context)["driver"]
     os.kill(old["jvm_pid"], signal.SIGKILL)
@@ -239,6 +258,20 @@ def test_state_that_cannot_be_restored_is_reported_once(restored, protocol):
     assert re.search(r"Could not restore view gone \([^()]*gone\.csv[^()]*\) after a failover", error), error
     with pytest.raises((StatementFailed, HiveError, GRPCError), match="TABLE_OR_VIEW_NOT_FOUND"):
         rows("select * from gone")
+
+
+def test_a_failover_does_not_restore_a_cache_that_another_session_removed(restored):
+    rows, _ = restored["jdbc"]
+    for table in ("recreated", "uncached"):
+        [[plan]] = rows(f"explain select * from {table}")
+        assert "FileScan" in plan
+        assert "InMemoryRelation" not in plan
+
+
+def test_only_spark_connect_restores_the_cache_of_a_temporary_view(restored):
+    rows, _ = restored["jdbc"]  # Spark uses a cache for the same plan in any session
+    [[plan]] = rows("explain select * from warm")
+    assert ("InMemoryRelation" in plan) == ("connect" in PROTOCOLS)
 
 
 def test_a_jdbc_view_keeps_the_settings_of_its_own_statement(restored):
