@@ -126,7 +126,7 @@ def _leaf_type(path: str, table: Any, rows: Any, notes: list[str]) -> DataType:
         notes.append(_MIXED_ZONES.format(quoted(path)))
     if {old.partition("(")[0], new.partition("(")[0]} <= _NUMBERS:
         wider = table.union(rows).schema[0].dataType  # decimals stay exact
-        kinds = [DoubleType()] if "float" in (old, new) else [kinds[0], wider]
+        kinds.insert(1, DoubleType() if "float" in (old, new) else wider)
     for kind in kinds:
         name = kind.simpleString()
         if name != "string" and _holds(name, "value", rows, new) and _holds(name, "value", table, old):
@@ -190,9 +190,11 @@ def _holds(kind: str, name: str, frame: Any, own: str) -> bool:
         return True
     column = identifier(name)
     if _is_castable(own, kind):
-        return bool(
-            frame.where(f"not (try_cast(try_cast({column} as {kind}) as {own}) <=> {column})").isEmpty()
-        )
+        changes = f"not (try_cast(try_cast({column} as {kind}) as {own}) <=> {column})"
+        if {own, kind} in ({"bigint", "float"}, {"bigint", "double"}):
+            # Spark casts 2**63 to the largest bigint, which hides the rounding in the other direction.
+            changes += f" or try_cast({column} as bigint) = {2**63 - 1}"
+        return bool(frame.where(changes).isEmpty())
     return bool(frame.where(f"{column} is not null").isEmpty())
 
 

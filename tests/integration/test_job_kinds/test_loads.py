@@ -179,6 +179,28 @@ def test_nested_decimals_stay_exact_and_a_removed_zone_is_reported(live: Live, c
     ]
 
 
+@pytest.mark.spark35
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (pa.array([0.5]), pa.array([2**63 - 1])),
+        (pa.array([2**63 - 1]), pa.array([0.5])),
+        (pa.array([1]), pa.array([2.0**63])),
+        (pa.array([[2**53 + 1]]), pa.array([[1.0]], pa.list_(pa.float32()))),
+        (pa.array([[1]], pa.list_(pa.decimal128(38))), pa.array([[Decimal("1.5")]])),
+    ],
+)
+def test_an_append_finds_a_type_that_holds_all_numbers_exactly(live: Live, context: str, old, new) -> None:
+    for number, column in enumerate((old, new)):
+        pq.write_table(pa.table({"n": [number], "value": column}), file := io.BytesIO())
+        reply = load(live, context, file.getvalue(), "name=numbers&format=parquet&append=true")
+        assert "action" in reply.json["result"], str(reply)
+    query = json.dumps({"sql": "select value from numbers order by n"})
+    arrow = {"Accept": "application/vnd.apache.arrow.stream"}
+    stored = live.ask("POST", f"/jobs?context={context}&sync=true&timeout=60", query, headers=arrow).body
+    assert pa.ipc.open_stream(stored).read_all()["value"].to_pylist() == old.to_pylist() + new.to_pylist()
+
+
 def test_an_exported_csv_file_loads_back_with_the_same_values(live: Live, context: str) -> None:
     source = r"""select * from values
         (9007199254740993, 0.1d, 12345678901234567890.12345, true, date'2026-03-04', timestamp_ntz'2026-03-04 10:00:00.123456',
