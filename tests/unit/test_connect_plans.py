@@ -120,9 +120,9 @@ def test_captured_changes_replace_a_statement_only_if_they_cover_its_effects(tex
     [
         (sql("CACHE LAZY TABLE default.events;"), "default.events"),
         (sql("cache /* why */ table `a``b c` options ('storageLevel' = 'DISK_ONLY')"), "a`b c"),
-        (sql("uncache table if exists system.session.v"), "v"),
+        (sql("cache table system.session.v"), "v"),
         (catalog(Catalog.CACHE_TABLE), "v"),
-        (catalog(Catalog.UNCACHE_TABLE), "v"),
+        (catalog(Catalog.UNCACHE_TABLE), None),
         (sql("cache table v as select 1"), None),
         (sql("cache table v options ('storageLevel' 'DISK_ONLY') (select 1)"), None),
         (sql(f"cache table v {' ' * plans.LONGEST_TEXT} as select 1"), None),

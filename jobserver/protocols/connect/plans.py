@@ -100,7 +100,7 @@ _VIEW = re.compile(
 )
 _NAME = r"(?:`(?:[^`]|``)++`|\w++)"
 _CACHE = re.compile(
-    r"(?i)(?:cache (?:lazy )?table|uncache table(?: if exists)?) (?:(?:system \. )?session \. )?"
+    r"(?i)cache (?:lazy )?table (?:(?:system \. )?session \. )?"
     rf"({_NAME}(?: \. {_NAME})*+)(?: options \([^()]*\))?(?: ;)*"
 )
 _MAY_CHANGE_SESSION = re.compile(
@@ -185,7 +185,8 @@ def _of_sql(sql: str) -> PlanClassification:
     elif _MAY_CHANGE_SESSION.match(outline):
         step = Step(f"the effects of {quoted}", repeatable=False)
     elif effect is Effect.STATE:
-        step = Step(quoted, repeatable=not _COMPUTES_VARIABLE.match(outline))
+        uncaches = outline.lower().startswith("uncache ")
+        step = Step(quoted, repeatable=not _COMPUTES_VARIABLE.match(outline), removes=uncaches)
     else:
         return PlanClassification(effect, text)
     missed = step.removes or any(_NOT_CAPTURED.search(_outline(one)) for one in executed(head))
@@ -193,7 +194,7 @@ def _of_sql(sql: str) -> PlanClassification:
 
 
 def cache_target(sql: str) -> str | None:
-    """Returns the name of the existing table or view that a CACHE TABLE or UNCACHE TABLE statement applies to, or None."""
+    """Returns the name of the existing table or view that a CACHE TABLE statement applies to, or None."""
     found = _CACHE.fullmatch(_outline(sql)) if len(sql) < LONGEST_TEXT else None  # a longer text is truncated
     return ".".join(map(unquoted, re.findall(_NAME, found[1]))) if found else None
 

@@ -76,10 +76,10 @@ async def register_secrets(session: Session, spark: SparkSession, given: ClientI
             await spark.channel.way.ask(do="mask", session=session.id, given=given)
 
 
-async def _changes_shared_cache(session: Session, spark: SparkSession, given: ClientInput) -> bool:
-    """Whether a statement caches or uncaches something other than a temporary view of the session.
+async def _caches_shared_table(session: Session, spark: SparkSession, given: ClientInput) -> bool:
+    """Whether a statement caches something other than a temporary view of the session.
 
-    A replay of such a statement would ignore that other sessions have since dropped, cached or uncached the table.
+    Such a statement is not replayed, because another session may have dropped or uncached the table since then.
     """
     if isinstance(given, str) and (name := plans.cache_target(given)) is not None:
         with contextlib.suppress(BadRequest):  # a driver of version 0.2.0 does not support `has_view`
@@ -216,7 +216,7 @@ class SparkSessions:
         step = Step(**entry.document["step"])
         async for given in given_in(self._records, session, entry):
             await register_secrets(session, spark, given)
-            if await _changes_shared_cache(session, spark, given):
+            if await _caches_shared_table(session, spark, given):
                 return entry.number, step, None
         if "changes" in entry.document:
             request = {"session": session.id, "spark": spark.id, "changes": entry.document["changes"]}

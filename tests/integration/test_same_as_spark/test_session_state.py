@@ -156,6 +156,9 @@ TABLES = [
 CACHES = [
     "create temp view warm as select id from range(11)",
     "cache lazy table WARM",
+    "create temp view dependent as select n + 1 from uncached",
+    "cache lazy table dependent",
+    "uncache table uncached",  # also uncaches the views of the table
     "uncache table dropped",
     "cache lazy table state_marts.dropped",
     "cache lazy table recreated",
@@ -260,9 +263,9 @@ def test_state_that_cannot_be_restored_is_reported_once(restored, protocol):
         rows("select * from gone")
 
 
-def test_a_failover_does_not_restore_a_cache_that_another_session_removed(restored):
+def test_a_failover_does_not_restore_a_cache_that_was_removed(restored):
     rows, _ = restored["jdbc"]
-    for table in ("recreated", "uncached"):
+    for table in ("recreated", "uncached", "dependent"):
         [[plan]] = rows(f"explain select * from {table}")
         assert "FileScan" in plan
         assert "InMemoryRelation" not in plan
