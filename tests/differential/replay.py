@@ -1,9 +1,9 @@
 """Runs generated sequences on both sides, and compares the outcome of every statement.
 
 On plain Spark, a named DataFrame is a permanent view `default.NAME` over fixed rows that `global_temp.NAME` also reads, and an
-INSERT into that view defines it again (`appends.py` compares the details of INSERT). A job is a new session, and a kill does
-nothing. Each session lists the files of its tables again before a step, because the service promises that a job sees all
-earlier writes.
+INSERT into that view defines it again (`appends.py` compares the details of INSERT). A job is a new session, and a kill only
+clears the cache. Each session lists the files of its tables again before a step, because the service promises that a job sees
+all earlier writes.
 """
 
 from __future__ import annotations
@@ -57,6 +57,7 @@ class _Replay:
 
     def kill(self) -> None:
         self._sides.kill_driver(self._context)
+        self._plain.call("in_python", ["CLEAR CACHE"])
 
     def write_down(self, steps: Sequence[Step]) -> str:
         """The path of a file that lists the steps."""
