@@ -10,7 +10,8 @@ from pyspark.sql.types import ArrayType, DataType, DoubleType, MapType, NullType
 
 from jobserver.job_process.tabular.errors import UnreadableFile, listed, quoted
 
-_NUMBERS = {"tinyint", "smallint", "int", "bigint", "float", "double", "decimal"}
+_EXACT_NUMBERS = {"tinyint", "smallint", "int", "bigint", "decimal"}
+_NUMBERS = _EXACT_NUMBERS | {"float", "double"}
 _ONE_SPELLING = {"boolean", "tinyint", "smallint", "int", "bigint"}
 """The types whose values keep their spelling when they are cast to a string. A double such as 1.10 does not."""
 _TIMES = {"date", "timestamp", "timestamp_ntz"}
@@ -171,7 +172,11 @@ def _common_type(name: str, table: tuple[Any, str], rows: tuple[Any, str], notes
     """Prefers the table's type. `table` and `rows` are each a DataFrame and the type of its column."""
     old, new = table[1], rows[1]
     is_untyped = old == "string" and _holds(new, name, *table)  # the column has only nulls
-    for kind in (new,) if is_untyped else (old, *{new} - {"string"}, "double", "decimal(38,12)"):
+    kinds = [new] if is_untyped else [old, *{new} - {"string"}, "double", "decimal(38,12)"]
+    if {old.partition("(")[0], new.partition("(")[0]} <= _EXACT_NUMBERS:
+        column = identifier(name)
+        kinds.insert(1, table[0].select(column).union(rows[0].select(column)).dtypes[0][1])  # stays exact
+    for kind in kinds:
         if _holds(kind, name, *rows) and _holds(kind, name, *table):
             if kind != old:
                 notes.append(_CHANGED.format(quoted(name), old, kind))

@@ -201,6 +201,29 @@ def test_an_append_finds_a_type_that_holds_all_numbers_exactly(live: Live, conte
     assert pa.ipc.open_stream(stored).read_all()["value"].to_pylist() == old.to_pylist() + new.to_pylist()
 
 
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (Decimal("999.99"), Decimal("1.234")),
+        (Decimal("0.1"), 100_000),
+        (7, Decimal("0.1")),
+        (pa.scalar(Decimal("1.5"), pa.decimal128(10, 2)), Decimal("1.234")),  # fits the file's narrower type
+    ],
+)
+def test_an_append_widens_exact_numbers_as_a_union_does(live: Live, context: str, first, second) -> None:
+    literals = []
+    for value in (first, second):
+        file = io.BytesIO()
+        pq.write_table(pa.table({"net.price": [value]}), file)
+        load(live, context, file.getvalue(), "name=part&format=parquet")
+        [(literal,)] = rows(live, context, "select `net.price` || ' as ' || typeof(`net.price`) from part")
+        literals.append(f"select cast({literal}) as `net.price`")
+        load(live, context, file.getvalue(), "name=exact&format=parquet&append=true")
+    summary = "select typeof(max(`net.price`)), string(sum(`net.price`)) from {}"
+    union = f"({' union all '.join(literals)})"
+    assert rows(live, context, summary.format("exact")) == rows(live, context, summary.format(union))
+
+
 def test_an_exported_csv_file_loads_back_with_the_same_values(live: Live, context: str) -> None:
     source = r"""select * from values
         (9007199254740993, 0.1d, 12345678901234567890.12345, true, date'2026-03-04', timestamp_ntz'2026-03-04 10:00:00.123456',
