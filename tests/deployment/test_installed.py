@@ -1,5 +1,7 @@
 """What the README shows works from the installed package and from the archive, without the checkout."""
 
+import os
+import re
 import signal
 import subprocess
 
@@ -20,6 +22,13 @@ def installed(tmp_path_factory):
     return Installation(tmp_path_factory.mktemp("installed"), f"git+{ROOT.as_uri()}@{commit}")
 
 
+def driver_pid(reader):
+    """The process ID that `jobserver status` shows for the driver of the README's context."""
+    _, status = reader.run("jobserver status")
+    [pid] = re.findall(r"(?m)^shop\b.*? pid (\d+) on ", status)
+    return int(pid)
+
+
 def test_the_installed_package_runs_the_examples_of_the_readme(installed, tmp_path):
     port = _row_of_ports(3)
     words = [installed.bin / "jobserver", "up", "--port", str(port)]
@@ -31,6 +40,10 @@ def test_the_installed_package_runs_the_examples_of_the_readme(installed, tmp_pa
             reader.variables |= installed.variables
             for example in examples("README.md"):
                 reader.follow(example)
+            killed = driver_pid(reader)
+            os.kill(killed, signal.SIGKILL)
+            reader.follow(example)  # "repeat the job: the result is the same"
+            assert driver_pid(reader) != killed
         finally:
             cluster.send_signal(signal.SIGINT)
     assert cluster.returncode == 0
