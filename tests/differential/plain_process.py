@@ -51,6 +51,12 @@ def stop():
     )
 
 
+def use_master(master):
+    """Ends the Spark application, and sets the master of the following ones."""
+    stop()
+    SparkContext.setSystemProperty("spark.master", master)
+
+
 def start_thrift_server():
     _servers.append(
         _object("org.apache.spark.sql.hive.thriftserver.HiveThriftServer2")

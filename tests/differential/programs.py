@@ -43,6 +43,8 @@ MODULES = [
     "pyspark.accumulators",
     "pyspark.ml.feature",
 ]
+DOCTEST_MASTER = "local[4]"
+"""The master of PySpark's own doctest runs. With fewer task slots, the examples of barrier stages wait for ten minutes."""
 BATCH = 20
 """Docstrings in one script or statement."""
 ARGUMENTS = {
@@ -86,11 +88,12 @@ def compare_doctests(sides: Sides, report: Report, seed: int, size: int) -> None
             report.add("doctests", "left out", name, not_judged("it may contact a host"))
         else:
             chosen.append((module, name))
+    sides.plain.call("use_master", DOCTEST_MASTER)
     plain = _in_batches(
         sides, chosen, lambda given: sides.plain.call("run_script", str(HERE / "doctests.py"), given)
     )
     for way, run in (("script", _as_script), ("livy", _in_livy)):
-        with sides.applications() as context:
+        with sides.applications(DOCTEST_MASTER) as context:
             ways = Ways(sides, context)
             _add(report, way, chosen, plain, _in_batches(sides, chosen, run(ways)))
             ways.close()
@@ -141,7 +144,7 @@ def _compare_over_connect(sides: Sides, report: Report, chosen: Sequence[Doctest
         if name not in available:
             report.add("doctests", "connect", name, not_judged("pyspark-client does not have this docstring"))
     chosen = [(module, name) for module, name in chosen if name in available]
-    with sides.applications() as context:
+    with sides.applications(DOCTEST_MASTER) as context:
         _add(
             report,
             "connect",

@@ -70,10 +70,10 @@ class Sides:
     connect_port: int
 
     @contextlib.contextmanager
-    def applications(self) -> Iterator[str]:
+    def applications(self, master: str = MASTER) -> Iterator[str]:
         """A new Spark application on each side. Yields the name of the context."""
-        self.plain.call("stop")
-        context = self.live.context()
+        self.plain.call("use_master", master)
+        context = self.live.context(**{"launcher.spark.master": master})
         yield context
         reply = self.live.ask("DELETE", f"/contexts/{context}")
         assert reply.status in (200, 202), str(reply)
@@ -143,7 +143,6 @@ def _plan(folder: Path) -> Plan:
     settings = {
         "server": {"connect_port": port + 1},
         "driver": {"spark_conf": SPARK, "rehearsal_rounds": 2},
-        "contexts": {"defaults": {"launcher.spark.master": MASTER}},
         "ha": {"standby": "cold"},
     }
     return Plan(folder, 1, port, settings)
