@@ -252,7 +252,7 @@ def _tracing(spark: SparkObjects, plain: Any) -> property:
         spark.traced = True
         return plain.__get__(session, SparkSession) if hasattr(plain, "__get__") else plain
 
-    return property(get)
+    return property(get, doc=plain.__doc__)
 
 
 class _NoServer:

@@ -32,6 +32,18 @@ assert spark.sparkContext.textFile(f"{folder}/text").collect() == ["a,b"]
     "docstrings": """
 for method in (SparkSession.getActiveSession, SparkSession.stop, SparkContext.getOrCreate, SparkSession.Builder.getOrCreate):
     assert ".. versionadded::" in method.__doc__ and method.__module__.startswith("pyspark."), method
+import ast, inspect
+from pyspark import RDD, StatusTracker
+from pyspark.sql import Catalog, DataFrame, DataFrameReader, DataFrameWriter
+from pyspark.sql.streaming import DataStreamWriter
+lost, sql_classes = [], (Catalog, DataFrame, DataFrameReader, DataFrameWriter, DataStreamWriter)
+for owner in (SparkContext, SparkSession, RDD, StatusTracker, *sql_classes):
+    for node in ast.parse(inspect.getsource(owner)).body[0].body:
+        if isinstance(node, ast.FunctionDef) and not node.name.startswith("_") and (text := ast.get_docstring(node)):
+            member = vars(owner)[node.name]
+            if text.splitlines()[0] not in (getattr(member, "__func__", member).__doc__ or ""):
+                lost.append(f"{owner.__name__}.{node.name}")
+assert set(lost) <= {"SparkSession.builder"}, lost  # PySpark itself replaces that one
 """,
     "rdds": """
 from py4j.protocol import Py4JJavaError
