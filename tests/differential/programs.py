@@ -18,7 +18,7 @@ import pyspark
 from tests.differential import doctests
 from tests.differential.known import Known
 from tests.differential.report import EQUAL, Report, Verdict, different, known, not_judged
-from tests.differential.sides import HERE, Sides
+from tests.differential.sides import HERE, SPARK, Sides
 from tests.differential.ways import Outcome, Ways
 
 T = TypeVar("T")
@@ -58,6 +58,11 @@ ARGUMENTS = {
 }
 UNORDERED = {"sql/udtf.py": 'spark.table("values_table")'}
 """DataFrames whose row order varies on plain Spark, which reads files of equal size in directory order. Both sides sort them."""
+_JVM_OPTIONS = "spark.driver.extraJavaOptions"
+SAME_ROUNDING = (
+    {} if _SPARK_3 else {_JVM_OPTIONS: f"{SPARK[_JVM_OPTIONS]} --add-modules=jdk.incubator.vector"}
+)
+"""The remedy for "Rounding in MLlib" in docs/differences.md. With it, all digits of a model must be equal."""
 
 _NETWORK = re.compile(r"\w://|socket|kafka|jdbc|localhost|\.remote\(|urllib|requests", re.IGNORECASE)
 _RANDOM = re.compile(
@@ -184,7 +189,7 @@ def compare_examples(sides: Sides, report: Report, seed: int, size: int) -> None
         else:
             by_folder[file.parent].append(name)
     print(f"PySpark has {sum(map(len, by_folder.values()))} example programs that can run here.", flush=True)
-    with sides.applications() as context:
+    with sides.applications(**SAME_ROUNDING) as context:
         ways = Ways(sides, context)
         for name in sample(list(by_folder.values()), seed, size):
             report.add("examples", "script", name, _compare_example(sides, ways, name))

@@ -70,10 +70,10 @@ class Sides:
     connect_port: int
 
     @contextlib.contextmanager
-    def applications(self, master: str = MASTER) -> Iterator[str]:
-        """A new Spark application on each side. Yields the name of the context."""
+    def applications(self, master: str = MASTER, **settings: str) -> Iterator[str]:
+        """A new Spark application on each side. Yields the name of the context, which also has `settings`."""
         self.plain.call("use_master", master)
-        context = self.live.context(**{"launcher.spark.master": master})
+        context = self.live.context(**{"launcher.spark.master": master}, **settings)
         yield context
         reply = self.live.ask("DELETE", f"/contexts/{context}")
         assert reply.status in (200, 202), str(reply)
@@ -118,6 +118,8 @@ def started(folder: Path) -> Iterator[Sides]:
     java = find_java().command
     numeric = next(program("numeric").parents[1].glob("lib/*/site-packages"))
     os.environ.update(PYTHONPATH=f"{ROOT}{os.pathsep}{numeric}", AWS_EC2_METADATA_DISABLED="true")
+    # A job's log includes standard error, but only plain Spark's standard output is compared with it.
+    os.environ["PYTHONWARNINGS"] = "ignore"
     (jar_file := folder / "statements.jar").write_bytes(jar(java, (HERE / "Statements.java").read_text()))
     thrift_port, connect_port = free_ports(2)
     with contextlib.ExitStack() as stack:
