@@ -6,12 +6,22 @@ from typing import Any
 
 from pyspark.errors import AnalysisException
 from pyspark.sql import functions
-from pyspark.sql.types import ArrayType, DataType, DoubleType, MapType, NullType, StructField, StructType
+from pyspark.sql.types import (
+    ArrayType,
+    DataType,
+    DecimalType,
+    DoubleType,
+    MapType,
+    NullType,
+    StructField,
+    StructType,
+)
 
 from jobserver.job_process.tabular.errors import UnreadableFile, listed, quoted
 
-_EXACT_NUMBERS = {"tinyint", "smallint", "int", "bigint", "decimal"}
-_NUMBERS = _EXACT_NUMBERS | {"float", "double"}
+_INTEGER_DIGITS = {"tinyint": 3, "smallint": 5, "int": 10, "bigint": 20}
+"""The precision of the decimal to which Spark converts each integer type."""
+_NUMBERS = {*_INTEGER_DIGITS, "float", "double", "decimal"}
 _ONE_SPELLING = {"boolean", "tinyint", "smallint", "int", "bigint"}
 """The types whose values keep their spelling when they are cast to a string. A double such as 1.10 does not."""
 _TIMES = {"date", "timestamp", "timestamp_ntz"}
@@ -126,8 +136,7 @@ def _leaf_type(path: str, table: Any, rows: Any, notes: list[str]) -> DataType:
     if {old, new} == {"timestamp", "timestamp_ntz"}:
         notes.append(_MIXED_ZONES.format(quoted(path)))
     if {old.partition("(")[0], new.partition("(")[0]} <= _NUMBERS:
-        wider = table.union(rows).schema[0].dataType  # decimals stay exact
-        kinds.insert(1, DoubleType() if "float" in (old, new) else wider)
+        kinds.insert(1, _exact_type(*kinds) or DoubleType())
     for kind in kinds:
         name = kind.simpleString()
         if name != "string" and _holds(name, "value", rows, new) and _holds(name, "value", table, old):
@@ -173,9 +182,8 @@ def _common_type(name: str, table: tuple[Any, str], rows: tuple[Any, str], notes
     old, new = table[1], rows[1]
     is_untyped = old == "string" and _holds(new, name, *table)  # the column has only nulls
     kinds = [new] if is_untyped else [old, *{new} - {"string"}, "double", "decimal(38,12)"]
-    if {old.partition("(")[0], new.partition("(")[0]} <= _EXACT_NUMBERS:
-        column = identifier(name)
-        kinds.insert(1, table[0].select(column).union(rows[0].select(column)).dtypes[0][1])  # stays exact
+    if exact := _exact_type(table[0].schema[name].dataType, rows[0].schema[name].dataType):
+        kinds.insert(1, exact.simpleString())
     for kind in kinds:
         if _holds(kind, name, *rows) and _holds(kind, name, *table):
             if kind != old:
@@ -187,6 +195,25 @@ def _common_type(name: str, table: tuple[Any, str], rows: tuple[Any, str], notes
     raise UnreadableFile(
         f"Column {quoted(name)} is {old} in the table, but {new} in the file. Set the option 'types' or 'nulls'.{why}"
     )
+
+
+def _exact_type(*kinds: DataType) -> DataType | None:
+    """The wider type of integers and decimals, or None for other types.
+
+    This is the type of their union, except above 38 digits, where a union on Spark 4 drops fraction digits.
+    """
+    sizes = []
+    for kind in kinds:
+        if isinstance(kind, DecimalType):
+            sizes.append((kind.precision - kind.scale, kind.scale))
+        elif digits := _INTEGER_DIGITS.get(kind.simpleString()):
+            sizes.append((digits, 0))
+        else:
+            return None
+    if not any(isinstance(kind, DecimalType) for kind in kinds):
+        return kinds[sizes.index(max(sizes))]
+    whole, scale = map(max, zip(*sizes, strict=True))
+    return DecimalType(min(38, whole + scale), scale)
 
 
 def _holds(kind: str, name: str, frame: Any, own: str) -> bool:

@@ -224,6 +224,18 @@ def test_an_append_widens_exact_numbers_as_a_union_does(live: Live, context: str
     assert rows(live, context, summary.format("exact")) == rows(live, context, summary.format(union))
 
 
+@pytest.mark.parametrize("whole", [1, 1000, 10**30 + 1])
+def test_an_append_adds_a_fraction_to_a_decimal_of_38_digits(live: Live, context: str, whole: int) -> None:
+    for value in (pa.array([whole], pa.decimal128(38)), pa.array([Decimal("0.1")])):
+        file = io.BytesIO()
+        pq.write_table(pa.table({"n": value, "s": pa.StructArray.from_arrays([value], ["n"])}), file)
+        load(live, context, file.getvalue(), "name=exact&format=parquet&append=true")
+    found = rows(
+        live, context, "select typeof(max(n)), typeof(max(s.n)), string(sum(n)), string(sum(s.n)) from exact"
+    )
+    assert found == [["decimal(38,1)", "decimal(38,1)", f"{whole}.1", f"{whole}.1"]]
+
+
 def test_an_exported_csv_file_loads_back_with_the_same_values(live: Live, context: str) -> None:
     source = r"""select * from values
         (9007199254740993, 0.1d, 12345678901234567890.12345, true, date'2026-03-04', timestamp_ntz'2026-03-04 10:00:00.123456',
