@@ -118,8 +118,8 @@ def started(folder: Path) -> Iterator[Sides]:
     java = find_java().command
     numeric = next(program("numeric").parents[1].glob("lib/*/site-packages"))
     os.environ.update(PYTHONPATH=f"{ROOT}{os.pathsep}{numeric}", AWS_EC2_METADATA_DISABLED="true")
-    # A job's log includes standard error, but only plain Spark's standard output is compared with it.
-    os.environ["PYTHONWARNINGS"] = "ignore"
+    # Some examples call deprecated functions. A job's log has the warnings, but plain Spark's standard output does not.
+    os.environ["PYTHONWARNINGS"] = "ignore::FutureWarning"
     (jar_file := folder / "statements.jar").write_bytes(jar(java, (HERE / "Statements.java").read_text()))
     thrift_port, connect_port = free_ports(2)
     with contextlib.ExitStack() as stack:
