@@ -225,17 +225,11 @@ class ProcessLauncher:
 
     async def _ready(self, ready_in: int, folder: Path) -> dict[str, Any]:
         """Reads the driver's ready message. Raises ContextInitFailed if the driver exits, times out or reports an error."""
-        reader = asyncio.StreamReader()
-        pipe = os.fdopen(ready_in, "rb", buffering=0)
-        transport, _ = await asyncio.get_running_loop().connect_read_pipe(
-            lambda: asyncio.StreamReaderProtocol(reader), pipe
-        )
         try:
-            line = await asyncio.wait_for(reader.readline(), self._settings.start_timeout)
+            async with asyncio.timeout(self._settings.start_timeout):
+                line = await _read_line(ready_in)
         except TimeoutError as error:
             raise ContextInitFailed(await self._why_late(folder)) from error
-        finally:
-            transport.close()
         if not line:
             output = await asyncio.to_thread(tail, folder / "stderr")
             raise _EndedSilently(f"the driver exited before it was ready; its last output was: {output}")
@@ -331,6 +325,29 @@ def _spawn(
             )
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+async def _read_line(pipe: int) -> bytes:
+    """Reads the first line, or up to the end of file, and closes the pipe.
+
+    Avoids uvloop's `connect_read_pipe`, which closes the descriptor twice. After a cancellation, the garbage collector does
+    that much later, and so closes whichever connection or file has reused the number.
+    """
+    loop, readable, line = asyncio.get_running_loop(), asyncio.Event(), b""
+    try:
+        os.set_blocking(pipe, False)
+        loop.add_reader(pipe, readable.set)
+        while b"\n" not in line:
+            await readable.wait()
+            readable.clear()
+            with contextlib.suppress(BlockingIOError):
+                if not (part := os.read(pipe, 65536)):
+                    break
+                line += part
+        return line.partition(b"\n")[0]
+    finally:
+        loop.remove_reader(pipe)
+        os.close(pipe)
 
 
 def write_config(path: Path, config: Mapping[str, Any]) -> None:

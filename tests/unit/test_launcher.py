@@ -1,12 +1,15 @@
 """What a starting driver is told, tested with a script in its place; and which drivers run on this machine."""
 
 import asyncio
+import gc
 import json
 import os
 import sys
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
+import uvloop
 
 from ha.processes import own_start_ticks
 from jobserver.daemon.from_settings import yarn_user
@@ -87,6 +90,44 @@ os.write(int(sys.argv[-1]), b'{{"error": "came up"}}')
     with pytest.raises(ContextInitFailed, match=told):
         await launcher.start(LaunchSpec((), "1g", str(script)), warm_up=False)
     assert len(list((tmp_path / "drivers").iterdir())) == starts
+
+
+@pytest.mark.parametrize("iterations", range(4))
+def test_a_canceled_start_closes_its_pipe_exactly_once(launcher, tmp_path, iterations):
+    """Closing it twice would close the connection or file that has reused the descriptor's number."""
+    (script := tmp_path / "driver.py").write_text("#!/bin/sh\nexec sleep 600\n")
+    script.chmod(0o700)
+
+    async def cancel_start():
+        starting = asyncio.create_task(launcher.start(LaunchSpec((), "1g", str(script)), warm_up=False))
+        while not launcher._starting:
+            await asyncio.sleep(0)
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        starting.cancel()
+        await asyncio.wait([starting])
+        return starting  # its traceback keeps the objects of the start alive
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        runner.get_loop()
+        gc.collect()
+        before = open_pipes()
+        task = runner.run(cancel_start())
+        assert task.cancelled()
+        assert open_pipes() <= before
+        reused = [os.open(os.devnull, os.O_RDONLY) for _ in range(20)]
+        del task
+    gc.collect()
+    for descriptor in reused:
+        os.close(descriptor)
+
+
+def open_pipes():
+    return {path.name for path in Path("/proc/self/fd").iterdir() if path.is_fifo()}
+
+
+async def test_a_ready_message_may_be_long_and_arrive_in_parts(launcher, tmp_path):
+    assert await report_of(launcher, tmp_path, "'x' * 300_000") == "x" * 300_000
 
 
 async def report_of(launcher, tmp_path, expression, spark_conf=()):
