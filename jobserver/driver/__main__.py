@@ -341,9 +341,14 @@ def start_ticks(pid: int) -> int:
 
 
 def tell_server(descriptor: int, message: dict[str, Any]) -> None:
-    """Write one line to the server's `--ready-fd` descriptor and close it. Ignores errors, as the server may have exited."""
-    with contextlib.suppress(OSError), os.fdopen(descriptor, "w") as ready:
+    """Write one line to the server's `--ready-fd` pipe and close the pipe. Ignores errors, as the server may have exited.
+
+    The descriptor then refers to the null device, so that a later failure is not written to a file that has reused its number.
+    """
+    with contextlib.suppress(OSError), os.fdopen(descriptor, "w", closefd=False) as ready:
         ready.write(json.dumps(message) + "\n")
+    with contextlib.suppress(OSError), Path(os.devnull).open("wb") as null:
+        os.dup2(null.fileno(), descriptor, inheritable=False)
 
 
 def fail(descriptor: int, why: str) -> None:

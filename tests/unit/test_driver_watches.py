@@ -1,5 +1,6 @@
 """What a driver watches while jobs run: its owner and the markers; and as a standby the manifests of its context."""
 
+import os
 import threading
 import time
 from types import SimpleNamespace
@@ -197,3 +198,14 @@ def test_a_standby_preloads_each_version_that_is_used_often_or_in_the_active_dri
     records["loaded"] = cached_record("loaded", "2-1")
     standby.look()
     assert sorted(preloaded) == [("loaded", "1-1"), ("loaded", "2-1"), ("often", "1-1")]
+
+
+def test_a_failure_after_the_ready_message_is_not_written_to_another_file(tmp_path):
+    reading, writing = os.pipe()
+    process.tell_server(writing, {"port": 1})
+    with (tmp_path / "data").open("wb"):
+        process.tell_server(writing, {"error": "late"})
+    assert (tmp_path / "data").read_bytes() == b""
+    os.close(writing)
+    with os.fdopen(reading) as pipe:
+        assert pipe.read() == '{"port": 1}\n'
