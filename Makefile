@@ -57,14 +57,13 @@ smoke: setup
 fences: setup
 	$(LONG_PYTEST) tests/fences $(PART)
 
-# Scala and Java jobs, their named objects and Scala sessions. CI runs them after `make test`.
+# Scala and Java jobs, their named objects and Scala sessions.
 scala: setup
 	$(PYTEST) -m 'scala and not extended' $(MARKED) $(PART)
 
-# Comparisons with plain Spark: the tests, and a fixed sample of the differential suite. CI runs them after `make test`.
-# AFTER_SMOKE=1 leaves out the tests that `make smoke` has already run.
+# Comparisons with plain Spark: the tests, and a fixed sample of the differential suite.
 parity: setup
-	$(PYTEST) -m 'parity$(if $(AFTER_SMOKE), and not smoke)' $(MARKED) $(PART)
+	$(PYTEST) -m parity $(MARKED) $(PART)
 	@$(MAKE) --no-print-directory differential SEED=1 ONLY="functions sequences" FUNCTIONS=40 SEQUENCES=1
 
 # Compares programs on plain Spark and through each client interface; see docs/differences.md. FUNCTIONS, DOCTESTS, EXAMPLES,
@@ -93,7 +92,7 @@ test: setup
 	@$(COMPILE)
 	$(PARALLEL_PYTEST) $(TESTS)
 
-# Slow tests whose behavior a test in CI also covers. The argument of each marker names that test.
+# Slow tests whose behavior a faster test also covers. The argument of each marker names that test.
 extended: setup
 	@$(COMPILE)
 	$(PARALLEL_PYTEST) -m extended $(MARKED) $(PART)
