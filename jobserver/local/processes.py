@@ -57,7 +57,13 @@ def identify(pid: int) -> ProcessId | None:
 
 
 def alive(process: ProcessId) -> bool:
-    return start_ticks(process.pid) == process.started
+    """Whether any thread of the process is left. Its ports stay open until the last one exits, which may follow the main one."""
+    try:
+        fields = Path(f"/proc/{process.pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+    state, threads, started = fields[0], int(fields[17]), int(fields[19])
+    return started == process.started and (state not in (b"Z", b"X") or threads > 1)
 
 
 def start(name: str, command: Sequence[str | Path], *, log: Path, cwd: Path, env: Mapping[str, str]) -> Child:

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import sys
 from pathlib import Path
 
 import pytest
@@ -54,6 +55,23 @@ def test_a_process_is_recognised_and_its_end_too(shell):
 def test_a_zombie_counts_as_ended(shell):
     child = shell("{ready}")
     assert wait_until(lambda: not alive(child.id), 10)  # nobody has reaped it yet
+
+
+def test_a_process_has_not_ended_while_a_thread_other_than_the_main_one_holds_its_port(shell, tmp_path):
+    """A killed process is briefly in this state too: its main thread is a zombie, and the other threads are still exiting."""
+    (port,) = free_ports(1)
+    (tmp_path / "listen.py").write_text(
+        "import ctypes, socket, threading, time\n"
+        f"listener = socket.create_server(('127.0.0.1', {port}))\n"
+        "threading.Thread(target=time.sleep, args=(60,)).start()\n"
+        "ctypes.CDLL(None).pthread_exit(None)\n"
+    )
+    child = shell(f"{{ready}}; exec {sys.executable} listen.py")
+    assert wait_until(lambda: identify(child.id.pid) is None, 10)
+    assert busy_ports([port])
+    assert end_all([child.id], grace=0) == []
+    assert not busy_ports([port])
+    assert not child.running
 
 
 def test_a_process_with_the_same_pid_and_another_start_is_never_signalled(shell):
