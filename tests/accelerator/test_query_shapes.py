@@ -19,6 +19,11 @@ SEED, SHAPES = 1, 15
 _PLANNED = {
     "select id, m, d, dt, ts, ntz, s, o from a where id = @": ("1", "2", "-7"),
     "select k, sum(d), avg(m) from a where i > @ group by k order by k limit 3": ("1", "2", "-2147483648"),
+    "select id * 0.000001, id * 0.0000001, id * -0.00000001, id * 0.000000001 from a where id > @": (
+        "1",
+        "-1",
+        "2",
+    ),
     "select id from a where xy >= @": ("1", "127", "128"),
     "select id from a where i > @": ("1.5", "-0.5", "9999999999.5"),
     "select id from a where k in (@, 2, @)": ("1", "2", "3"),
@@ -60,7 +65,7 @@ _NOT_PLANNED = {
 def test_shapes_are_planned_unless_a_value_could_change_sparks_plan(engines: Engines) -> None:
     engines.use(cases.TABLES[:2])
     over_rest = [(case, False) for case in (_PLANNED | _NOT_PLANNED).items()]
-    over_jdbc = [(case, True) for case in list(_PLANNED.items())[:2]]
+    over_jdbc = [(case, True) for case in list(_PLANNED.items())[:3]]
     unexpected = []
     with closing(ShapeRunner(engines)) as runner:
         for (template, values), jdbc in [*over_rest, *over_jdbc]:

@@ -27,6 +27,8 @@ _TIME = re.compile(r"\d{4}-\d\d-\d\d(?:[ T](?:[01]\d|2[0-3]):\d\d:\d\d(?:\.\d{1,
 _INTEGER = re.compile(r"-?[0-9]{1,18}")
 _DOUBLE = re.compile(r"-?[0-9]+(?:\.[0-9]+)?(?:e[-+][0-9]+)?")
 _UNCHANGED = frozenset({"boolean", "tinyint", "smallint", "int", "bigint", "string"})
+_PLAIN_SCALE = 6
+"""Decimals of at most this scale are never written with an exponent."""
 _NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 
 
@@ -93,8 +95,11 @@ def for_rest(kind: str, zone: Zone) -> Convert | None:
     if kind in _UNCHANGED or kind in ("float", "double"):
         return None
     if kind.startswith("decimal"):
-        exponent = f"E-{kind.partition(',')[2].removesuffix(')')}"
-        return lambda unscaled: Decimal(f"{unscaled}{exponent}")
+        scale = _scale(kind)
+        if scale <= _PLAIN_SCALE:
+            return lambda unscaled: Decimal(f"{unscaled}E-{scale}")
+        # PySpark receives decimals in engineering notation, which can add zeros: 4.5E-7 arrives as 450E-9, which is 4.50E-7.
+        return lambda unscaled: Decimal(Decimal(f"{unscaled}E-{scale}").to_eng_string())
     if kind == "date":
         return lambda days: _reading(days * _DAY)[:10]
     if kind == "timestamp":
@@ -110,11 +115,12 @@ def for_jdbc(kind: str, zone: Zone) -> Convert | None:
         raise ValueError("only Java formats a float as Java does")
     if kind == "double":
         return lambda number: number if math.isfinite(number) else _NOT_FINITE[repr(number)]
+    if kind.startswith("decimal"):
+        scale = _scale(kind)
+        return lambda unscaled: format(Decimal(f"{unscaled}E-{scale}"), "f")
     convert = for_rest(kind, zone)
     if convert is None or kind == "date":
         return convert
-    if kind.startswith("decimal"):
-        return lambda unscaled: format(convert(unscaled), "f")
     return lambda time: text.rstrip("0") if "." in (text := convert(time)) else text
 
 
@@ -127,6 +133,10 @@ def converted(rows: Sequence[Sequence[Any]], columns: Sequence[Convert | None]) 
         for convert, column in zip(columns, zip(*rows, strict=True), strict=True)
     ]
     return list(zip(*values, strict=True))
+
+
+def _scale(kind: str) -> int:
+    return int(kind.partition(",")[2].removesuffix(")"))
 
 
 def _reading(local: int) -> str:
