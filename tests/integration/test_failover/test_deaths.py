@@ -101,11 +101,7 @@ def test_what_a_forwarding_server_dies_with_is_answered_by_another_and_nobody_el
     ]
 
 
-@pytest.mark.parametrize(
-    "which",
-    ["pid", pytest.param("jvm_pid", marks=pytest.mark.extended("test_same_as_spark/test_catalog.py"))],
-    ids=["python", "jvm"],
-)
+@pytest.mark.parametrize("which", ["pid", "jvm_pid"], ids=["python", "jvm"])
 def test_a_dead_driver_is_replaced_with_its_named_data_and_its_jobs_run_again(
     live: Live, code: str, truth: Any, load: Load, which: str
 ) -> None:
