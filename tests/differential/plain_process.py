@@ -142,10 +142,13 @@ def close_jdbc(url):
 
 
 def run_script(path, arguments):
-    """Runs a file as the main program of a new Spark application. Returns what it printed, and its error or None."""
+    """Runs a file as the main program of a new Spark application. Returns what it printed, and its error or None.
+
+    Like a job's log, the output includes stderr.
+    """
     stop()
     sys.argv, error = [path, *arguments], None
-    with contextlib.redirect_stdout(io.StringIO()) as output:
+    with contextlib.redirect_stdout(io.StringIO()) as output, contextlib.redirect_stderr(output):
         try:
             runpy.run_path(path, run_name="__main__")
         except SystemExit as end:

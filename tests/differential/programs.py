@@ -52,12 +52,23 @@ ARGUMENTS = {
     "pagerank.py": ["data/mllib/pagerank_data.txt", "3"],
     "kmeans.py": ["data/mllib/kmeans_data.txt", "2", "0.1"],
     "mllib/kmeans.py": ["data/mllib/kmeans_data.txt", "2"],
-    "mllib/correlations.py": ["data/mllib/sample_libsvm_data.txt"],
+    # This file has few features. The example runs several jobs for each one.
+    "mllib/correlations.py": ["data/mllib/sample_linear_regression_data.txt"],
     "mllib/sampled_rdds.py": ["data/mllib/sample_binary_classification_data.txt"],
     "ml/dataframe_example.py": ["data/mllib/sample_libsvm_data.txt"],
 }
-UNORDERED = {"sql/udtf.py": 'spark.table("values_table")'}
-"""DataFrames whose row order varies on plain Spark, which reads files of equal size in directory order. Both sides sort them."""
+_VALUES = 'spark.table("values_table")'
+_SORTED_PAIRS = ('Distance")).show()', 'Distance")).sort("idA", "idB").show()')
+EDITS = {
+    # The row order varies on plain Spark, which reads files of equal size in directory order.
+    "sql/udtf.py": (_VALUES, f"{_VALUES}.sort({_VALUES}.columns)"),
+    # The row order of a similarity join varies on plain Spark.
+    "ml/bucketed_random_projection_lsh_example.py": _SORTED_PAIRS,
+    "ml/min_hash_lsh_example.py": _SORTED_PAIRS,
+    # The number of partitions would double in each iteration, and plain Spark would exceed the timeout.
+    "transitive_closure.py": (".distinct()", ".distinct(partitions)"),
+}
+"""Text that is replaced in an example before either side runs it."""
 _JVM_OPTIONS = "spark.driver.extraJavaOptions"
 SAME_ROUNDING = (
     {} if _SPARK_3 else {_JVM_OPTIONS: f"{SPARK[_JVM_OPTIONS]} --add-modules=jdk.incubator.vector"}
@@ -66,7 +77,7 @@ SAME_ROUNDING = (
 
 _NETWORK = re.compile(r"\w://|socket|kafka|jdbc|localhost|\.remote\(|urllib|requests", re.IGNORECASE)
 _RANDOM = re.compile(
-    r"random|sample\w*\(|\.pprint\(|KMeans\.train|LDA\.train|Word2Vec\(\)|ALS\.train|statusTracker",
+    r"random|sample\w*\(|\.pprint\(|KMeans\.train|GaussianMixture\.train|LDA\.train|Word2Vec\(\)|ALS\.train|statusTracker",
     re.IGNORECASE,
 )
 _IDENTIFIERS = re.compile(r"(?<=_)[0-9a-f]{12}\b|\b0x[0-9a-f]{6,}|/tmp\w{8}\b")
@@ -211,8 +222,8 @@ def _obstacle(code: str) -> str | None:
 
 def _compare_example(sides: Sides, ways: Ways, name: str) -> Verdict:
     source = (EXAMPLES / name).read_text()
-    if frame := UNORDERED.get(name):
-        source = source.replace(frame, f"{frame}.sort({frame}.columns)")
+    if edit := EDITS.get(name):
+        source = source.replace(*edit)
     arguments = [str(PACKAGE / one) if one.startswith("data/") else one for one in ARGUMENTS.get(name, ())]
     plain = sides.plain.call("run_script", str(_with_absolute_paths(source, sides)), arguments)
     if plain["error"]:

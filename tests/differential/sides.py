@@ -118,7 +118,7 @@ def started(folder: Path) -> Iterator[Sides]:
     java = find_java().command
     numeric = next(program("numeric").parents[1].glob("lib/*/site-packages"))
     os.environ.update(PYTHONPATH=f"{ROOT}{os.pathsep}{numeric}", AWS_EC2_METADATA_DISABLED="true")
-    # Some examples call deprecated functions. A job's log has the warnings, but plain Spark's standard output does not.
+    # Some examples call deprecated functions. The warnings contain file paths, which differ between the sides.
     os.environ["PYTHONWARNINGS"] = "ignore::FutureWarning"
     (jar_file := folder / "statements.jar").write_bytes(jar(java, (HERE / "Statements.java").read_text()))
     thrift_port, connect_port = free_ports(2)
@@ -169,6 +169,7 @@ def _plain_variables(
         "PYSPARK_SUBMIT_ARGS": shlex.join([*options, "pyspark-shell"]),
         "PYSPARK_PYTHON": sys.executable,
         "PYTHONPATH": os.environ["PYTHONPATH"],
+        "PYTHONWARNINGS": os.environ["PYTHONWARNINGS"],
         "PYTHONHASHSEED": "0",  # as spark-submit sets it
         "SPARK_LOCAL_IP": LOOPBACK,
         "HIVE_SERVER2_THRIFT_BIND_HOST": LOOPBACK,
