@@ -67,8 +67,24 @@ EDITS = {
     "ml/min_hash_lsh_example.py": _SORTED_PAIRS,
     # The number of partitions would double in each iteration, and plain Spark would exceed the timeout.
     "transitive_closure.py": (".distinct()", ".distinct(partitions)"),
+    # The default seed is the time.
+    "mllib/gaussian_mixture_example.py": ("train(parsedData, 2)", "train(parsedData, 2, seed=1)"),
 }
 """Text that is replaced in an example before either side runs it."""
+REPEATABLE = {
+    "ml/bucketed_random_projection_lsh_example.py",
+    "ml/multilayer_perceptron_classification.py",
+    "ml/naive_bayes_example.py",
+    "ml/train_validation_split.py",
+    "mllib/binary_classification_metrics_example.py",
+    "mllib/bisecting_k_means_example.py",
+    "mllib/gaussian_mixture_example.py",
+    "mllib/isotonic_regression_example.py",
+    "mllib/kernel_density_estimation_example.py",
+    "mllib/multi_class_metrics_example.py",
+    "transitive_closure.py",
+}
+"""Examples that match `_RANDOM`, but have a fixed seed or use no random numbers. Their output is compared."""
 _JVM_OPTIONS = "spark.driver.extraJavaOptions"
 SAME_ROUNDING = (
     {} if _SPARK_3 else {_JVM_OPTIONS: f"{SPARK[_JVM_OPTIONS]} --add-modules=jdk.incubator.vector"}
@@ -232,7 +248,7 @@ def _compare_example(sides: Sides, ways: Ways, name: str) -> Verdict:
     if seen["error"]:
         return different("succeeds", seen["error"])
     lines = [_IDENTIFIERS.sub("…", outcome["output"]).splitlines() for outcome in (plain, seen)]
-    if _RANDOM.search(_code(source)):
+    if name not in REPEATABLE and _RANDOM.search(_code(source)):
         return not_judged("its output is random or depends on the time; it succeeds on both sides")
     changes = [line for line in difflib.ndiff(*lines) if line[0] in "+-"]
     return different(*([line for line in changes if line[0] == sign] for sign in "-+")) if changes else EQUAL
