@@ -70,6 +70,9 @@ PROGRESS_INTERVAL = 0.1
 """The minimum interval between a job's progress reports to the owner, in seconds."""
 SEALERS = 8
 """The number of background threads for checkpoint store operations."""
+MAX_BIND_WAIT = 10.0
+"""After this many seconds, a new hot standby reports that it is ready, and restores its remaining objects in the background.
+Restoring a JVM object caches all of it, which can take longer than the timeouts of the `bind` request and of a planned move."""
 
 
 class Driver:
@@ -183,6 +186,7 @@ class Driver:
 
     def bind(self, context: ContextRef) -> None:
         """Become a hot standby: read the newest manifest, and prepare what an activation will need. Raises BindingRefused."""
+        deadline = time.monotonic() + MAX_BIND_WAIT
         self.yield_less()
         with self._changing:
             self.binding = binding.bind(self.binding, context)
@@ -206,7 +210,6 @@ class Driver:
         except Exception:
             # Catch everything: Spark's errors have no common base class, and a failed warm-up only slows the first restore.
             log.exception("the Parquet warm-up failed")
-        standby.look()
         with self._changing:
             if self._standby is None and self.binding.role is Role.STANDBY:
                 asked = NotedQueries(
@@ -219,9 +222,13 @@ class Driver:
                     lambda columns: self.accelerator.follow_columns(columns, standby.prepared),
                 )
                 streams = StreamWarmUp(self.spark, self.config.dir, lambda: standby.known.objects)
-                self.rehearsal.go_on_with(lambda: [*asked.fresh(), *streams.fresh()])
+                self.rehearsal.go_on_with(
+                    lambda: [*asked.fresh(), *streams.fresh()] if standby.wait_for_first_poll() else []
+                )
                 self._standby = standby
                 standby.follow()
+        if self._standby is not None:
+            self._standby.wait_for_first_poll(deadline - time.monotonic())
 
     def fill(self) -> None:
         """Load the objects that this hot standby has restored into Spark's cache. Called shortly before the standby is activated.
@@ -232,7 +239,9 @@ class Driver:
             self.share()  # use medium CPU priority, because the old driver may still be serving clients on this machine
             try:
                 with self.rehearsal.held():
-                    standby.fill()
+                    standby.fill()  # the objects that are restored so far
+                    if standby.wait_for_first_poll():
+                        standby.fill()
             finally:
                 self.yield_less()
 

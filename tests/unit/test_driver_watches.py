@@ -171,6 +171,33 @@ def test_a_standby_that_ends_while_it_fills_a_cache_tells_who_has_it_then_and_be
     assert (filled.late, filled.discarded) == (filled.warmed, [])
 
 
+@pytest.mark.parametrize(
+    ("ends_during", "steps"),
+    [("restore", ["restore"]), ("try_out", ["restore", "try_out", "late"])],
+)
+def test_a_standby_that_ends_during_its_first_poll_leaves_no_jvm_object_cached_unreported(
+    monkeypatch, ends_during, steps
+):
+    monkeypatch.setattr("jobserver.driver.standby.following.origin_of", lambda _: SimpleNamespace(jvm=True))
+    seen = []
+
+    def step(name):
+        def run(given):
+            seen.append(name)
+            if name == ends_during:
+                standby.end()
+            return LiveVersion(given.name, "rdd", given.version, "value", ObjectOptions())
+
+        return run
+
+    base = SimpleNamespace(objects={"a": cached_record("a", used=5)}, name="m")
+    shelf = SimpleNamespace(restore=step("restore"), try_out=step("try_out"))
+    standby = Standby(lambda _known: base, shelf, step("late"), step("preload"))
+    standby.look()
+    assert seen == steps
+    assert not standby.wait_for_first_poll(LIMIT)
+
+
 def test_what_a_standby_cannot_cache_does_not_keep_it_from_the_rest():
     def fail():
         raise RuntimeError("out of memory")

@@ -51,6 +51,7 @@ class Standby:
         self._accelerated = accelerated
         self._preloaded: set[int] = set()
         self._ended = threading.Event()
+        self._first_poll_over = threading.Event()
         self._looking = threading.Lock()
         self._prepared: dict[str, LiveVersion] = {}
         self._read: set[str] = set()
@@ -60,8 +61,12 @@ class Standby:
         self._looked_at: float | None = None
 
     def follow(self) -> None:
-        """Start a thread that polls for new manifests until `end` is called."""
+        """Start a thread that reads the newest manifest, and then polls for new ones until `end` is called."""
         threading.Thread(target=self._follow, name="standby", daemon=True).start()
+
+    def wait_for_first_poll(self, timeout: float | None = None) -> bool:
+        """Waits until the first poll of `follow` is over. Returns False after a timeout, or once `end` has been called."""
+        return self._first_poll_over.wait(timeout) and not self._ended.is_set()
 
     def look(self) -> None:
         """Read the newest manifest, and restore its objects in advance. Failures are logged."""
@@ -95,7 +100,8 @@ class Standby:
                     if self._ended.is_set():
                         return
                     self._prepare(name, record)
-                self._preload_used()
+                if not self._ended.is_set():
+                    self._preload_used()
             finally:
                 for held in extended:
                     self._drop(held)
@@ -131,6 +137,7 @@ class Standby:
     def end(self) -> Mapping[str, LiveVersion]:
         """Stop polling for manifests. Returns the objects that were restored in advance, by name."""
         self._ended.set()
+        self._first_poll_over.set()
         return self.prepared
 
     def fill(self) -> None:
@@ -171,14 +178,17 @@ class Standby:
             return
         try:
             self._prepared[name] = held = self._shelf.restore(record)
-            if self._ended.is_set() and held.segments:
+            if self._ended.is_set():
                 # `end` may have returned without this version. Report it, or else its segments could stay cached forever.
-                self._filled_late(held)
+                if held.segments:
+                    self._filled_late(held)
                 return
             # Read the object once to warm up Spark's code. Skip later versions of a DataFrame: reading them runs the same code.
             if name not in self._read or record.kind is not Kind.DATAFRAME:
                 self._read.add(name)
                 self._shelf.try_out(held)
+                if self._ended.is_set() and origin_of(record.origin).jvm:  # `try_out` has cached it
+                    self._filled_late(held)
         except (CheckpointError, ObjectDamaged) as error:
             # A job that requests the object will get the same error.
             log.warning("failed to preload named object %r: %s", name, error)
@@ -187,6 +197,10 @@ class Standby:
             log.exception("failed to preload named object %r", name)
 
     def _follow(self) -> None:
+        try:
+            self.look()
+        finally:
+            self._first_poll_over.set()
         while not self._ended.wait(FOLLOW_EVERY):
             self.look()
 
@@ -204,4 +218,6 @@ def wanted_of(objects: Mapping[str, NamedObject]) -> dict[str, NamedObject]:
         or origin_of(record.origin).jvm
     ]
     newest = sorted(frames, key=lambda record: record.version, reverse=True)[:PREPARED]
+    # Put JVM objects last, because they are the slowest to restore.
+    newest.sort(key=lambda record: bool(origin_of(record.origin).jvm))
     return {record.name: record for record in newest}

@@ -252,6 +252,23 @@ def test_objects_are_the_same_after_a_killed_driver_and_a_switchover(live):
     live.ask("DELETE", "/contexts/durable")
 
 
+def test_a_switchover_does_not_wait_until_a_large_object_is_cached(live, tmp_path):
+    """While the gate file exists, the new driver cannot finish caching the RDD."""
+    jobs, gate = Jobs(live, live.context("large")), tmp_path / "gate"
+    assert jobs.rdd("gated", "rows", gate=str(gate)) == [1, 2, 3, 4]
+    driver = live.driver("large")
+    gate.touch()
+    try:
+        moved = live.ask("POST", "/contexts/large/switchover", timeout=180)
+    finally:
+        gate.unlink()
+    assert moved.status == 200, str(moved)
+    assert live.driver("large") != driver
+    assert jobs.rdd("names", "") == ["rows"]
+    assert jobs.rdd("gated", "rows", gate=str(gate)) == [1, 2, 3, 4]
+    live.ask("DELETE", "/contexts/large")
+
+
 def test_a_context_sleeps_with_its_objects_and_a_damaged_one_is_never_deserialized(live):
     jobs = Jobs(live, live.context("sleepy", **{"idle-timeout": "1s"}))
     jobs.rdd("update", "fragile")

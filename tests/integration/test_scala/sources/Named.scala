@@ -32,6 +32,14 @@ case class Routes(graph: org.apache.spark.graphx.Graph[Int, Int]) extends NamedO
 
 class Connection(val id: Int)
 
+/** Its deserialization blocks while the file `gate` exists. */
+case class Gated(id: Int, gate: String) {
+  private def readObject(in: java.io.ObjectInputStream): Unit = {
+    in.defaultReadObject()
+    while (new java.io.File(gate).exists) Thread.sleep(50)
+  }
+}
+
 case class Model(
     label: String,
     items: RDD[Item],
@@ -88,6 +96,9 @@ object Rdds extends SparkJob with NamedRddSupport {
         Seq(namedRdds.update(name, numbers), numbers.cache()).map(filtered)
       case "connections" =>
         namedRdds.getOrElseCreate(name, sc.parallelize(1 to 3).map(new Connection(_))).map(_.id).sum()
+      case "gated" =>
+        val gate = config.getString("gate")
+        namedRdds.getOrElseCreate(name, sc.parallelize(1 to 4, 1).map(Gated(_, gate))).map(_.id).collect()
       case "slow" =>
         implicit val timeout: FiniteDuration = config.getDouble("timeout").seconds
         namedRdds.getOrElseCreate(name, slowly(sc)).sum()
