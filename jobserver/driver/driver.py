@@ -534,7 +534,7 @@ class Driver:
         If the heap ran out while caches were being filled, a flag in the message tells the next driver not to fill its caches.
         The flag is not stored in the checkpoint, because it would be permanent there and every takeover would have to read it.
         """
-        filling = self._registry is not None and self._registry.fills_caches
+        filling = any(each is not None and each.fills_caches for each in (self._registry, self._standby))
         self._tell({"e": Event.ENDING, "why": why, "fill_caches": not (heap_full and filling)})
 
     def _tell(self, event: Message) -> None:

@@ -2,11 +2,13 @@
 
 import threading
 import time
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
 
 from checkpoint.manifest import Kind
+from checkpoint.records import Retention
 from jobserver.driver.objects import warming
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.orders import ObjectOrderRefused
@@ -157,6 +159,15 @@ def test_what_a_standby_prepared_is_used_only_in_the_version_that_is_sealed(cont
         "value of b",
         None,
     ]
+
+
+def test_a_retention_period_that_was_removed_after_the_last_poll_of_a_standby_is_not_shown(context, tmp_path):
+    context.registry.update("a", lambda: "rows", SYNC, LIMIT)
+    polled = replace(context.journal.objects()["a"], retention=Retention("time", 3600))
+    prepared = {"a": LiveVersion("a", "value", polled.version, "prepared", SYNC, polled)}
+    following = Context(tmp_path, epoch=2, prepared=prepared)
+    assert following.registry.get("a", LIMIT) == "prepared"
+    assert "retention" not in following.registry.show("a")
 
 
 def test_what_a_standby_had_cached_of_another_version_is_freed(context, tmp_path):

@@ -4,6 +4,7 @@ import os
 import threading
 import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -196,6 +197,42 @@ def test_a_standby_that_ends_during_its_first_poll_leaves_no_jvm_object_cached_u
     standby.look()
     assert seen == steps
     assert not standby.wait_for_first_poll(LIMIT)
+
+
+@pytest.mark.parametrize("step", ["try_out", "warm"])
+@pytest.mark.parametrize("activated", [True, False])
+@pytest.mark.parametrize("fails", [True, False])
+def test_caching_that_continues_after_an_activation_is_reported_even_if_it_fails(
+    monkeypatch, step, activated, fails
+):
+    """A full heap fails the caching first. The driver detects the JVM's exit later, and must still attribute it to caching."""
+    monkeypatch.setattr("jobserver.driver.standby.following.origin_of", lambda _: SimpleNamespace(jvm=True))
+    held = LiveVersion("a", "rdd", "1-1", "value", ObjectOptions())
+    during, late = [], []
+
+    def cache(_held):
+        if activated:
+            standby.end()
+        during.append(standby.fills_caches)
+        if fails:
+            raise RuntimeError("out of memory")
+
+    base = SimpleNamespace(objects={"a": cached_record("a")}, name="m")
+    shelf = SimpleNamespace(restore=lambda _record: held, **{"try_out": Mock(), "warm": Mock(), step: cache})
+    standby = Standby(lambda _known: base, shelf, late.append)
+    standby.look()
+    standby.fill()
+    assert during == [True]
+    assert late == ([held] if activated else [])
+    assert standby.fills_caches == (activated and fails)
+
+
+def test_a_poll_that_overlaps_an_activation_does_not_overwrite_the_record_of_a_prepared_object():
+    filled = Filled(cached_record("a"))
+    held, committed = filled.standby.end()["a"], filled.records["a"]
+    filled.records["a"] = cached_record("a", used=5)
+    filled.standby.look()
+    assert held.record is committed
 
 
 def test_what_a_standby_cannot_cache_does_not_keep_it_from_the_rest():

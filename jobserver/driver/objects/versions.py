@@ -9,7 +9,7 @@ import threading
 import time
 from bisect import insort
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from checkpoint import layout
 from checkpoint.manifest import Kind, NamedObject
@@ -55,6 +55,12 @@ class Versions:
             for name, held in prepared.items()
             if name in stored and stored[name].version == held.version
         }
+        for name, held in self._held.items():
+            # Stream batches and the retention period change without a new version. Keep a row count that only the standby has.
+            record = stored[name]
+            if record.rows is None and held.record is not None:
+                record = replace(record, rows=held.record.rows)
+            held.record = record
         self._spellings: dict[str, list[str]] | None = None
         self._damaged: dict[str, str] = {}
         # Versions that were replaced or removed but are still pinned, oldest first. Their caches and files are retained.

@@ -9,7 +9,8 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
 from checkpoint.base import Base
@@ -55,6 +56,7 @@ class Standby:
         self._looking = threading.Lock()
         self._prepared: dict[str, LiveVersion] = {}
         self._read: set[str] = set()
+        self._filling: set[LiveVersion] = set()
         self._known = Base(None)
         self._wanted: dict[str, NamedObject] = {}
         self._newest_read: str | None = None
@@ -89,8 +91,8 @@ class Standby:
             for held in list(self._prepared.values()):
                 record = wanted.get(held.name)
                 if record is not None and held.version == record.version:
-                    held.record = record  # its stream batches or its retention period may have changed
-                elif record is not None and record.segments:
+                    continue
+                if record is not None and record.segments:
                     # Drop this version only after the new one is prepared, so that their shared segments stay cached.
                     extended.append(held)
                 else:
@@ -134,6 +136,11 @@ class Standby:
     def prepared(self) -> Mapping[str, LiveVersion]:
         return dict(self._prepared)
 
+    @property
+    def fills_caches(self) -> bool:
+        """Whether an object is being cached. Stays true after a failure that follows `end`, as `Registry.fills_caches` does."""
+        return bool(self._filling)
+
     def end(self) -> Mapping[str, LiveVersion]:
         """Stop polling for manifests. Returns the objects that were restored in advance, by name."""
         self._ended.set()
@@ -153,7 +160,8 @@ class Standby:
         # Set `warm` first, so that the registry does not cache the object a second time if the driver is activated meanwhile.
         held.warm = True
         try:
-            self._shelf.warm(held)
+            with self._caching(held):
+                self._shelf.warm(held)
             held.full = True
         except Exception:
             # Catch everything: Spark's errors have no common base class, and queries can still read the object's files.
@@ -163,6 +171,25 @@ class Standby:
         elif self._prepared.get(held.name) is not held:
             # The object was dropped while it was being cached, so free its new cache.
             self._shelf.discard(held)
+
+    @contextmanager
+    def _caching(self, held: LiveVersion) -> Iterator[None]:
+        self._filling.add(held)
+        try:
+            yield
+            self._filling.discard(held)
+        finally:
+            if not self._ended.is_set():
+                self._filling.discard(held)
+
+    def _try_out_jvm(self, held: LiveVersion) -> None:
+        """Reads a JVM object, which also caches it. A failed read can leave a partial cache, so it is reported too."""
+        try:
+            with self._caching(held):
+                self._shelf.try_out(held)
+        finally:
+            if self._ended.is_set():
+                self._filled_late(held)
 
     def _drop(self, held: LiveVersion) -> None:
         """Frees an object's cache and then forgets the object. Once `end` has been called, the caller of `end` frees the cache.
@@ -186,9 +213,10 @@ class Standby:
             # Read the object once to warm up Spark's code. Skip later versions of a DataFrame: reading them runs the same code.
             if name not in self._read or record.kind is not Kind.DATAFRAME:
                 self._read.add(name)
-                self._shelf.try_out(held)
-                if self._ended.is_set() and origin_of(record.origin).jvm:  # `try_out` has cached it
-                    self._filled_late(held)
+                if origin_of(record.origin).jvm:
+                    self._try_out_jvm(held)
+                else:
+                    self._shelf.try_out(held)
         except (CheckpointError, ObjectDamaged) as error:
             # A job that requests the object will get the same error.
             log.warning("failed to preload named object %r: %s", name, error)
