@@ -12,14 +12,15 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 from uuid import uuid4
 
-import requests
-
 from checkpoint.errors import LoginFailed
 from checkpoint.stores.access import Keytab
+
+if TYPE_CHECKING:
+    import requests  # every server imports this module, and `requests` would add 5 MB to each
 
 RETRY_AFTER = 5.0
 """Seconds before a failed login is retried. Without this delay, every request would contact the KDC, and might wait for it."""

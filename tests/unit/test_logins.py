@@ -115,6 +115,7 @@ def test_the_revisions_in_the_file_names_are_those_that_alembic_finds():
     assert schema.revisions() == tuple(script.revision for script in scripts)[::-1]
 
 
-def test_a_server_imports_the_libraries_for_logins_and_migrations_only_when_needed():
-    code = "import sys, jobserver.daemon.serving; print({'ldap3', 'jwt', 'alembic'} & set(sys.modules))"
+def test_a_server_imports_the_libraries_for_logins_migrations_and_hdfs_only_when_needed():
+    libraries = {"ldap3", "jwt", "alembic", "requests"}
+    code = f"import sys, jobserver.cli.main, jobserver.daemon.serving; print({libraries} & set(sys.modules))"
     assert subprocess.check_output([sys.executable, "-c", code], text=True, timeout=120) == "set()\n"
