@@ -96,8 +96,10 @@ def tables_read(root: Any, frame: DataFrame, name: str, parent: str) -> list[str
 
 
 def install_segment_caches(root: Any) -> None:
-    """Add the planner extension that reads the caches of segments. Call it before the driver's first query."""
-    strategy = java_classes.new(root.sparkContext, "LateStrategy", handles.java_session(root).extensions())
+    """Add the extensions that plan scans of stored rows and read their caches. Call it before the driver's first query."""
+    extensions = handles.java_session(root).extensions()
+    java_classes.new(root.sparkContext, "SortedScans", extensions)
+    strategy = java_classes.new(root.sparkContext, "LateStrategy", extensions)
     strategy.set(java_classes.new(root.sparkContext, "SegmentCaches"))
 
 
