@@ -39,6 +39,7 @@ public class HiveJdbc {
         Statement statement = connection.createStatement();
         switch (order) {
             case "product": return meta.getDatabaseProductName() + " " + connection.isValid(60);
+            case "valid": return connection.isValid(60);
             case "schemas": return rows(meta.getSchemas(), "TABLE_SCHEM");
             case "tables": return rows(meta.getTables(null, "default", text, new String[] {"TABLE", "VIEW"}), "TABLE_NAME");
             case "columns": return rows(meta.getColumns(null, "default", text, "%"), "COLUMN_NAME", "TYPE_NAME");

@@ -197,6 +197,26 @@ def test_what_dies_with_the_driver_is_told_once(live, shop, python):
     python.run("spark.sql('drop table saved_by_connect'); spark.stop()")
 
 
+def test_a_model_is_lost_with_the_driver_and_a_saved_copy_can_be_loaded(live, shop, python):
+    python.run("""
+        from pyspark.ml.feature import StringIndexer, StringIndexerModel
+        words = spark.sql("select * from values ('b'), ('a'), ('b') as words(word)")
+        model = StringIndexer(inputCol="word", outputCol="rank").fit(words)
+        model.save(f"{folder}/model")
+    """)
+    by_frequency = [["b", 0], ["a", 1], ["b", 0]]
+    assert python.run("model.transform(words).collect()") == by_frequency
+    live.kill_driver(shop)
+    with pytest.raises(ClientError, match=r"not restore spark\.ml models"):
+        python.run("words.count()")
+    assert python.run("words.count()") == 3
+    with pytest.raises(ClientError, match=r"CONNECT_ML\.CACHE_INVALID"):
+        python.run("model.transform(words).collect()")
+    python.run("model = StringIndexerModel.load(f'{folder}/model')")
+    assert python.run("model.transform(words).collect()") == by_frequency
+    python.run("spark.stop()")
+
+
 def test_over_tls_a_session_goes_on_after_a_planned_move_and_a_sleep(client, tmp_path):
     first = free_row(4)
     settings = {"server": {"connect_port": first + 2}, "ha": {"standby": "cold"}, "driver": DRIVER}

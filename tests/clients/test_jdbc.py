@@ -253,6 +253,20 @@ def test_all_connections_go_on_after_the_death_of_their_server_and_the_driver(
     assert balancer.current != owner
 
 
+def test_a_binary_connection_breaks_with_its_server_and_the_client_can_connect_to_another(
+    live, shop, thrift_port, binary_address, tmp_path
+):
+    owner, count = live.owner(shop), "select count(*) from sales"
+    owner_address = binary_address.replace(f":{thrift_port}/", f":{live.cluster.thrift_ports[owner]}/")
+    with hive_jdbc(owner_address, tmp_path) as jdbc:
+        assert jdbc(count) == "[[1000]]"
+        live.kill_server(owner)
+        assert "TTransportException" in jdbc(count)
+        assert jdbc("valid") == "false", "a connection pool must discard the connection"
+    with hive_jdbc(binary_address, tmp_path) as jdbc:
+        assert jdbc(count) == "[[1000]]"
+
+
 def test_a_thousand_names_are_listed(live, shop, python):
     live.value(live.upload(MANY, name="many"), "many:make", shop, timeout=int(PATIENCE))
     names = {f"many_{n}" for n in range(1000)}

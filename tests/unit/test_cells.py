@@ -207,7 +207,7 @@ def test_names_come_back_again_and_again(notebook, cells, code, answer):
     "value",
     [
         "threading.Lock()", "(n for n in [1])", "[open('/dev/null')]", "socket.socket()", "bytes(5 * 2**20)", "globals()",
-        "type('Odd', (), {'__reduce__': lambda _: (int, ('x',))})()",
+        "type('Odd', (), {'__reduce__': lambda _: (int, ('x',))})()", "threading.Thread(target=print)",
     ],
 )  # fmt: skip
 def test_what_cannot_come_back_fails_one_statement_before_it_runs(notebook, value):
