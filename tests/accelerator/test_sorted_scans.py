@@ -26,14 +26,16 @@ _QUERIES = (
 )
 
 
-def test_sort_keys_may_contain_any_boolean_operand(engines: Engines) -> None:
+@pytest.mark.parametrize("ansi", [True, False])
+def test_sort_keys_may_contain_any_boolean_operand(engines: Engines, ansi: bool) -> None:
     engines.use([])
     segments = [engines.segment(_ROWS.format(0, 6)), engines.segment(_ROWS.format(6, 12), cached=False)]
     engines.load(engines.register("sorted", "sorted", segments))
     different = []
     for text in _QUERIES:
         plain, named = (
-            Query(text.replace("@", table), defaults=True) for table in (f"({_ROWS.format(0, 12)})", "sorted")
+            Query(text.replace("@", table), ansi=ansi, defaults=True)
+            for table in (f"({_ROWS.format(0, 12)})", "sorted")
         )
         expected, actual = (engines._run(query, accelerate=False)[0] for query in (plain, named))
         assert expected.rows, expected.message
