@@ -38,7 +38,11 @@ class Limit:
 ROW = 32e-6
 """Megabytes for a row of 8 to 16 bytes, which may exist in a segment and in a merged segment, or in a cache and its buffers."""
 PYTHON_MEMORY = Limit(8)
-"""Eight of the allocator's arenas. A leak of 2 KB per job exceeds it."""
+"""Eight of the allocator's arenas. A leak of 2 KB per job exceeds it.
+
+Some bounded caches are still filling after the warm-up: pydantic's cache of JSON strings in a server (1.4 MB), and the recent
+job IDs (`MAX_TRACKED_JOBS`) and query shapes (`MAX_SHAPES`) in a driver. A driver also keeps the ID of every closed Livy session.
+"""
 HEAP = Limit(12, per_row=ROW)
 """The heap after a full collection. One query plan or Spark session that leaks per batch or per client session exceeds it."""
 NATIVE_MEMORY = Limit(48, per_row=ROW)
