@@ -71,6 +71,7 @@ class ServerInfo:
     * `memory`: None for a server without a memory budget.
     * `supports_configure`: false up to release 0.3.0, which assumes that a context's settings never change.
     * `cores`: the cores that the server's drivers may use. Up to release 0.3.0, servers do not report them, and use two.
+    * `zone`: the server's failure domain, or None if it has not been given one.
     """
 
     id: str
@@ -96,6 +97,7 @@ class ServerInfo:
     memory: MemoryReport | None = None
     supports_configure: bool = True
     cores: int = 2
+    zone: str | None = None
 
     def lets_sleep(self, context_id: str) -> bool:
         """Whether this server reports the context, which it must own, as asleep. Only a hint: the database is authoritative."""

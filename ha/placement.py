@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import lru_cache
+from typing import NamedTuple
 
 from ha.coordination import OwnerNode, ServerInfo
 from ha.reach import without_way_to
@@ -41,44 +42,130 @@ def standby_rank(
 
 @dataclass(frozen=True, slots=True)
 class HotStandbyRequest:
-    """A context that needs a hot standby. In bytes, `memory` is the driver's heap and `need` its share of the memory budget."""
+    """A context that needs hot standbys: one, or as many as its `replicas`.
+
+    In bytes, `memory` is the driver's heap and `need` its share of the memory budget.
+    """
 
     context_id: str
     owner: str
     memory: int
     need: int = 0
+    replicas: int = 0
+
+    @property
+    def count(self) -> int:
+        return max(1, self.replicas)
 
 
 def hot_standbys(
     wishes: Iterable[HotStandbyRequest], servers: Mapping[str, ServerInfo], owners: Iterable[OwnerNode]
-) -> dict[str, str]:
-    """Map each context id to the server that should run its hot driver. Contexts that fit on no server are omitted.
+) -> dict[str, list[str]]:
+    """Map each context id to the servers that should run its hot drivers. Contexts that fit on no server are omitted.
 
-    A server that is already running or starting a hot driver keeps that driver, even if loads change or a server joins. If two
-    servers have a hot driver for one context, the first in the standby order is chosen. Each remaining hot driver goes to the
-    server with the fewest contexts and hot drivers, among the servers with enough capacity.
+    1. Servers keep the hot drivers that they are running or starting, even if loads change or a server joins. If there are too
+       many, those that are furthest from the context's other drivers stay.
+    2. Missing drivers go to the servers with enough capacity that are furthest from the others, and then to those with the fewest
+       contexts and hot drivers. Every context gets its first hot driver before any gets its second.
+    3. A context whose drivers could be spread better over zones gets one more. When that one is ready, step 1 drops another.
     """
-    ordered = sorted(wishes, key=lambda wish: wish.context_id)
     rooms = {name: _Room(info) for name, info in servers.items() if not info.draining}
     for owner in owners:
         if owner.server in rooms and not servers[owner.server].lets_sleep(owner.context_id):
             rooms[owner.server].load += 1
-    chosen: dict[str, str] = {}
-    for wish in ordered:
-        others = {name: servers[name] for name in rooms if name != wish.owner}
-        have_it = [name for name, info in others.items() if wish.context_id in info.hot]
-        have_it = have_it or [name for name, info in others.items() if wish.context_id in info.readying]
-        if have_it:
-            chosen[wish.context_id] = min(have_it, key=lambda server: _weight(wish.context_id, server))
-            rooms[chosen[wish.context_id]].take(wish)
-    for wish in ordered:
-        able = [s for s, room in rooms.items() if s != wish.owner and room.fits(wish)]
-        if able and wish.context_id not in chosen:
-            chosen[wish.context_id] = min(able, key=lambda s: (rooms[s].load, _weight(wish.context_id, s)))
-            # Subtract memory only for a new hot driver. A server's reported free memory already accounts for running drivers.
-            rooms[chosen[wish.context_id]].free -= wish.need
-            rooms[chosen[wish.context_id]].take(wish)
-    return chosen
+    plans = [_Plan(wish, servers, rooms) for wish in sorted(wishes, key=lambda wish: wish.context_id)]
+    for plan in plans:
+        plan.keep_existing()
+    for count in range(max((plan.wish.count for plan in plans), default=0)):
+        for plan in plans:
+            if len(plan.chosen) == count < plan.wish.count:
+                plan.add_one()
+    for plan in plans:
+        plan.spread()
+    return {plan.wish.context_id: plan.chosen for plan in plans if plan.chosen}
+
+
+class _Plan:
+    """The servers chosen so far for one context's hot drivers. All plans share `rooms`."""
+
+    def __init__(
+        self, wish: HotStandbyRequest, servers: Mapping[str, ServerInfo], rooms: Mapping[str, _Room]
+    ) -> None:
+        self.wish = wish
+        self.chosen: list[str] = []
+        self._servers = servers
+        self._rooms = rooms
+        # A server of an earlier release does not know that a context has replicas, and would never start one.
+        others = [
+            servers[name]
+            for name in rooms
+            if name != wish.owner and (servers[name].supports_configure or not wish.replicas)
+        ]
+        self._others = [info.id for info in others]
+        self._hot = [info.id for info in others if wish.context_id in info.hot]
+        self._starting = [info.id for info in others if wish.context_id in info.readying]
+
+    def keep_existing(self) -> None:
+        for existing in (self._hot, self._starting):
+            while len(self.chosen) < self.wish.count and (left := self._unchosen(existing)):
+                self._choose(min(left, key=lambda name: (self._overlap(name), self._weight(name))))
+
+    def add_one(self) -> None:
+        if able := self._with_room():
+            self._start_on_best(able)
+
+    def spread(self) -> None:
+        if len(self.chosen) < self.wish.count or not set(self.chosen) <= set(self._hot):
+            return
+        # Do not count the driver that would be dropped. Otherwise drivers would move back and forth between equal zones.
+        worst = max(self._overlap(name).zone for name in self.chosen) - 1
+        if starting := [name for name in self._unchosen(self._starting) if self._overlap(name).zone < worst]:
+            self._choose(min(starting, key=self._weight))
+        elif able := [name for name in self._with_room() if self._overlap(name).zone < worst]:
+            self._start_on_best(able)
+
+    def _with_room(self) -> list[str]:
+        return [name for name in self._unchosen(self._others) if self._rooms[name].fits(self.wish)]
+
+    def _unchosen(self, names: list[str]) -> list[str]:
+        return [name for name in names if name not in self.chosen]
+
+    def _start_on_best(self, able: list[str]) -> None:
+        best = min(able, key=lambda name: (self._overlap(name), self._rooms[name].load, self._weight(name)))
+        # Subtract memory only for a new hot driver. A server's reported free memory already accounts for running drivers.
+        self._rooms[best].free -= self.wish.need
+        self._choose(best)
+
+    def _choose(self, name: str) -> None:
+        self.chosen.append(name)
+        self._rooms[name].take(self.wish)
+
+    def _overlap(self, name: str) -> _Overlap:
+        copies = [self._servers.get(one) for one in (self.wish.owner, *self.chosen)]
+        return _overlap(self._servers[name], copies, self._servers)
+
+    def _weight(self, name: str) -> bytes:
+        return _weight(self.wish.context_id, name)
+
+
+class _Overlap(NamedTuple):
+    """How many of a context's drivers a server would share its zone with, and its machine. Less is better."""
+
+    zone: int = 0
+    machine: int = 0
+
+
+def _overlap(
+    info: ServerInfo, copies: Iterable[ServerInfo | None], servers: Mapping[str, ServerInfo]
+) -> _Overlap:
+    """Compares a server with the servers in `copies`. All servers without a zone count as one zone.
+
+    Releases up to 0.3.0 ignore zones and machines. While such a server is a member, all do, so that they compute the same result.
+    """
+    if not all(one.supports_configure for one in servers.values()):
+        return _Overlap()
+    known = [one for one in copies if one is not None]
+    return _Overlap(sum(one.zone == info.zone for one in known), sum(one.host == info.host for one in known))
 
 
 class _Room:

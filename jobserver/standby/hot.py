@@ -21,6 +21,7 @@ from jobserver.kubernetes.pod_spec import apart_from
 from jobserver.model import ContextRecord, ContextState, DriverRecord
 from jobserver.model.contexts.changes import needs_new_driver
 from jobserver.model.contexts.launch_spec import LaunchSpec, heap_bytes
+from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.errors import ContextInitFailed, JobServerError, MoveRefused
 from jobserver.model.key_transfer import encrypt_keys
 from jobserver.model.messages.replies import Bound
@@ -363,14 +364,14 @@ class HotStandbys:
             return set(), set(living)
         servers[self._me] = replace(servers[self._me], hot=self.hot, readying=self.readying)
         chosen = hot_standbys(wishes, servers, owners.values())
-        mine = {context_id for context_id, server in chosen.items() if server == self._me}
+        mine = {context_id for context_id, names in chosen.items() if self._me in names}
         # keep the hot standby of a context that is failing over, because the context's next owner may need that driver
         failing_over = hot.keys() - {wish.context_id for wish in wishes}
         coming = {context_id for context_id in self._bound if self.taking_over(context_id)}
         return mine, mine | failing_over | promised | coming
 
     def _wish(self, context: ContextRecord) -> HotStandbyRequest | None:
-        """Returns a request for a hot standby, or None if the context is not running, has no owner or has invalid settings."""
+        """Returns a request for hot standbys, or None if the context is not running, has no owner or has invalid settings."""
         owner = self._coordination.owners.get(context.id)
         if owner is None or context.state is not ContextState.RUNNING:
             return None
@@ -380,7 +381,11 @@ class HotStandbys:
             log.error("cannot create a hot standby for context %s: %s", context.name, error.message)
             return None
         return HotStandbyRequest(
-            context.id, owner.server, heap_bytes(spec.driver_memory), self._pool.budget.need_of(context)
+            context.id,
+            owner.server,
+            heap_bytes(spec.driver_memory),
+            self._pool.budget.need_of(context),
+            ContextSettings.stored(context.settings).replicas,
         )
 
     async def behind(self) -> dict[str, dict[str, Any]]:

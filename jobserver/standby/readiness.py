@@ -11,6 +11,7 @@ from ha.coordination import Coordination, ServerInfo
 from ha.placement import standby_order
 from jobserver.model import ContextRecord, ContextState
 from jobserver.model.contexts.memory import standby_shortage
+from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.errors import OwnerUnavailable
 from jobserver.peers.requests import HotProgress, Peers
 
@@ -81,5 +82,6 @@ class Readiness:
         return {**picture, "reason": reason} if reason else picture
 
     def _lacks_hot(self, context: ContextRecord) -> bool:
-        started = any(context.id in (*one.hot, *one.readying) for one in self._coordination.servers.values())
-        return context.state is ContextState.RUNNING and not context.asleep and not started
+        started = sum(context.id in (*one.hot, *one.readying) for one in self._coordination.servers.values())
+        wanted = max(1, ContextSettings.stored(context.settings).replicas)
+        return context.state is ContextState.RUNNING and not context.asleep and started < wanted

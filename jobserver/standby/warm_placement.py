@@ -57,8 +57,9 @@ class PlacementView:
 
 
 def mode_of(context: ContextRecord, default: str) -> str:
-    """The context's standby mode: its setting `standby`, or else `default`."""
-    return ContextSettings.stored(context.settings).standby or default
+    """The context's standby mode: hot if it has replicas, or else its setting `standby`, or else `default`."""
+    settings = ContextSettings.stored(context.settings)
+    return "hot" if settings.replicas else settings.standby or default
 
 
 def wants_warm_driver(context: ContextRecord, spec: LaunchSpec, default_mode: str) -> bool:

@@ -66,10 +66,14 @@ class TeamLimits:
     def memory_of(self, settings: Mapping[str, Any]) -> int | None:
         """Returns the driver memory that a context's settings request: the heap plus the accelerator's memory, in bytes.
 
-        Returns None if neither size is set. Accelerator memory is counted only if set explicitly, as in a server's memory budget.
+        Each replica counts as another driver. Returns None for one driver of the default size. Accelerator memory is counted only
+        if set explicitly, as in a server's memory budget.
         """
-        heap, accelerator = requested_heap(settings), ContextSettings.stored(settings).accelerator_memory
-        return heap if accelerator is None else min((heap or self.default_heap) + accelerator, _LARGEST_SIZE)
+        heap, parsed = requested_heap(settings), ContextSettings.stored(settings)
+        if parsed.accelerator_memory is None and not parsed.replicas:
+            return heap
+        each = (heap or self.default_heap) + (parsed.accelerator_memory or 0)
+        return min(each * (1 + parsed.replicas), _LARGEST_SIZE)
 
     def growth(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> Amounts:
         """Returns what a change of a context's settings adds to its team's usage. Empty if it adds nothing."""

@@ -14,12 +14,14 @@ from jobserver.model.contexts.settings import (
     FORMAT,
     HEAP,
     PROXY_USER,
+    REPLICAS,
     RESTORE_FROM,
     SETTINGS,
     ContextSettings,
     for_storage,
     names_of,
     needs_format,
+    outdated_keys,
 )
 from jobserver.model.errors import BadRequest
 
@@ -66,8 +68,22 @@ def not_set(stored: Settings, changes: Settings) -> list[str]:
 
 def needs_new_driver(before: Settings, after: Settings) -> bool:
     """Whether a driver that was given the settings `before` cannot serve a context that has the settings `after`."""
-    old, new = flatten(before), flatten(after)
-    return any(old.get(key) != new.get(key) for key in {*old, *new} - _OF_SERVERS)
+    return _of_driver(before) != _of_driver(after)
+
+
+def driver_digest(settings: Settings) -> str:
+    """A hash that is equal for two sets of settings exactly if `needs_new_driver` is false for them."""
+    return hashlib.sha256(json.dumps(_of_driver(settings), sort_keys=True).encode()).hexdigest()
+
+
+def _of_driver(settings: Settings) -> dict[str, str | bool]:
+    """The settings that a driver applies. Its commit rules depend on whether there are replicas, but not on their number."""
+    flat = flatten(settings)
+    applied: dict[str, str | bool] = {key: value for key, value in flat.items() if key not in _OF_SERVERS}
+    applied[FORMAT] = FORMAT in flat and any(map(needs_format, flat))
+    if REPLICAS not in outdated_keys(flat):
+        applied[REPLICAS] = REPLICAS in flat and ContextSettings.stored(settings).replicas > 0
+    return applied
 
 
 def digest(settings: Settings) -> str:
@@ -88,12 +104,11 @@ def _fixed(settings: Settings) -> dict[str, object]:
 
 
 def _check_format(stored: Settings, changes: Settings) -> None:
-    """Raises BadRequest if storing the settings again would silently activate a setting that release 0.2.0 ignored."""
+    """Raises BadRequest if storing the settings again would silently activate a setting that an earlier release ignored."""
     if FORMAT in changes:
         raise BadRequest(f"{FORMAT} is set by the server; remove it")
-    keys, replaced = flatten(stored), set(map(names_of, changes))
-    outdated = [key for key in keys if needs_format(key) and names_of(key) not in replaced]
-    if outdated and FORMAT not in keys:
+    replaced = set(map(names_of, changes))
+    if outdated := [key for key in outdated_keys(flatten(stored)) if names_of(key) not in replaced]:
         raise BadRequest(
             "the release that created this context ignored these settings or applied them differently: "
             f"{', '.join(outdated)}; set or unset each of them in the same request"

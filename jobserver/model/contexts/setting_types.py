@@ -42,15 +42,15 @@ class Type:
         return self.parse(value if "array" in self.json else as_text(value))
 
 
-def count(most: int) -> Type:
-    """A positive integer."""
+def count(most: int, least: int = 1) -> Type:
+    """An integer from `least` to `most`."""
 
     def parse(text: str) -> int:
-        if not text.strip().isdecimal() or not 1 <= int(text) <= most:
+        if not text.strip().isdecimal() or not least <= int(text) <= most:
             raise ValueError(text)
         return int(text)
 
-    return Type(f"a whole number from 1 to {most}", parse, ("integer", "string"))
+    return Type(f"a whole number from {least} to {most}", parse, ("integer", "string"))
 
 
 def size_or_zero(least: int = 0) -> Type:

@@ -29,6 +29,8 @@ EXTRA_OPTIONS: Final = "spark.driver.extraJavaOptions"
 JAVA_OPTIONS: Final = (DEFAULT_OPTIONS, EXTRA_OPTIONS)
 TAGS: Final = "spark.yarn.tags"
 STANDBY_MODES: Final = ("cold", "warm", "hot")
+REPLICAS: Final = "replicas"
+MAX_REPLICAS: Final = 8
 ACCELERATOR_DEFAULT: Final = 512 * 2**20
 IGNORED: Final = (
     *("is-adhoc", "context.name", "rdd-ttl", "streaming.stopGracefully", "streaming.stopSparkContext"),
@@ -38,8 +40,10 @@ IGNORED: Final = (
 FORMAT: Final = "launcher.settings-format"
 """A marker key in stored context settings. Contexts that older releases created never have it.
 
-Only contexts with this marker apply the settings in `_ONCE_IGNORED` and `CLASS_PATH` as spark-submit does.
+Only contexts with this marker apply the settings in `_ONCE_IGNORED` and `CLASS_PATH` as spark-submit does. `REPLICAS` applies
+only if the marker is `_WITH_REPLICAS`, because releases up to 0.3.0 stored that key as one of the user's own.
 """
+_WITH_REPLICAS: Final = 3
 _ONCE_IGNORED: Final = (
     *("spark.driver.memory", "spark.pyspark.driver.python"),
     *(DEFAULT_OPTIONS, LIBRARY_PATH, DRIVER_CORES, DEFAULT_CLASS_PATH),
@@ -109,6 +113,9 @@ class ContextSettings:
     standby: Annotated[str | None, Setting(
         "standby", types.choice(STANDBY_MODES), "The [standby mode](high-availability.md#failover-time).",
         "`ha.standby`")] = None
+    replicas: Annotated[int, Setting(
+        REPLICAS, types.count(MAX_REPLICAS, least=0), "The number of hot standbys that also answer read-only queries.", "0",
+        common=True)] = 0
     restore_from: Annotated[str | None, Setting(
         RESTORE_FROM, types.TEXT, "The ID of an ended context whose checkpoint provides the initial data.")] = None
     idle_timeout: Annotated[float | None, Setting(
@@ -168,21 +175,31 @@ class ContextSettings:
     @classmethod
     def parse(cls, settings: Mapping[str, Any]) -> Self:
         """Parses new settings. Raises BadRequest, or ContextInitFailed for errors that Spark Job Server reports as HTTP 500."""
-        return cls._read(dict(leaves(settings)), None)
+        parsed = cls._read(dict(leaves(settings)), None)
+        if parsed.replicas and parsed.standby not in (None, "hot"):
+            raise BadRequest(
+                f"context setting {REPLICAS} cannot be combined with standby={parsed.standby}, because replicas are hot "
+                f"standbys; set standby=hot or {REPLICAS}=0"
+            )
+        if parsed.replicas and parsed.factory is not None:
+            raise BadRequest(
+                f"context setting {REPLICAS} cannot be combined with {FACTORY}, because a shared session exists in only one "
+                f"driver; remove {FACTORY} or set {REPLICAS}=0"
+            )
+        return parsed
 
     @classmethod
     def stored(cls, settings: Mapping[str, Any]) -> Self:
         """Parses settings that any release has stored. A value that is now invalid keeps the effect it had in that release."""
-        given, warnings = dict(leaves(settings)), []
-        if FORMAT not in given:
-            ignored = [key for key in given if key != HEAP and spark_key(key) in _ONCE_IGNORED]
-            warnings = [
-                f"context setting {key} has no effect until `jobserver configure` sets it again"
-                for key in ignored
-            ]
-            given = {key: value for key, value in given.items() if key not in ignored}
-            if CLASS_PATH in map(spark_key, given):
-                given[CLASS_PATH_LAST] = True
+        given = dict(leaves(settings))
+        ignored = [key for key in outdated_keys(given) if spark_key(key) != CLASS_PATH]
+        warnings = [
+            f"context setting {key} has no effect until `jobserver configure` sets it again"
+            for key in ignored
+        ]
+        given = {key: value for key, value in given.items() if key not in ignored}
+        if FORMAT not in given and CLASS_PATH in map(spark_key, given):
+            given[CLASS_PATH_LAST] = True
         return cls._read(given, warnings)
 
     @classmethod
@@ -253,14 +270,24 @@ def for_storage(defaults: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str
     for name in ("heap", "executor_memory", "python"):
         if (value := getattr(parsed, name)) not in (None, flat.get(SETTINGS[name].key)):
             settings[SETTINGS[name].key] = value
-    if any(map(needs_format, flat)):
+    if REPLICAS in flat:
+        settings[FORMAT] = _WITH_REPLICAS
+    elif any(map(needs_format, flat)):
         settings[FORMAT] = 2
     return settings
 
 
 def needs_format(key: str) -> bool:
-    """Whether the effect of the setting depends on the marker `FORMAT`."""
+    """Whether the effect of a Spark setting depends on the marker `FORMAT`."""
     return key != HEAP and spark_key(key) in (*_ONCE_IGNORED, CLASS_PATH)
+
+
+def outdated_keys(flat: Mapping[str, Any]) -> list[str]:
+    """The keys of flattened settings that the release which stored them ignored or applied differently."""
+    keys = [] if FORMAT in flat else list(filter(needs_format, flat))
+    if REPLICAS in flat and as_text(flat.get(FORMAT)) != str(_WITH_REPLICAS):
+        keys.append(REPLICAS)
+    return keys
 
 
 def _spark_origins(given: Mapping[str, Any]) -> dict[str, str]:

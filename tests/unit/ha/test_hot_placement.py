@@ -30,7 +30,7 @@ def wishes(owners, memory=GIB):
 def announced(servers, chosen):
     """The servers after each has bound what it was chosen for."""
     return {
-        name: replace(info, hot=tuple(sorted(c for c, s in chosen.items() if s == name)))
+        name: replace(info, hot=tuple(sorted(c for c, s in chosen.items() if name in s)))
         for name, info in servers.items()
     }
 
@@ -38,7 +38,7 @@ def announced(servers, chosen):
 def test_the_owner_keeps_no_standby_of_its_own_context():
     owners = owned(c1="a", c2="a", c3="b")
     chosen = hot_standbys(wishes(owners), cluster(server("a"), server("b")), owners)
-    assert chosen == {"c1": "b", "c2": "b", "c3": "a"}
+    assert chosen == {"c1": ["b"], "c2": ["b"], "c3": ["a"]}
 
 
 def test_a_cluster_of_one_has_no_standbys():
@@ -49,43 +49,43 @@ def test_a_cluster_of_one_has_no_standbys():
 def test_the_server_with_less_to_carry_comes_first():
     owners = owned(c1="a", c2="b", c3="b", c4="b")
     chosen = hot_standbys(wishes(owned(c1="a")), cluster(server("a"), server("b"), server("c")), owners)
-    assert chosen == {"c1": "c"}
+    assert chosen == {"c1": ["c"]}
 
 
 def test_standbys_of_many_contexts_are_spread_in_one_go():
     owners = owned(**{f"c{number}": "a" for number in range(10)})
     chosen = hot_standbys(wishes(owners), cluster(server("a"), server("b"), server("c")), owners)
-    counts = [list(chosen.values()).count(name) for name in "abc"]
+    counts = [sum(name in names for names in chosen.values()) for name in "abc"]
     assert counts == [0, 5, 5]
 
 
 def test_who_keeps_it_goes_on_keeping_it_when_another_has_less_to_carry():
     owners = owned(c1="a", c2="b", c3="b")
     servers = cluster(server("a"), server("b", hot=("c1",)), server("c"))
-    assert hot_standbys(wishes(owned(c1="a")), servers, owners) == {"c1": "b"}
+    assert hot_standbys(wishes(owned(c1="a")), servers, owners) == {"c1": ["b"]}
 
 
 def test_of_two_that_keep_it_one_is_told_to_go_on():
     owners = owned(c1="a")
     servers = cluster(server("a"), server("b", hot=("c1",)), server("c", hot=("c1",)))
     chosen = hot_standbys(wishes(owners), servers, owners)
-    assert chosen["c1"] == standby_order("c1", cluster(server("b"), server("c")))[0]
+    assert chosen["c1"] == standby_order("c1", cluster(server("b"), server("c")))[:1]
 
 
 def test_who_starts_the_hot_driver_goes_on_although_a_server_joins_that_would_come_first():
     owners = owned(c1="a")
-    first = hot_standbys(wishes(owners), cluster(*map(server, "abc")), owners)["c1"]
+    (first,) = hot_standbys(wishes(owners), cluster(*map(server, "abc")), owners)["c1"]
     (other,) = {"b", "c"} - {first}
     starting = cluster(server("a"), server(first), server(other, readying=("c1",)))
-    assert hot_standbys(wishes(owners), starting, owners) == {"c1": other}
+    assert hot_standbys(wishes(owners), starting, owners) == {"c1": [other]}
     kept = cluster(server("a"), server(first, hot=("c1",)), server(other, readying=("c1",)))
-    assert hot_standbys(wishes(owners), kept, owners) == {"c1": first}, "one that is there is worth more"
+    assert hot_standbys(wishes(owners), kept, owners) == {"c1": [first]}, "one that is there is worth more"
 
 
 def test_an_owner_that_still_keeps_the_hot_driver_of_its_context_is_replaced():
     owners = owned(c1="a")
     servers = cluster(server("a", hot=("c1",)), server("b"))
-    assert hot_standbys(wishes(owners), servers, owners) == {"c1": "b"}
+    assert hot_standbys(wishes(owners), servers, owners) == {"c1": ["b"]}
 
 
 def test_draining_and_full_servers_are_not_chosen():
@@ -93,7 +93,7 @@ def test_draining_and_full_servers_are_not_chosen():
     servers = cluster(
         server("a"), server("b", draining=True), server("c", hot_limit=1), server("d", hot_limit=0)
     )
-    assert hot_standbys(wishes(owners), servers, owners) == {"c1": "c"}
+    assert hot_standbys(wishes(owners), servers, owners) == {"c1": ["c"]}
 
 
 def test_memory_bounds_them_too():
@@ -127,6 +127,6 @@ def test_servers_agree_whatever_the_order_of_what_they_see_and_nothing_moves_aft
     assert hot_standbys(wishes(shuffled), {name: servers[name] for name in names}, shuffled) == chosen
     assert hot_standbys(wishes(owners), announced(servers, chosen), owners) == chosen
     for name, info in servers.items():
-        assert list(chosen.values()).count(name) <= (0 if info.draining else info.hot_limit)
+        assert sum(name in names for names in chosen.values()) <= (0 if info.draining else info.hot_limit)
     for node in owners:
-        assert chosen.get(node.context_id) != node.server
+        assert node.server not in chosen.get(node.context_id, ())

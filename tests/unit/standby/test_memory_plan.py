@@ -123,7 +123,7 @@ def test_a_waiting_context_moves_only_to_a_server_that_is_better_off(mine, other
 
 def test_hot_standbys_go_only_where_the_budget_has_room():
     wishes = [HotStandbyRequest(name, "owner", 1, 4) for name in "ab"]
-    assert hot_standbys(wishes, servers(owner=(9, 9), full=(9, 3), free=(9, 5)), []) == {"a": "free"}
+    assert hot_standbys(wishes, servers(owner=(9, 9), full=(9, 3), free=(9, 5)), []) == {"a": ["free"]}
 
 
 def test_a_server_without_a_budget_fits_any_driver():
