@@ -7,6 +7,9 @@
    epoch and all later ones therefore ignore whatever an older epoch seals afterwards.
 4. An adopted driver keeps its data and writes its new epoch's marker. It then looks for manifests from epochs that it never held.
    Such a manifest means that another driver has continued the context's history, which this driver must not override.
+5. A replica lists the manifests, then reads the markers, and uses the newest manifest only if no later epoch has a marker. Every
+   later epoch therefore starts from that manifest or from a successor.
+6. If a context has replicas, its writer never omits a change that a replica may have read (`writer.py`).
 
 `tests/unit/checkpoint/test_interleavings.py` shows what happens when each rule is disabled.
 """
@@ -67,6 +70,11 @@ def epoch_of(manifest: str) -> int:
     if found is None:
         raise ValueError(f"invalid manifest name {manifest!r}")
     return found[0]
+
+
+def overtaken_by(manifest: str, markers: Iterable[Marker]) -> int | None:
+    """The newest epoch that may have started without this manifest, or None. Read the markers after listing the manifest."""
+    return max((marker.epoch for marker in markers if marker.epoch > epoch_of(manifest)), default=None)
 
 
 def below(names: Iterable[str], epoch: int) -> tuple[str, ...]:

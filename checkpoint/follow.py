@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from checkpoint import layout
 from checkpoint.base import Base, base_of, deltas_after, load, newest_good, read_manifest
 from checkpoint.contents import applied
 from checkpoint.epoch import list_manifests
-from checkpoint.errors import Damaged
+from checkpoint.errors import Damaged, Missing, Superseded
+from checkpoint.fence import markers_in, overtaken_by
 from checkpoint.files import FileStore
 from checkpoint.keys import Secret
+from checkpoint.sealing import persist
 
 
 def follow(files: FileStore, context_id: str, known: Base, secret: Secret) -> Base:
@@ -19,7 +22,29 @@ def follow(files: FileStore, context_id: str, known: Base, secret: Secret) -> Ba
     The manifests read here are durable, but their commits may never have been acknowledged. A standby that takes over must
     therefore start from the first manifest of its own epoch. The returned state only makes that manifest faster to load.
     """
+    return _newest_of(files, context_id, list_manifests(files, context_id), known, secret)
+
+
+def confirm(files: FileStore, context_id: str, known: Base, secret: Secret) -> Base:
+    """Like `follow`, for a replica: the state has every acknowledged commit, and no later epoch will discard it.
+
+    Raises Superseded while a later epoch has a marker but no manifest, and Damaged instead of returning an older state.
+    """
     names = list_manifests(files, context_id)
+    if not names:
+        raise Missing("the context has no manifests")
+    markers = markers_in(persist(lambda: files.names(layout.marker_folder(context_id))))
+    if (later := overtaken_by(names[-1], markers)) is not None:
+        raise Superseded(later)
+    newest = _newest_of(files, context_id, names, known, secret)
+    if newest.name is None or newest.name < names[-1]:
+        raise Damaged("manifest", names[-1], "it or one of its predecessors cannot be loaded")
+    return newest
+
+
+def _newest_of(
+    files: FileStore, context_id: str, names: tuple[str, ...], known: Base, secret: Secret
+) -> Base:
     new = [name for name in names if known.name is None or name > known.name]
     if not new:
         return known

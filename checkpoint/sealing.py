@@ -16,11 +16,12 @@ MAX_ATTEMPTS = 3
 T = TypeVar("T")
 
 
-def seal(files: FileStore, path: str, data: Content) -> None:
+def seal(files: FileStore, path: str, data: Content, failures: list[StoreUnavailable] | None = None) -> None:
     """Ensures that the file exists with exactly this content.
 
     A write can succeed even though its response is lost, so failed writes are retried. If the file then exists, its content is
-    compared, and AlreadyExists is raised only if it differs. Raises StoreUnavailable if the outcome remains unknown.
+    compared, and AlreadyExists is raised only if it differs. Raises StoreUnavailable if the outcome remains unknown. The error of
+    each failed write is added to `failures`.
     """
 
     def once() -> None:
@@ -29,6 +30,10 @@ def seal(files: FileStore, path: str, data: Content) -> None:
         except AlreadyExists:
             if not _holds(files, path, data):
                 raise
+        except StoreUnavailable as error:
+            if failures is not None:
+                failures.append(error)
+            raise
 
     persist(once)
 

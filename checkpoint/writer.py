@@ -3,6 +3,9 @@
 A commit seals (durably writes) a manifest, then reads the markers, and succeeds only if no later epoch has started. If a commit
 raises an error, its manifest may or may not exist. The writer therefore makes its next manifest a full one, which omits the
 failed commit's changes. Until that manifest is written, a new epoch may still load those changes.
+
+A replica may also read such a manifest. A commit that replicas can see therefore cannot fail once its manifest may exist. It
+stays at the front of the queue, so that every later manifest contains it, and its caller waits.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from checkpoint.errors import (
     CheckpointError,
     Damaged,
     StaleAttempt,
+    StoreFailure,
     StoreUnavailable,
     Superseded,
 )
@@ -38,15 +42,23 @@ FULL_EVERY = 16
 """The maximum interval between full manifests, counted in manifests. The manifests in between are deltas."""
 
 _INTERRUPTED = "the manifest write was interrupted; its outcome is unknown"
+_REFUSALS = frozenset({StoreFailure.FULL, StoreFailure.SAFE_MODE, StoreFailure.REFUSED})
+"""After these failures, the store has finished with the request, so its file cannot appear later."""
+
+Pause = Callable[[CheckpointError], None]
+"""Returns when a commit that has met this error should be tried again."""
 
 
 @dataclass(slots=True, eq=False)
 class _Waiting:
-    """A pending `commit` call and, once known, its outcome."""
+    """A pending `commit` call and, once known, its outcome. `exposed` means that a replica may have read its changes."""
 
     changes: Changes
     full: bool
     access: reserve.Access
+    pause: Pause | None = None
+    exposed: bool = False
+    obstacle: CheckpointError | None = None
     manifest: str | None = None
     error: CheckpointError | None = None
 
@@ -162,17 +174,25 @@ class CheckpointWriter:
         with self._lock:
             self._issued.open.discard(issued)
 
-    def commit(self, changes: Changes, *, full: bool = False) -> str:
+    def commit(self, changes: Changes, *, full: bool = False, pause: Pause | None = None) -> str:
         """Makes the changes durable and returns the name of the manifest that contains them. `full` rules out a delta.
 
         Concurrent commits share one manifest. Raises StaleAttempt (nothing was sealed for this caller), Superseded, or
-        StoreUnavailable (the outcome is unknown; see the module docstring).
+        StoreUnavailable (the outcome is unknown; see the module docstring). Pass `pause` if replicas can see the changes.
         """
-        waiting = _Waiting(changes, full, reserve.Access.DROP if changes.remove else reserve.access())
+        waiting = _Waiting(changes, full, reserve.Access.DROP if changes.remove else reserve.access(), pause)
+        with self._lock:
+            self._queue.append(waiting)
+        self._take_turn(waiting)
+        while pause is not None and not waiting.decided:
+            pause(waiting.obstacle or StoreUnavailable(_INTERRUPTED))
+            self._take_turn(waiting)
+        return waiting.outcome()
+
+    def _take_turn(self, waiting: _Waiting) -> None:
         batch: list[_Waiting] = []
         try:
             with self._lock:
-                self._queue.append(waiting)
                 if self._wait_for_turn(waiting):
                     self._sealing = True
                     batch, self._queue = self._queue, []
@@ -181,7 +201,6 @@ class CheckpointWriter:
             # Wake the other callers even after an unexpected exception, or they would wait forever.
             if batch:
                 self._end_turn(batch)
-        return waiting.outcome()
 
     def _wait_for_turn(self, waiting: _Waiting) -> bool:
         """Waits while another thread writes a manifest. Returns True if our commit (`waiting`) still has to be written."""
@@ -193,8 +212,9 @@ class CheckpointWriter:
         with self._lock:
             self._sealing = False
             self._unsure = self._doubt
+            self._queue[:0] = [one for one in batch if one.exposed and not one.decided]
             for one in batch:
-                if not one.decided:
+                if not (one.decided or one.exposed):
                     one.error = StoreUnavailable(_INTERRUPTED)
             self._changed.notify_all()
 
@@ -280,14 +300,15 @@ class CheckpointWriter:
         try:
             accepted, after = self._merge(batch)
             if accepted:
-                touched = set[str]().union(*(one.changes.touched for one in accepted))
                 with reserve.allowed(max(one.access for one in accepted)):
-                    sealed, full = self._seal_contents(after, touched, any(one.full for one in accepted))
+                    sealed, full = self._seal_contents(after, accepted)
                 self._deltas = 0 if full else self._deltas + 1
                 self._acknowledge(accepted, after, sealed)
         except CheckpointError as error:
             for one in batch:
-                if not one.decided:
+                if one.exposed:
+                    one.obstacle = error
+                elif not one.decided:
                     one.error = error
 
     def _merge(self, batch: list[_Waiting]) -> tuple[list[_Waiting], Contents]:
@@ -301,18 +322,33 @@ class CheckpointWriter:
                 one.error = stale
         return accepted, after
 
-    def _seal_contents(self, after: Contents, touched: set[str], full: bool) -> tuple[BaseRef, bool]:
+    def _seal_contents(self, after: Contents, accepted: list[_Waiting]) -> tuple[BaseRef, bool]:
         """Writes a manifest of the new contents and checks the markers. Returns the manifest's reference and its `full` flag."""
         mine = self._enter_epoch()
-        manifest = self._next_manifest(mine, after, touched, full)
+        touched = set[str]().union(*(one.changes.touched for one in accepted))
+        manifest = self._next_manifest(mine, after, touched, any(one.full for one in accepted))
         data = encode(manifest, self._secret)
         self._seq, self._doubt = manifest.seq + 1, True
+        failures: list[StoreUnavailable] = []
+        exposing = [one for one in accepted if one.pause is not None and not one.exposed]
+        for one in exposing:
+            one.exposed = True
         try:
-            seal(self._files, layout.manifest_path(self._context_id, manifest.name), data)
+            seal(self._files, layout.manifest_path(self._context_id, manifest.name), data, failures)
         except AlreadyExists as error:
             raise self._why_taken(mine, manifest.name) from error
+        except StoreUnavailable:
+            if exposing and self._was_refused(manifest.name, failures):
+                for one in exposing:
+                    one.exposed = False
+            raise
         self._pass_fence(mine)
         return BaseRef(manifest.name, digest_of(data)), manifest.full
+
+    def _was_refused(self, name: str, failures: list[StoreUnavailable]) -> bool:
+        """Whether the manifest does not exist and cannot appear later, as on a full store. Raises StoreUnavailable."""
+        refused = all(failure.trouble in _REFUSALS for failure in failures)
+        return refused and name not in list_manifests(self._files, self._context_id)
 
     def _enter_epoch(self) -> Marker:
         """Returns this writer's current marker. If the driver was adopted since the last commit, first writes the new marker."""

@@ -33,7 +33,7 @@ _WITH_ERROR = (JobState.ERROR, JobState.KILLED, JobState.RESTARTING)
 
 def report(job: JobRecord, zone: tzinfo | None = None) -> dict[str, object]:
     """Describes a job without its result. Existing clients expect the keys in this order."""
-    return in_list(listed(job), zone) | _engine(job) | _warnings(job) | _scheduling(job)
+    return in_list(listed(job), zone) | _engine(job) | _replica(job) | _warnings(job) | _scheduling(job)
 
 
 def _scheduling(job: JobRecord) -> dict[str, object]:
@@ -45,6 +45,10 @@ def _scheduling(job: JobRecord) -> dict[str, object]:
 
 def _engine(job: JobRecord) -> dict[str, object]:
     return {"engine": job.engine.shown()} if job.engine else {}
+
+
+def _replica(job: JobRecord) -> dict[str, object]:
+    return {"replica": job.replica} if job.replica else {}
 
 
 def _warnings(job: JobRecord) -> dict[str, object]:
@@ -122,9 +126,10 @@ def ended(job: JobRecord) -> HttpResponse:
         value = "" if job.result is None else f',"result":{job.result}'
         warnings = f',"warnings":{dumps(list(job.warnings))}' if job.warnings else ""
         engine = f',"engine":{dumps(job.engine.shown())}' if job.engine else ""
+        replica = f',"replica":{dumps(job.replica)}' if job.replica else ""
         return HttpResponse(
             200,
-            encoded(f'{{"jobId":{dumps(job.id)}{engine}{warnings}{value}}}'),
+            encoded(f'{{"jobId":{dumps(job.id)}{engine}{replica}{warnings}{value}}}'),
             JSON,
             ({"X-Reused": "true"} if job.reused else {})
             | ({"X-Engine": job.engine.name} if job.engine else {}),
@@ -134,6 +139,7 @@ def ended(job: JobRecord) -> HttpResponse:
     return json_response(
         {"jobId": job.id, "status": job.state.value, "result": error_value(job.error or _NO_ERROR)}
         | _engine(job)
+        | _replica(job)
         | _warnings(job)
     )
 

@@ -25,7 +25,7 @@ from jobserver.kubernetes.pod_spec import PodSettings
 from jobserver.launch.launcher import Launcher
 from jobserver.launch.link import Connect, DriverLink
 from jobserver.launch.packages import PackageCache, Resolve, no_jars
-from jobserver.model import BinaryRef, ContextRecord
+from jobserver.model import BinaryRef, ContextRecord, JobRecord
 from jobserver.model.contexts.launch_spec import heap_bytes
 from jobserver.model.contexts.setting_rules import SettingRules
 from jobserver.model.ids import new_id
@@ -39,6 +39,9 @@ from jobserver.owner.peer_handlers import PeerHandlers
 from jobserver.owner.registry import ContextRegistry
 from jobserver.peers.requests import Peers
 from jobserver.protocols.livy.sessions import Livy
+from jobserver.replicas.directory import ReplicaDirectory
+from jobserver.replicas.queries import ReplicaQueries
+from jobserver.replicas.query import QueryParts
 from jobserver.service.access import Access
 from jobserver.service.addresses import Fetch, refuse
 from jobserver.service.binaries import Binaries
@@ -236,7 +239,20 @@ def _service(
         store, registry, coordination, owners, ready_timeout=settings.driver.start_timeout
     )
     jobs = _jobs(settings, ports, owners, contexts, binaries)
-    watch = JobWatch(store, files, owners)
+    replicas = ReplicaDirectory(
+        store,
+        coordination,
+        owners,
+        ports.connect,
+        lambda context: from_settings.jobs_settings(settings, context).max_jobs,
+    )
+
+    def answered(job: JobRecord) -> None:
+        registry.queries.add(job.engine)
+        activity.job_ended(job)
+
+    jobs.replicas = ReplicaQueries(replicas, QueryParts(store, jobs, answered))
+    watch = JobWatch(store, files, owners, replicas)
     timeouts = from_settings.idle_timeouts(settings)
     sessions = Sessions(
         store,

@@ -42,6 +42,8 @@ def periodic_tasks(
         "announcer": core.announcer.run(),
         "memory": core.pool.budget.run(),
     }
+    if (replicas := core.service.jobs.replicas) is not None:
+        found["replicas"] = replicas.run()
     if core.rebalancer is not None:
         found["rebalancer"] = _rebalance(core, core.rebalancer, interval)
     return found

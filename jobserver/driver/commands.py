@@ -21,8 +21,9 @@ from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.orders import ObjectOrderRefused, carry_out
 from jobserver.driver.sessions.endpoints import EndpointRefused
 from jobserver.driver.spark import ui
+from jobserver.driver.standby.offers import Offers
 from jobserver.driver.threads.unkillable import UnkillableThreads
-from jobserver.model import ObjectRequest
+from jobserver.model import AttemptRef, ObjectRequest
 from jobserver.model.key_transfer import decrypt_keys
 from jobserver.model.messages import replies, requests
 from jobserver.model.messages.codec import from_json
@@ -63,10 +64,11 @@ class NotOwner(Exception):
 
 @dataclass(slots=True)
 class Sender:
-    """The connection on which a request came, and the request's number."""
+    """The connection on which a request came, and the request's number. `may_block` is true if it has its own thread."""
 
     connection: Connection
     number: int | None
+    may_block: bool = False
 
     def reply(self, reply: Reply) -> None:
         self.connection.send(reply.message(self.number))
@@ -91,6 +93,7 @@ class Commands:
         self._driver = driver
         self._ownership, self._services, self._jobs = driver.ownership, driver.services, driver.jobs
         self._probes = probes
+        self._offers = Offers(driver, probes.jvm_silence)
         # Ask the JVM only once, so that `hello` never waits for it.
         self._application = replies.Application(
             application_id=driver.spark.application_id, ui_url=driver.spark.ui_url, jvm_pid=jvm_pid
@@ -111,6 +114,8 @@ class Commands:
             requests.PrepareSleep: self._prepare_sleep,
             requests.Shutdown: self._shutdown,
             requests.Run: self._run,
+            requests.OfferQuery: self._offer,
+            requests.RunOnReplica: self._run_on_replica,
             requests.LookUpResult: self._look_up_result,
             requests.Kill: self._kill,
             requests.Acknowledge: self._acknowledge,
@@ -134,10 +139,7 @@ class Commands:
         """Handle a message. A slow request runs in its own thread, so that it does not block the pings behind it."""
         self._ownership.heard(connection)
         if message["t"] in _SLOW:
-            work = threading.Thread(
-                target=self._handle, args=(connection, message), name=f"request-{message['t']}", daemon=True
-            )
-            work.start()
+            self._handle_in_thread(connection, message)
         elif message["t"] == requests.GetProgress.kind:  # reading a job's progress may block on the JVM
             self._polls.submit(lambda: self._handle(connection, message))
         else:
@@ -149,8 +151,14 @@ class Commands:
         if not self._ownership.active:
             self._driver.end("its pod was evicted")
 
-    def _handle(self, connection: Connection, message: Message) -> None:
-        sender = Sender(connection, message.get("n"))
+    def _handle_in_thread(self, connection: Connection, message: Message) -> None:
+        name = f"request-{message['t']}"
+        threading.Thread(
+            target=self._handle, args=(connection, message, True), name=name, daemon=True
+        ).start()
+
+    def _handle(self, connection: Connection, message: Message, may_block: bool = False) -> None:
+        sender = Sender(connection, message.get("n"), may_block)
         try:
             reply = self._dispatch(sender, message)
         except (AttemptRefused, BindingRefused, EndpointRefused, ObjectOrderRefused) as refused:
@@ -170,9 +178,17 @@ class Commands:
         kind = requests.REQUESTS.get(message["t"])
         if kind is None:
             return _refusal(Refused.UNKNOWN, f"unknown request type {message['t']!r}")
-        if kind.owner_only:
+        if kind.owner_only and not self._is_for_replica(kind, message):
             self._owner_only(sender)
         return self._handlers[kind](sender, from_json(kind, message))
+
+    def _is_for_replica(self, kind: type, message: Message) -> bool:
+        """Any server may kill and observe the queries of a replica."""
+        if kind is requests.GetProfiles:
+            return self._jobs.replica is not None and not self._ownership.active
+        if kind in (requests.Kill, requests.GetProgress) and self._services.requesters:
+            return AttemptRef(message["job_id"], message["attempt"]) in self._services.requesters
+        return False
 
     def _owner_only(self, sender: Sender) -> None:
         if not self._ownership.is_owner(sender.connection):
@@ -306,6 +322,15 @@ class Commands:
             return Done()
         sender.connection.send_soon(Done().message(sender.number))
         return None
+
+    def _offer(self, sender: Sender, request: requests.OfferQuery) -> replies.Offer | None:
+        if (offer := self._offers.offer(request, may_block=sender.may_block)) is None:
+            self._handle_in_thread(sender.connection, {**request.message(), "n": sender.number})
+        return offer
+
+    def _run_on_replica(self, sender: Sender, request: requests.RunOnReplica) -> None:
+        self._offers.run(sender.connection, request)
+        sender.connection.send_soon(Done().message(sender.number))
 
     def _look_up_result(self, sender: Sender, request: requests.LookUpResult) -> replies.CachedResult:
         return replies.CachedResult(None if request.sql is None else self._jobs.cached_result(request.sql))

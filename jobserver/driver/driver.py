@@ -33,6 +33,7 @@ from jobserver.driver.standby.query_warm_up import QueryWarmUp
 from jobserver.driver.standby.recorded_queries import QueryNotes
 from jobserver.driver.store_access import StoreAccess
 from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.messages.events import ExitReport, HigherEpoch
 from jobserver.model.messages.replies import ReasonsToStay
 from jobserver.model.messages.requests import Activate
@@ -132,7 +133,16 @@ class Driver:
                 Refused.FAILED, f"manifest {request.base} cannot be loaded: {error}"
             ) from error
         writer = CheckpointWriter(files, context_id, request.epoch, request.token, loaded, keys)
-        return Journal(files, context_id, writer, self._superseded, keys, self.config.proxy_user)
+        has_replicas = ContextSettings.stored(request.context.settings).replicas > 0
+        return Journal(
+            files,
+            context_id,
+            writer,
+            self._superseded,
+            keys,
+            self.config.proxy_user,
+            has_replicas=has_replicas,
+        )
 
     def _superseded(self, epoch: int) -> None:
         self.ownership.send(HigherEpoch(epoch))

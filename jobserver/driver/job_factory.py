@@ -35,6 +35,7 @@ from jobserver.driver.jobs.requests import Requests, RequestServices
 from jobserver.driver.jobs.sql_jobs import CachedSqlJob, ResultCaching, SqlJob, result_cache_memory
 from jobserver.driver.jobs.streaming import StreamingJobs
 from jobserver.driver.objects.exchange import SESSION, Exchange, JavaRdd
+from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.driver.objects.jvm_storage import JvmObjectStorage
 from jobserver.driver.objects.named_objects import Registry
@@ -51,21 +52,22 @@ from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.spark.session_pool import SessionPool
 from jobserver.driver.spark.sessions import JobSession, shared_session
 from jobserver.driver.spark.shipping import Shipping
+from jobserver.driver.standby.replica import Replica
 from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_entered
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.driver.views.views import Views
 from jobserver.job_process.channel import Channel
-from jobserver.job_process.statements import words_in
+from jobserver.job_process.statements import names_in, words_in
 from jobserver.model import BinaryType, ResultFormat, SqlQuery
-from jobserver.model.access.table_names import covers
+from jobserver.model.access.table_names import Tables
 from jobserver.model.applications import APPLICATION
 from jobserver.model.cells import CELL, CLOSING
 from jobserver.model.contexts.launch_spec import LOCAL
 from jobserver.model.derived import STREAM_JOB, DerivedKind
 from jobserver.model.derived_statements import Refresh, is_derived
 from jobserver.model.loads import LOAD
-from jobserver.model.operations import ENDPOINTS
+from jobserver.model.operations import ENDPOINTS, operation_of
 from jobserver.model.refreshes import REFRESH_JOB
 from jobserver.pyspark_compat import handles
 from sparkjobserver.api import JobEnvironment
@@ -116,6 +118,7 @@ class JobFactory:
         self._stored = stored
         self._data_file = data_file
         self._served: ActiveContext | None = None
+        self.replica: Replica | None = None
         self.sessions: Sessions
         self.statements: Statements
         self.names = Names(spark, self._enter)
@@ -197,9 +200,18 @@ class JobFactory:
         if cleanup := served.registry.cleanup:
             cleanup.plan_caches = [self.repeats.forget_outdated, self.accelerator.shapes.forget_outdated]
         # Cache results only if each job has its own session. In a shared session, other jobs could change what a query means.
-        if shared is None and (memory := result_cache_memory(settings)):
-            folder = served.folder.url("objects") if served.folder else None
-            self._caching = ResultCaching(ResultCache(memory), self._judge, self.repeats, folder)
+        if shared is None:
+            self._start_caching(settings, served.folder)
+
+    def replicate(self, replica: Replica, settings: Mapping[str, Any]) -> None:
+        """Lets this hot standby run queries. Its result cache stays valid after an activation."""
+        self._start_caching(settings, replica.folder)
+        self.replica = replica
+
+    def _start_caching(self, settings: Mapping[str, Any], folder: ContextFolder | None) -> None:
+        if self._caching is None and (memory := result_cache_memory(settings)):
+            url = folder.url("objects") if folder else None
+            self._caching = ResultCaching(ResultCache(memory), self._judge, self.repeats, url)
 
     def result_cache_summary(self) -> dict[str, int] | None:
         """Statistics of the result cache, or None if the cache is disabled."""
@@ -208,7 +220,8 @@ class JobFactory:
     def cached_result(self, query: SqlQuery) -> str | None:
         """A query's cached JSON result, or None if the result is missing or too long. Never runs queries or restores objects."""
         reuse, registry = self._caching, self.served.registry
-        if reuse is None or not (found := registry.frames_at_hand(_names_in(query))):
+        words = names_in(query.text, query.tables)
+        if reuse is None or registry.commits_of(words) or not (found := registry.frames_at_hand(words)):
             return None
         rows = reuse.results.lookup(
             CacheKey(query, ResultFormat.JSON, frozenset(held.serial for held in found))
@@ -234,11 +247,26 @@ class JobFactory:
 
     def job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         """Load the requested job, or start it in its process. Raises LoadRefused."""
+        if order.manifest is not None:
+            return self._replica_job(attempt, order, order.manifest)
+        if (journal := self.served.journal) and journal.has_replicas and (query := _query_in(order)):
+            self.served.registry.await_commits(words_in(query[0]))
         if self.sessions.catalog_waits:
             self.sessions.restore_catalog()
         if not order.binaries and order.main_class in self.kinds:
             return self.kinds[order.main_class](attempt, order)
         return self.sessions.saving_catalog(self._ordinary_job(attempt, order), attempt, order)
+
+    def _replica_job(self, attempt: RunningAttempt, order: RunOrder, manifest: str) -> RunnableJob:
+        """The check for the access level `query` confines the statement to the pinned DataFrames and to built-in functions."""
+        query = _query_in(order)
+        assert self.replica is not None
+        assert query is not None
+        found = self.replica.pin(attempt, manifest, frozenset(names_in(*query)))
+        if order.sql is None:
+            return self.endpoints.job(attempt, order)
+        attempt.restricted = order.sql.tables is not None
+        return self._query_job(attempt, order, order.sql, found, is_current=True)
 
     def _ordinary_job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         served = self.served
@@ -292,22 +320,36 @@ class JobFactory:
 
     def _sql_job(self, attempt: RunningAttempt, order: RunOrder, query: SqlQuery) -> RunnableJob:
         attempt.restricted = query.tables is not None
-        session, form = partial(self._sql_session, attempt), order.result_format
-        new_job = partial(SqlJob, session, query, form, self._config.result_limit)
         # In a shared session, other jobs could change what a query means. A statement about a view must not read that view.
         if self.served.shared is not None or is_derived(query.text):
-            return new_job()
-        reuse, registry = self._caching if order.reuse else None, self.served.registry
+            return SqlJob(
+                partial(self._sql_session, attempt), query, order.result_format, self._config.result_limit
+            )
+        registry, words = self.served.registry, names_in(query.text, query.tables)
         # A word need not be a table's name, so a stale view is left to Spark's lookup. The query then bypasses the caches.
-        find = registry.find_without_refresh if reuse else registry.frame_in_memory
-        found = {word: held for word in _names_in(query) if (held := find(word))}
+        find = registry.find_without_refresh if self._caching and order.reuse else registry.frame_in_memory
+        found = {word: held for word in words if (held := find(word))}
+        return self._query_job(
+            attempt, order, query, found, is_current=not any(map(registry.derived.is_stale, words))
+        )
+
+    def _query_job(
+        self,
+        attempt: RunningAttempt,
+        order: RunOrder,
+        query: SqlQuery,
+        found: dict[str, LiveVersion],
+        *,
+        is_current: bool,
+    ) -> RunnableJob:
+        reuse, form = self._caching if order.reuse else None, order.result_format
         versions, shaped = frozenset(held.serial for held in found.values()), None
-        is_current = not any(map(registry.derived.is_stale, _names_in(query)))
         if order.accelerate and form is ResultFormat.JSON and is_current:
             # A planned shape skips the access check, so only queries with the same granted tables may share it.
             args, scope = json.loads(query.args) or {}, (query.limit, query.tables)
             shaped = self.accelerator.shapes.find(attempt, query.text, args, scope, versions)
-        job = new_job(shaped)
+        session = partial(self._sql_session, attempt)
+        job = SqlJob(session, query, form, self._config.result_limit, shaped, attempt.query.replica_tables)
         # Keep using these versions of the named DataFrames, even if one is updated before Spark starts the query.
         attempt.query.pin(found)
         if reuse is None or (shaped and shaped.reads_clock):
@@ -328,18 +370,24 @@ class JobFactory:
         return True
 
     def _shaped_in_session(self, attempt: RunningAttempt, text: str, state: str) -> ShapedQuery | None:
+        if attempt.query.on_replica:
+            serials = (held.serial for held in (attempt.query.frames or {}).values())
+            return self.accelerator.shapes.find(attempt, text, {}, state, serials)
         registry, words = self.served.registry, words_in(text)
+        registry.await_commits(words)
         if any(map(registry.derived.is_stale, words)):
             return None
         found = map(registry.frame_in_memory, words)
         return self.accelerator.shapes.find(attempt, text, {}, state, (held.serial for held in found if held))
 
     def _is_repeatable(self, text: str, plans: Any) -> bool:
-        folder = self.served.folder
+        folder = self.replica.folder if self.replica else self.served.folder
         return self._judge.allows(text, plans, folder.url("objects") if folder else None)
 
     def _sql_session(self, attempt: RunningAttempt) -> JobSession:
-        session = attempt.session = JobSession(self._spark, attempt, self._pool, self.served.shared)
+        session = attempt.session = JobSession(
+            self._spark, attempt, self._pool, self._served and self._served.shared
+        )
         return session
 
     def _environment(self, attempt: RunningAttempt, order: RunOrder) -> JobEnvironment:
@@ -374,6 +422,11 @@ class JobFactory:
         return _SCALA_API
 
 
-def _names_in(query: SqlQuery) -> list[str]:
-    """The words that may name a DataFrame. A restricted query must not cause the restore of one that is not granted."""
-    return [word for word in words_in(query.text) if covers(query.tables, word)]
+def _query_in(order: RunOrder) -> tuple[str, Tables | None] | None:
+    """The text and the granted tables of a SQL job or a client's operation."""
+    if order.sql is not None:
+        return order.sql.text, order.sql.tables
+    if order.binaries or order.main_class not in ENDPOINTS:
+        return None
+    operation = operation_of(order.config)
+    return operation.text, operation.tables

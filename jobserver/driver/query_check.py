@@ -13,6 +13,7 @@ from jobserver.driver.accelerator.literals import Args
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.result_cache import functions, plan_nodes
 from jobserver.model.access.table_names import Tables
+from jobserver.model.replicas import HARMLESS_SETTINGS, SESSION_DEFINITIONS
 from jobserver.pyspark_compat import handles
 
 _HARMLESS = ("the clock", "chance", "the user", "the session")
@@ -35,11 +36,6 @@ _CLASSES = """
     SemiStructuredExtract UnionLoop UnionLoopRef UnresolvedInlineTable UnresolvedPipeAggregateOrdinal UnresolvedQualify
 """
 """The parts of plans that are allowed in addition to those that the result cache accepts."""
-SETTINGS = (
-    "spark.sql.session.timeZone",
-    "spark.sql.ansi.enabled",
-    "hive.server2.thrift.resultset.default.fetch.size",  # Hive's JDBC driver always sends it
-)
 
 
 def restricted_sql(
@@ -62,9 +58,9 @@ def check_session(state: Mapping[str, Any], settings: Mapping[str, str]) -> None
     """
     _check_no_variables(state["schema"], state["settings"], settings)  # the schema is restored with USE
     for name in (*state["settings"], *settings):
-        if name not in SETTINGS:
+        if name not in HARMLESS_SETTINGS:
             raise _refusal(f"the setting {name[:200]}")
-    if any(state.get(key) for key in ("views", "variables", "made", "removed")):
+    if any(map(state.get, SESSION_DEFINITIONS)):
         raise _refusal("the temporary views, variables and functions of this connection. Connect again")
 
 
@@ -80,5 +76,5 @@ def _refusal(what: str) -> AnalysisException:
 
 @cache
 def _java_check(context: Any) -> Any:
-    lists = " ".join(FUNCTIONS), plan_nodes.ALLOWED + _CLASSES, " ".join(SETTINGS)
+    lists = " ".join(FUNCTIONS), plan_nodes.ALLOWED + _CLASSES, " ".join(HARMLESS_SETTINGS)
     return java_classes.new(context, "QueryCheck", *lists, _ARGUMENT_LIMITS)

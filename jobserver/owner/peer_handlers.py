@@ -27,6 +27,7 @@ from jobserver.peers.requests import (
     CollectProfile,
     Configure,
     Drain,
+    FindReplica,
     Follow,
     GiveHotDriver,
     GiveWarmDriver,
@@ -135,6 +136,8 @@ class PeerHandlers:
                 return await self._standbys.make_ready(context_id, seconds, warm_up)
             case GiveHotDriver(context_id=context_id):
                 return await self._standbys.hand_over(context_id)
+            case FindReplica(context_id=context_id):
+                return self._standbys.driver_of(context_id)
             case GiveWarmDriver(spec=spec):
                 return self._pool.hand_over(spec)
             case HotProgress():

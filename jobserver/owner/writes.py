@@ -227,7 +227,7 @@ class FencedWrites:
 
     async def _is(self, job_id: str, state: JobState, attempt: int) -> bool:
         row = await self._store.job(job_id)
-        return row is not None and row.state is state and row.attempt == attempt
+        return row is not None and (row.state, row.attempt, row.replica) == (state, attempt, None)
 
 
 async def retried(

@@ -384,6 +384,17 @@ class GiveHotDriver(PeerRequest[DriverRecord | None]):
 
 
 @dataclass(frozen=True, slots=True)
+class FindReplica(PeerRequest[DriverRecord | None]):
+    """Returns the server's hot standby for the context, which stays with that server. Not supported by 0.3.0."""
+
+    method = "GET"
+    path = "/contexts/{context_id}/replica"
+    response_key = "driver"
+    needs = 1.0
+    context_id: str
+
+
+@dataclass(frozen=True, slots=True)
 class GiveWarmDriver(PeerRequest[DriverRecord | None]):
     """Transfers a warm driver to the caller. Returns None if the server has none for the `LaunchSpec` with this digest."""
 
@@ -474,6 +485,7 @@ OVER_HTTP: tuple[type[PeerRequest[Any]], ...] = (
     TakeOver,
     Incarnation,
     GiveHotDriver,
+    FindReplica,
     GiveWarmDriver,
     HotProgress,
     ReportLoad,

@@ -1,7 +1,8 @@
 """Accepts jobs, waits for them and kills them. Any server can do so, regardless of which server owns the context.
 
 Accepting a job requires only the database. To wait for the job, the server sends a request to the context's owner. If the request
-fails, the server rereads the database and tries the next owner, until the client's timeout expires.
+fails, the server rereads the database and tries the next owner, until the client's timeout expires. A read-only query of a
+context with replicas may take another route; see `jobserver/replicas/`.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from jobserver.model.errors import (
     ContextStopping,
     JobServerError,
     NotFound,
+    OutcomeUnknown,
     Outdated,
     OwnerUnavailable,
     QueueFull,
@@ -41,10 +43,12 @@ from jobserver.model.history import JobMove
 from jobserver.model.ids import new_id
 from jobserver.model.lifecycle import UNFINISHED_JOB_STATES
 from jobserver.model.listing import JobQuery
+from jobserver.model.replicas import ABANDONED, is_abandoned
 from jobserver.model.sql_effects import dropped_table
 from jobserver.owner.registry import OwnerMoved
 from jobserver.peers.requests import Accepted, Follow, Kill, NewJob, Submit, Until
 from jobserver.peers.ways import PeerUnreachable
+from jobserver.replicas.queries import ReplicaQueries
 from jobserver.service.binaries import Binaries
 from jobserver.service.known_names import ResolvedNameCache
 from jobserver.service.long_inputs import processed
@@ -67,6 +71,8 @@ __all__ = ["LONGEST_NAME", "REREAD_INTERVAL", "Jobs", "Submission", "Submitted",
 
 REREAD_INTERVAL = 0.25
 """How long to wait for a change of owner before rereading the database, in seconds."""
+REPLICA_POLL_INTERVAL = 0.05
+"""The same, for a query that another server runs on a replica."""
 OWNER_ACCEPT_TIMEOUT = 0.5
 """How long the owner has to accept a job, in seconds. After that, this server inserts the job itself."""
 KILLS_AT_ONCE = 16
@@ -81,7 +87,7 @@ Start = Callable[[ContextRecord], None]
 
 
 class Jobs:
-    """Accepts, finds, follows and kills jobs."""
+    """Accepts, finds, follows and kills jobs. `replicas` is set after construction, because it calls back."""
 
     def __init__(
         self,
@@ -104,6 +110,7 @@ class Jobs:
         self._start_context = start_context
         self._rules = rules
         self._new_id = new_id
+        self.replicas: ReplicaQueries | None = None
 
     async def submit(self, submission: Submission) -> Submitted:
         """Accepts a job. With `sync`, awaits its end. Raises TimedOut, Unavailable or an error of `Metadata.insert_job`."""
@@ -186,7 +193,7 @@ class Jobs:
             latest = guess.binaries[0] if guess.binaries else None
             new = await self._new_job(job_id, submission, guess.binaries, guess.context, latest)
             try:
-                return await self._by_owner(new, until, deadline)
+                return await self._route(new, until, deadline)
             except (NotFound, ContextStopping, Outdated):
                 self._names.forget(*names)
         named = await self._names.read(*names)
@@ -194,7 +201,7 @@ class Jobs:
             await self._binaries.refs_of(submission.binaries, named.binaries)
             return Accepted(await self._made_before(submission, named.context), done=False)
         new = await self._new_job(job_id, submission, named.binaries, named.context)
-        return await self._by_owner(new, until, deadline)
+        return await self._route(new, until, deadline)
 
     async def _accept_in_its_own(self, submission: Submission) -> Accepted:
         """Like `_accept`, for a job that gets its own ad hoc context."""
@@ -231,7 +238,12 @@ class Jobs:
         record = job_record(job_id, submission, spec, context, self._store.now())
         return NewJob(record, self._queue_limit, submission.callback_url, latest)
 
-    async def _by_owner(self, new: NewJob, until: Until, deadline: float) -> Accepted:
+    async def _route(self, new: NewJob, until: Until, deadline: float) -> Accepted:
+        accepted = None if self.replicas is None else await self.replicas.submit(new, until, deadline)
+        return accepted or await self.submit_to_owner(new, until, deadline)
+
+    async def submit_to_owner(self, new: NewJob, until: Until, deadline: float) -> Accepted:
+        """Has the owner accept the job, or else inserts it as queued. Raises the errors of `Metadata.insert_job`."""
         once = partial(self._by_owner_once, new, until, deadline)
         return await with_queue_room(
             self._owners, self._store, new.record.context_id, once, seconds_left(deadline)
@@ -307,10 +319,18 @@ class Jobs:
 
     async def follow(self, job: JobRecord, until: Until, deadline: float) -> JobRecord:
         """Waits for the job to be accepted or to end (see `until`), but not past the deadline. Returns its latest record."""
+        own = None if self.replicas is None else await self.replicas.follow(job.id, until, deadline)
+        return own or await self.follow_stored(job, until, deadline)
+
+    async def follow_stored(self, job: JobRecord, until: Until, deadline: float) -> JobRecord:
+        """Like `follow`, through the owner and the database."""
         while not job.state.final and (left := seconds_left(deadline)) > 0:
             try:
-                news = await self._owners.call(Follow(job.context_id, job.id, left, until))
-                if news is not None:
+                if job.on_replica:
+                    await self._await_replica(job, left)
+                elif (
+                    news := await self._owners.call(Follow(job.context_id, job.id, left, until))
+                ) is not None:
                     return news
             except OwnerMoved:
                 pass  # call the next owner immediately
@@ -326,6 +346,13 @@ class Jobs:
                 # The job is already accepted, so the client must get the job's ID and not a database error.
                 await self._owners.change(min(REREAD_INTERVAL, seconds_left(deadline)))
         return job
+
+    async def _await_replica(self, job: JobRecord, seconds: float) -> None:
+        if is_abandoned(job, self._store.now()):
+            with contextlib.suppress(OutcomeUnknown):  # the caller reads the job again
+                await self._store.replica_jobs.pass_on(job, ABANDONED)
+        else:
+            await asyncio.sleep(min(REPLICA_POLL_INTERVAL, seconds))
 
     async def find(self, job_id: str) -> JobRecord:
         """The job with its result. Raises NotFound."""
@@ -351,7 +378,7 @@ class Jobs:
         `by` is the requesting user. If authentication is enabled, the job's error and history record this user.
         """
         deadline = now() + KILL_WAIT
-        first = True
+        first, by = True, None if by == "anonymous" else by
         while True:
             job = await self.find(job_id)
             if job.state.final:
@@ -361,7 +388,10 @@ class Jobs:
                     f"The owner of context {job.context_name} did not respond within {KILL_WAIT:g} s"
                 )
             try:
-                await self._owners.call(Kill(job.context_id, job_id, None if by == "anonymous" else by))
+                if job.on_replica and self.replicas is not None:
+                    await self.replicas.kill(job, by)
+                else:
+                    await self._owners.call(Kill(job.context_id, job_id, by))
             except (OwnerUnavailable, Superseded):
                 await self._owners.change(REREAD_INTERVAL)
             first = False

@@ -10,6 +10,7 @@ from jobserver.model.profile_report import Recorded, last_progress, report
 from jobserver.model.profiles import Document, decode
 from jobserver.model.progress import JobProgress
 from jobserver.peers.requests import CollectProfile, UnsupportedRequest
+from jobserver.replicas.directory import ReplicaDirectory
 from jobserver.service.owners import Owners
 from jobserver.store.metadata import Metadata
 
@@ -17,7 +18,8 @@ from jobserver.store.metadata import Metadata
 class Profiles:
     """Reads the profiles of jobs: the record of each attempt's queries, stages and tasks."""
 
-    def __init__(self, store: Metadata, owners: Owners) -> None:
+    def __init__(self, store: Metadata, owners: Owners, replicas: ReplicaDirectory | None = None) -> None:
+        self._replicas = replicas
         self._store = store
         self._owners = owners
 
@@ -49,6 +51,12 @@ class Profiles:
 
     async def _collect(self, job: JobRecord, attempt: int) -> bool:
         """Asks the owner to store the profile, unless the context is asleep. Returns whether a newer profile may still arrive."""
+        if (
+            self._replicas
+            and attempt == job.attempt
+            and (pending := await self._replicas.collect_profile(job)) is not None
+        ):
+            return pending
         context = await self._store.context(job.context_id)
         if context is None or context.state.final or context.asleep:
             return False

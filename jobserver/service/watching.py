@@ -23,6 +23,7 @@ from jobserver.model.errors import NotFound, OwnerUnavailable, StoreUnavailable,
 from jobserver.model.job_events import EventId, JobEvent, events_after
 from jobserver.model.stored_results import StoredResult, stored_result
 from jobserver.peers.requests import JobSnapshot, LookAt, UnstoredOutput
+from jobserver.replicas.directory import ReplicaDirectory
 from jobserver.service.owners import Owners
 from jobserver.service.profiles import Profiles
 from jobserver.service.wait_reasons import with_waiting
@@ -46,15 +47,20 @@ class Output:
 class JobWatch:
     """Reads the progress, events, output and results of jobs."""
 
-    def __init__(self, store: Metadata, files: FileStore, owners: Owners) -> None:
+    def __init__(
+        self, store: Metadata, files: FileStore, owners: Owners, replicas: ReplicaDirectory | None = None
+    ) -> None:
+        self._replicas = replicas
         self._store = store
         self._files = files
         self._owners = owners
-        self.profiles = Profiles(store, owners)
+        self.profiles = Profiles(store, owners, replicas)
 
     async def progress(self, job_id: str) -> JobSnapshot:
         """Returns the job with its current progress or, if the job has ended, its last progress. Raises NotFound."""
         seen = JobSnapshot(job := await self._job(job_id))
+        if job.on_replica and self._replicas is not None:
+            return JobSnapshot(job, await self._replicas.progress(job))
         if not job.state.final:
             try:
                 found = await self._owners.call(LookAt(job.context_id, job_id, 0.0))

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from enum import StrEnum
 from typing import Any
 
-from sqlalchemy import Column, ColumnElement, bindparam, literal_column, select
+from sqlalchemy import Column, ColumnElement, bindparam, literal_column, or_, select
 
 from jobserver.model import Fence
 from jobserver.store.tables import contexts, fences
@@ -38,6 +38,16 @@ def fenced(context_id: Column[str] | None) -> ColumnElement[bool]:
 def fence_values(fence: Fence) -> dict[str, Any]:
     """The parameters of `fenced`."""
     return {"fence_context": fence.context_id, "fence_epoch": fence.epoch, "fence_token": fence.token}
+
+
+def confirmed(context_id: Column[str]) -> ColumnElement[bool]:
+    """Like `fenced`, for a replica's query. It also holds if the checkpoint store has confirmed the query's manifest."""
+    return or_(bindparam("fence_epoch") == literal_column("0"), fenced(context_id))
+
+
+def confirmation_values(context_id: str, fence: Fence | None) -> dict[str, Any]:
+    """The parameters of `confirmed`. `fence` is that of the driver that confirmed the manifest, or None for the store."""
+    return fence_values(fence or Fence(context_id, 0, ""))
 
 
 def context_in(states: Collection[StrEnum], context_id: Column[str]) -> ColumnElement[bool]:

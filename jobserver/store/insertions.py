@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from sqlalchemy import (
@@ -30,7 +31,7 @@ from jobserver.model.lifecycle import ACCEPTING_CONTEXT_STATES, UNFINISHED_JOB_S
 from jobserver.store import quotas
 from jobserver.store.engine.change import insertion_for
 from jobserver.store.engine.statement import Statement
-from jobserver.store.guards import among, fenced
+from jobserver.store.guards import among, confirmed, fenced
 from jobserver.store.tables import binaries, contexts, jobs
 
 _UNSET_AT_FIRST: Final = (
@@ -42,6 +43,7 @@ _UNSET_AT_FIRST: Final = (
     "reused",
     "warnings",
     "engine",
+    "replica",
 )
 _INSERTED: Final = [column.name for column in jobs.c if column.name not in _UNSET_AT_FIRST]
 
@@ -138,7 +140,7 @@ INSERT_COUNTED = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES, counted=True)
 _STARTED = [*_INSERTED, "started_at"]
 INSERT_STARTED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contexts.c.id))
 INSERT_STARTED_COUNTED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contexts.c.id), counted=True)
-_ENDED = [*_INSERTED, *_UNSET_AT_FIRST]
+_ENDED = [*_INSERTED, *(name for name in _UNSET_AT_FIRST if name != "replica")]
 INSERT_ENDED = _insert(_ENDED, {ContextState.RUNNING}, fenced(contexts.c.id))
 INSERT_ENDED_COUNTED = _insert(_ENDED, {ContextState.RUNNING}, fenced(contexts.c.id), counted=True)
 
@@ -162,3 +164,11 @@ INSERT_STARTED_LIMITED_COUNTED = _insert(
 
 WAITING_LIMITED = Insertions(INSERT_LIMITED, INSERT_LIMITED_COUNTED, COUNT_WITH_TEAM)
 BEGUN_LIMITED = Insertions(INSERT_STARTED_LIMITED, INSERT_STARTED_LIMITED_COUNTED, COUNT_WITH_TEAM)
+
+_ON_REPLICA = partial(_insert, [*_STARTED, "replica"], ACCEPTING_CONTEXT_STATES, confirmed(contexts.c.id))
+ON_REPLICA = Insertions(_ON_REPLICA(), _ON_REPLICA(counted=True))
+ON_REPLICA_LIMITED = Insertions(
+    _ON_REPLICA(_MAY_RUN),
+    _ON_REPLICA(quotas.conservative_room(Limit.RUNNING_JOBS), counted=True),
+    COUNT_WITH_TEAM,
+)

@@ -11,7 +11,7 @@ from datetime import datetime
 from functools import cache
 from typing import Any, Final
 
-from sqlalchemy import Connection, Select, bindparam, func, null, select, update
+from sqlalchemy import Connection, Select, Update, bindparam, func, null, select, update
 
 from jobserver.model import AttemptOutcome, BinaryRef, ErrorInfo, Fence, JobRecord, JobState, OutcomeKind
 from jobserver.model.access.team_limits import TO_RUN, TO_WAIT, TeamLimits
@@ -54,9 +54,13 @@ LISTED: Final = JOB_COLUMNS[:-1]
 
 _OWN_JOB = (jobs.c.id == bindparam("job"), fenced(jobs.c.context_id))
 
-_STARTING = (
+STARTING = (
     update(jobs)
-    .where(*_OWN_JOB, among(jobs.c.state, WAITING_JOB_STATES), jobs.c.attempt == bindparam("attempt_before"))
+    .where(
+        jobs.c.id == bindparam("job"),
+        among(jobs.c.state, WAITING_JOB_STATES),
+        jobs.c.attempt == bindparam("attempt_before"),
+    )
     .values(
         state=JobState.RUNNING.value,
         attempt=bindparam("new_attempt"),
@@ -66,8 +70,9 @@ _STARTING = (
         error=null(),
     )
 )
-START = Statement(_STARTING)
-START_LIMITED = Statement(_STARTING.where(quotas.room_to_run()))
+"""Starts a waiting job's next attempt. It needs a guard."""
+START = Statement(STARTING.where(fenced(jobs.c.context_id)))
+START_LIMITED = Statement(STARTING.where(fenced(jobs.c.context_id), quotas.room_to_run()))
 
 RESTART = Statement(
     update(jobs)
@@ -111,10 +116,10 @@ def accept(
 
     The result is False if a condition fails, or if the ID or the idempotency key already exists.
     """
-    conditions = {"this_context": record.context_id, **_conditions(queue_limit, latest)}
+    conditions = {"this_context": record.context_id, **conditions_of(queue_limit, latest)}
     move = JobMove(0, record.state, record.submitted_at, server)
     lock = quotas.guard(record.team, limits, TO_WAIT)
-    return _insertion(WAITING_LIMITED if lock else WAITING, job_values(record), conditions, move, lock=lock)
+    return insertion(WAITING_LIMITED if lock else WAITING, job_values(record), conditions, move, lock=lock)
 
 
 def accept_started(
@@ -141,12 +146,12 @@ def accept_started(
     conditions = {
         "this_context": record.context_id,
         **fence_values(fence),
-        **_conditions(queue_limit, latest),
+        **conditions_of(queue_limit, latest),
     }
     move = JobMove(1, JobState.RUNNING, at, server, fence.epoch)
     if cached_result is None:
         lock = quotas.guard(record.team, limits, TO_RUN)
-        return _insertion(BEGUN_LIMITED if lock else BEGUN, begun, conditions, move, lock=lock)
+        return insertion(BEGUN_LIMITED if lock else BEGUN, begun, conditions, move, lock=lock)
     ended = {
         "state": JobState.FINISHED.value,
         "ended_at": micros(at),
@@ -158,15 +163,15 @@ def accept_started(
         "engine": None,
     }
     end = JobMove(1, JobState.FINISHED, at, server, fence.epoch)
-    return _insertion(ENDED, begun | ended, conditions, move, end)
+    return insertion(ENDED, begun | ended, conditions, move, end)
 
 
-def _conditions(queue_limit: int, latest: BinaryRef | None) -> dict[str, Any]:
+def conditions_of(queue_limit: int, latest: BinaryRef | None) -> dict[str, Any]:
     name, code = (None, "") if latest is None else (latest.name, latest.type.value + latest.digest)
     return {"queue_limit": queue_limit, "latest_name": name, "latest_code": code}
 
 
-def _insertion(
+def insertion(
     ways: Insertions,
     values: dict[str, Any],
     conditions: dict[str, Any],
@@ -221,7 +226,13 @@ def start(
 
 def finish(fence: Fence, outcome: AttemptOutcome, state: JobState, at: datetime, server: str) -> Change[bool]:
     """Ends a job and stores the outcome and result of its latest attempt, in one statement. Raises IllegalTransition."""
-    values = {
+    move = JobMove(outcome.attempt, state, at, server, fence.epoch, history.reason_of(outcome.error))
+    return _change(finish_statement(state), fence, outcome.job_id, outcome_values(outcome, state, at), move)
+
+
+def outcome_values(outcome: AttemptOutcome, state: JobState, at: datetime) -> dict[str, Any]:
+    """The parameters of `finishing`, except for the job's ID."""
+    return {
         "this_attempt": outcome.attempt,
         "at": micros(at),
         "new_outcome": outcome.kind.value,
@@ -231,8 +242,6 @@ def finish(fence: Fence, outcome: AttemptOutcome, state: JobState, at: datetime,
         "new_engine": json_text(outcome.engine.to_json()) if outcome.engine else None,
         "new_result": storable_json(outcome.result) if state is JobState.FINISHED else None,
     }
-    move = JobMove(outcome.attempt, state, at, server, fence.epoch, history.reason_of(outcome.error))
-    return _change(finish_statement(state), fence, outcome.job_id, values, move)
 
 
 def restart(
@@ -305,10 +314,19 @@ def _starting_order(job: JobRecord) -> tuple[int, datetime, str]:
 
 @cache
 def finish_statement(state: JobState) -> Statement:
+    return Statement(finishing(state).where(fenced(jobs.c.context_id)))
+
+
+def finishing(state: JobState) -> Update:
+    """Ends a job with the outcome of its latest attempt. It needs a guard."""
     sources = job_end_sources(state, ENDABLE_JOB_STATES)
-    return Statement(
+    return (
         update(jobs)
-        .where(*_OWN_JOB, among(jobs.c.state, sources), jobs.c.attempt == bindparam("this_attempt"))
+        .where(
+            jobs.c.id == bindparam("job"),
+            among(jobs.c.state, sources),
+            jobs.c.attempt == bindparam("this_attempt"),
+        )
         .values(
             **_ended(state),
             outcome=bindparam("new_outcome"),

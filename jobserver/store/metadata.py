@@ -64,6 +64,7 @@ from jobserver.store.old_rows import OldRows
 from jobserver.store.ownership import OwnershipRows
 from jobserver.store.probe import probe
 from jobserver.store.profiles import ProfileRows
+from jobserver.store.replica_jobs import ReplicaJobs
 from jobserver.store.rows import storable
 from jobserver.store.saved import SavedItems
 from jobserver.store.schedules import ScheduleRows
@@ -86,6 +87,7 @@ class Metadata:
         self.ownership = OwnershipRows(database)
         self.callbacks = Callbacks(database)
         self.profiles = ProfileRows(database)
+        self.replica_jobs = ReplicaJobs(database, server, lambda: self.limits, self._accept)
         self.audit = AuditLog(database, server)
         self.old_rows = OldRows(database)
         self.transfer = Transfer(database)
@@ -353,7 +355,7 @@ class Metadata:
         if await self._accept(acceptance, record, callback_url):
             return record
         # Look for a duplicate job in a new transaction, because the insert's transaction may not see the existing row.
-        if (existing := await self._submitted_before(record)) is not None:
+        if (existing := await self.submitted_before(record)) is not None:
             check_same_request(existing, record)
             return existing
         context = await self.context(record.context_id)
@@ -418,7 +420,8 @@ class Metadata:
             self._needed.learn(record)
         return accepted
 
-    async def _submitted_before(self, record: JobRecord) -> JobRecord | None:
+    async def submitted_before(self, record: JobRecord) -> JobRecord | None:
+        """The stored job that has the idempotency key or the ID of `record`."""
         if (key := record.idempotency_key) is not None:
             found = await self.job_of_key(record.principal, key)
             if found is not None:

@@ -235,6 +235,7 @@ def job_of(row: Row[Any]) -> JobRecord:
         kind=_KINDS.get(fields["kind"]),
         team=fields["team"],
         saved_query=fields["saved_query"],
+        replica=fields["replica"],
     )
 
 

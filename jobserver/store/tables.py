@@ -105,6 +105,8 @@ jobs = Table(
     Column("saved_query", exact(255), nullable=True),
     # An `EngineUse` value as JSON. Set when the job ends, but only if the job's last attempt queried named DataFrames.
     Column("engine", document(), nullable=True),
+    # See `JobRecord.replica`. While a replica runs the job, `changed_at` is renewed as a lease.
+    Column("replica", exact(255), nullable=True),
     UniqueConstraint("principal", "idempotency_key", name="uq_jobs_key"),
     Index("ix_jobs_submitted", "submitted_at", "id"),
     Index("ix_jobs_state", "state", "submitted_at", "id"),
@@ -133,7 +135,7 @@ job_history = Table(
     Column("state", exact(16), primary_key=True),
     Column("at", instant(), nullable=False),
     Column("server", exact(255), nullable=False),
-    # The writer's epoch. NULL for the two writes that need no fence: queuing a job, and ending it together with its context.
+    # The writer's epoch. NULL for queuing a job, for ending it with its context, and for the writes of `replica_jobs.py`.
     Column("epoch", BigInteger, nullable=True),
     Column("reason", document(), nullable=True),
     sqlite_with_rowid=False,

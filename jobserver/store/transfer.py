@@ -42,6 +42,7 @@ _ADDED_COLUMNS: Final = {
         "team": "0006",
         "saved_query": "0006",
         "engine": "0006",
+        "replica": "0010",
     },
     "contexts": {"team": "0006", "creator": "0006", "driver_memory": "0006", "last_commit": "0009"},
     "sessions": {"team": "0006"},

@@ -203,6 +203,10 @@ SCHEMAS: dict[str, Schema] = {
             "description": "The result came from the result cache, and Spark did not run the query.",
         },
         engine=ref("Engine"),
+        replica={
+            **TEXT,
+            "description": "The server whose replica runs or has answered the query. Lists omit it.",
+        },
         waitingFor={
             **record({"reason": TEXT, "message": TEXT}),
             "description": "Why the job has not started, or why its tasks cannot run. Lists omit it.",
@@ -216,7 +220,9 @@ SCHEMAS: dict[str, Schema] = {
     "JobStarted": record(_JOB),
     "JobValue": {
         "description": "The result of a finished job, or the status and error of a failed job.",
-        **record({"jobId": TEXT}, status=TEXT, result=ANY, engine=ref("Engine"), warnings=array(TEXT)),
+        **record(
+            {"jobId": TEXT}, status=TEXT, result=ANY, engine=ref("Engine"), replica=TEXT, warnings=array(TEXT)
+        ),
     },
     "Killed": record({"status": {"enum": ["KILLED", "ERROR"]}}, ERROR=ref("Exception")),
     "KilledJobs": record({"status": {"const": "KILLED"}, "jobs": array(TEXT)}),

@@ -83,18 +83,19 @@ class Names:
         threading.Thread(target=self._listen, name="names", daemon=True).start()
 
     def serve(self, registry: Registry, catalog: Catalog, writes: NamedWrites) -> None:
-        """Start serving lookups from `registry` and `catalog`. Before this call, lookups find nothing."""
+        """Start serving lookups from `registry` and `catalog`. Before this call, only a replica's queries find anything."""
         self._registry, self._catalog, self._writes = registry, catalog, writes
         self._serving = True
 
     def attach(self, java_session: Any, session: str) -> None:
         """Link a JVM SparkSession to the client session with the ID `session`. Idempotent. Raises CheckpointError."""
-        self._catalog.use()
+        if self._serving:
+            self._catalog.use()
         self.java.attach(java_session, java_session.sessionState().catalog(), session)
 
     def relocated(self, state: Any) -> Any:
         """A client session's JSON state, with its URLs rewritten if this context is a copy of another one."""
-        return self._catalog.relocation.rewrite_json(state)
+        return self._catalog.relocation.rewrite_json(state) if self._serving else state
 
     def remarks(self, name: str) -> str | None:
         """Describes a materialized view or a streaming table. None for any other name."""
@@ -189,6 +190,9 @@ class Names:
         if what == "names":
             words = {name.lower() for name in self._registry.names()} if self._serving else ()
             return json.dumps([word for word in words if self._registry.frame_columns(word)])
+        if what in ("schema", "plan", "columns") and (confined := self._confined(requester)):
+            held = next((frames[word] for frames in reversed(confined) if word in frames), None)
+            return held and (held.schema if what == "schema" else plan_of(held.value))
         if not self._serving:
             return None
         if what == "parse":
@@ -212,6 +216,10 @@ class Names:
         if what == "updating":
             return any(self._registry.is_updated_by(word, attempt) for attempt in attempts) or None
         return None if requester == NO_JOB else self._note_use(what, attempts)
+
+    def _confined(self, requester: str) -> list[dict[str, LiveVersion]]:
+        """The DataFrames of the replica's queries that `requester` may stand for, oldest query first."""
+        return [one.query.frames or {} for one in self._readers(requester)[0] if one.query.on_replica]
 
     def _before_access(self, requester: str, what: str, table: str) -> None:
         if (checksums := self._catalog.checksums) is None:

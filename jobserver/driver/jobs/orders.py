@@ -41,6 +41,8 @@ class RunOrder:
     accelerate: bool = True
     appends_once: bool = True
     streaming: bool = False
+    manifest: str | None = None
+    """Set only for a replica's query: the manifest whose writes it must see."""
 
 
 class RunnableJob(Protocol):

@@ -15,6 +15,7 @@ from jobserver.driver.jobs.processes import Kills
 from jobserver.driver.jobs.profiler import Profiler
 from jobserver.driver.jobs.progress_board import ProgressBoard
 from jobserver.driver.jobs.result_store import keep_result
+from jobserver.driver.listener import Connection
 from jobserver.driver.objects.retried_appends import retry_refusal
 from jobserver.driver.ownership import Ownership
 from jobserver.driver.spark.root import Spark, spark_ended
@@ -55,6 +56,8 @@ class JobServices:
         self._background = background
         self._end = end
         self.attempts = Attempts()
+        self.requesters: dict[AttemptRef, Connection] = {}
+        """The queries that this driver runs as a replica, each with the connection that gets its events."""
         self.logs = JobLogs(store.files, config.job_log_limit)
         self.killer = Killer(Kills(spark, jobs.processes), config.kill_grace)
         self.runner = Runner(self.attempts, self.killer, self, config.driver_id)
@@ -119,10 +122,20 @@ class JobServices:
 
     def accepted(self, ref: AttemptRef, *, awaited: bool) -> None:
         """Notify the owner that the job has passed validation. The event is sent at once if a client is waiting (`awaited`)."""
+        if (requester := self.requesters.get(ref)) is not None:
+            if awaited:
+                requester.send(AttemptAccepted(ref).message())
+            return
         (self._ownership.send if awaited else self._ownership.send_soon)(AttemptAccepted(ref))
 
     def finished(self, outcome: AttemptOutcome) -> None:
         """Send an attempt's outcome to the owner. `self.attempts` retains the outcome until the owner acknowledges it."""
+        ref = AttemptRef(outcome.job_id, outcome.attempt)
+        if (requester := self.requesters.pop(ref, None)) is not None:
+            self.attempts.ack(ref)
+            requester.send_soon(AttemptFinished(outcome).message())
+            requester.flush()
+            return
         self._ownership.send_soon(AttemptFinished(outcome), flush=True)
 
     def left(self, attempt: RunningAttempt) -> None:

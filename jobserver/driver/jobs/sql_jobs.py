@@ -21,6 +21,7 @@ from jobserver.driver.result_cache.entries import CacheKey, ResultCache
 from jobserver.driver.result_cache.hit_counts import MAX_WARM_UP_DURATION, HitCounts
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import ALL_ROWS, ResultFormat, SqlQuery
+from jobserver.model.access.table_names import Tables
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.pyspark_compat import handles
 from jobserver.results.frames import Produced, json_head, json_result, rows_of
@@ -32,7 +33,7 @@ class SqlJob:
     """A job that runs one SQL statement. Implements `orders.RunnableJob` and `shapes.Statement`.
 
     It calls `session()` to get its Spark session. Commands such as CREATE VIEW already take effect in `validate`, because Spark
-    runs them eagerly.
+    runs them eagerly. If `tables` is given, it restricts the statement instead of the query's own grant.
     """
 
     converter = staticmethod(values.for_rest)
@@ -44,7 +45,9 @@ class SqlJob:
         form: ResultFormat,
         result_limit: int,
         shaped: ShapedQuery | None = None,
+        tables: Tables | None = None,
     ) -> None:
+        self._tables = tables or query.tables
         self._shaped = shaped
         self.is_planned = shaped is not None and shaped.is_valid
         """Whether the query's shape has a plan. The query is then valid, and cacheable unless it reads the clock."""
@@ -92,7 +95,7 @@ class SqlJob:
         return self._frame
 
     def _sql(self, session: Any, text: str, args: Args) -> Any:
-        if (tables := self._query.tables) is None:
+        if (tables := self._tables) is None:
             return session.sql(text, args=args or None)
         return DataFrame(
             restricted_sql(session.sparkContext, handles.java_session(session), text, args, tables), session

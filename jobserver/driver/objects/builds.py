@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from checkpoint.manifest import NamedObject, Progress
+from checkpoint.replicated import is_replicated
 from jobserver.driver.objects.appends import AppendRefused, refuse_view
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, VersionRequest
 from jobserver.driver.objects.journal import Journal
@@ -155,7 +156,11 @@ class Builds:
         *,
         rebuilt: bool = False,
     ) -> LiveVersion:
-        write = self._journal is not None and options.kept and options.durability == "sync"
+        write = (
+            self._journal is not None
+            and options.kept
+            and (options.durability == "sync" or self._is_on_replicas(name))
+        )
         if options.kept and not write:
             self._seals.late.admit()
         with self._next_version() as version:
@@ -167,6 +172,12 @@ class Builds:
             held = self._storage.make(VersionRequest(name, value, options, version, write, recipe, rebuilt))
             self._inherit(held)
             return held
+
+    def _is_on_replicas(self, name: str) -> bool:
+        """If so, even an async update is committed first. Its record then tells the replicas to stop reading the DataFrame."""
+        return bool(self._journal and self._journal.has_replicas) and is_replicated(
+            self._versions.stored.get(name)
+        )
 
     def _inherit(self, held: LiveVersion) -> None:
         if held.record is not None:

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Definition, Position, Retention
+from checkpoint.replicated import is_at, live_sources
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.appends import AppendRefused, Appends, refuse_view
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, PendingSegment
@@ -59,17 +60,17 @@ class DerivedFrames:
 
     def is_stale(self, name: str) -> bool:
         """Whether `name` is a view that must be refreshed before it is read. Does no I/O."""
-        definition = self.definition(name)
-        if definition is None or definition.kind != VIEW or definition.details["mode"] == "snapshot":
+        if not (sources := live_sources(self._versions.stored.get(name))):
             return False
         with self._versions.lock:
             return any(
                 not self._is_at(source, position) or self.is_stale(source)
-                for source, position in definition.positions.items()
+                for source, position in sources.items()
             )
 
     def read(self, name: str, find: Callable[[], T]) -> T:
         """Calls `find`, after refreshing `name` if it is a stale view. Raises ViewFailed or CheckpointError."""
+        self._versions.await_commits([name.lower()])
         while True:
             checked = view_id(self.definition(name))
             if self.is_stale(name):
@@ -103,7 +104,7 @@ class DerivedFrames:
         record = self._versions.stored.get(name)
         if record is None or record.strategy != "materialize":  # its rows are unknown until it is restored
             return False
-        return record.lineage_id == position.lineage and (not record.segments or record.rows == position.rows)
+        return is_at(record, position)
 
     def define(
         self, name: str, frame: Any, definition: Definition, retention: Retention | None = None

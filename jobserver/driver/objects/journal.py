@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
+import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -18,6 +19,7 @@ from checkpoint.errors import CheckpointError, Corrupt, Damaged, Superseded, Unk
 from checkpoint.files import FileStore, digest_of
 from checkpoint.keys import Secret
 from checkpoint.manifest import Appended, Manifest, NamedObject, Progress
+from checkpoint.replicated import is_replicated
 from checkpoint.writer import CheckpointWriter
 
 log = logging.getLogger(__name__)
@@ -27,6 +29,8 @@ SWEEP_EVERY = 32
 """The number of commits, or of wake-ups from sleep, between two checkpoint cleanups."""
 SWEEP_BYTES = 2**20
 """Once commits have replaced this many bytes of data, a cleanup runs after the next full manifest makes that data obsolete."""
+RETRY_DELAY = 0.25
+"""Seconds between the tries of a commit that a replica may have seen."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +79,9 @@ class ContextFolder:
 class Journal:
     """Commits changes to one context's checkpoint.
 
-    A commit that finds a higher epoch blocks instead of failing, because the new owner may still adopt this driver.
+    A commit that finds a higher epoch blocks instead of failing, because the new owner may still adopt this driver. If the
+    context `has_replicas`, a commit that they may have seen also blocks while the store is unavailable. Before such a commit,
+    the callback `exposing` gets the names that it changes.
     """
 
     def __init__(
@@ -86,7 +92,11 @@ class Journal:
         superseded: Callable[[int], None],
         secret: Secret = b"",
         spark_user: str | None = None,
+        *,
+        has_replicas: bool = False,
     ) -> None:
+        self.has_replicas = has_replicas
+        self.exposing: Callable[[list[str]], None] = lambda names: None
         self.folder = ContextFolder(files, context_id, spark_user)
         self._secret = secret
         self._writer = writer
@@ -146,13 +156,23 @@ class Journal:
         """Returns the new manifest's name. Blocks while this driver is superseded. Raises StoreUnavailable, StaleAttempt."""
         before = self.objects()
         replaced = _replaced_bytes(before, changes)
+        if exposed := _new_for_replicas(before, changes) if self.has_replicas else []:
+            self.exposing(exposed)
+        seen = self._adoptions
+
+        def pause(error: CheckpointError) -> None:
+            nonlocal seen
+            if isinstance(error, Superseded):
+                self._hold(error.epoch, seen)
+            else:
+                time.sleep(RETRY_DELAY)
+            seen = self._adoptions
+
         while True:
-            with self._changed:
-                seen = self._adoptions
             try:
-                sealed = self._writer.commit(changes)
+                sealed = self._writer.commit(changes, pause=pause if exposed else None)
             except Superseded as higher:
-                self._hold(higher.epoch, seen)
+                pause(higher)
             else:
                 self._count(replaced)
                 if dropped := [
@@ -244,6 +264,14 @@ class Journal:
                 self._due_commits, self._replaced_bytes = self._commits + SWEEP_EVERY, 0
         if due:
             self.sweep_due()
+
+
+def _new_for_replicas(objects: Mapping[str, NamedObject], changes: Changes) -> list[str]:
+    return [
+        new.name
+        for new in changes.put
+        if is_replicated(new) and (new.name not in objects or objects[new.name].version != new.version)
+    ]
 
 
 def _replaced_bytes(objects: Mapping[str, NamedObject], changes: Changes) -> int:

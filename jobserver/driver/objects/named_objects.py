@@ -109,6 +109,8 @@ class Registry:
             cleanup = self.cleanup = Cleanup(journal, self._versions, self._references, later)
             journal.sweep_due = lambda: (background.submit(cleanup.sweep), None)[1]
             journal.dropped = cleanup.after_drop
+            journal.exposing = self._versions.begin_commit
+        self.commits_of, self.await_commits = self._versions.commits_of, self._versions.await_commits
 
     def catch_up(self, prepared: LiveVersion) -> None:
         """Frees a version that this driver loaded as a standby, if the version is outdated.

@@ -8,12 +8,13 @@ from __future__ import annotations
 import threading
 import time
 from bisect import insort
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from checkpoint import layout
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import Records
+from checkpoint.replicated import live_sources
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.pins import Pins
 from jobserver.driver.objects.warming import rank_of
@@ -22,6 +23,8 @@ from jobserver.model import AttemptRef
 
 FORGOTTEN_KEPT = 8
 """How many objects an attempt may keep pinned after `forget` has removed them. The limit is applied at each fetch."""
+COMMIT_TIMEOUT = 60.0
+"""How long a reader waits for a commit that a replica may have seen, in seconds."""
 
 
 class Versions:
@@ -121,6 +124,37 @@ class Versions:
         """Maps the name of each object that is known to be damaged to the reason why its data cannot be read."""
         return {name: why for name in (*self._damaged, *self.damaged_folders) if (why := self.damage(name))}
 
+    # Commits that replicas can see. A replica may show such a version before it is published, so its readers here must wait.
+
+    def begin_commit(self, names: Iterable[str]) -> None:
+        """Takes `lock`. The caller holds the build locks of these names."""
+        with self.lock:
+            for name in names:
+                if (build_lock := self.build_locks.of(name)) is not None:
+                    build_lock.committing = True
+
+    def commits_of(self, words: Collection[str]) -> dict[str, BuildLock]:
+        """Other threads' commits to the DataFrames with these lower-case names, or to their sources. Takes `lock`."""
+        with self.lock:
+            if not (committing := self.build_locks.committing()):
+                return {}
+            names = [name for word in words for name in self._spelt(word)]
+            for name in names:
+                names += live_sources(self.stored.get(name)).keys() - set(names)
+            return {name: one for name, one in committing.items() if name in names or name.lower() in words}
+
+    def await_commits(self, words: Collection[str]) -> None:
+        """Waits until the versions in `commits_of(words)` are published or abandoned. Raises TimeoutError."""
+        end = time.monotonic() + COMMIT_TIMEOUT
+        with self.lock:
+            for name, one in self.commits_of(words).items():
+                while one.committing:
+                    if not self.changed.wait(end - time.monotonic()):
+                        raise TimeoutError(
+                            f"the checkpoint store has not confirmed a write to {name!r} within {COMMIT_TIMEOUT:g} s, "
+                            "and a replica may already have shown that write; retry when the store is available"
+                        )
+
     # Changes
 
     def use(self, held: LiveVersion, attempt: RunningAttempt | None) -> None:
@@ -182,6 +216,8 @@ class Versions:
             old = self._held.pop(held.name, None)
             self._held[held.name] = held
             self._damaged.pop(held.name, None)
+            if (build_lock := self.build_locks.of(held.name)) is not None:
+                build_lock.committing = False
             if old is not None:
                 self._retire(old)
             if user is not None:
@@ -298,12 +334,14 @@ class BuildLock:
     * `thread`: the holder. A rebuild transfers the lock to the thread that runs the recipe.
     * `updating`: the build replaces an existing version, and may read it.
     * `makes_frame`: the build has produced a DataFrame, and the name did not previously refer to a DataFrame.
+    * `committing`: the holder is committing a version that replicas can see, and has not published it yet.
     * `error`: why the build failed. Waiting callers receive it.
     """
 
     thread: threading.Thread
     updating: bool = False
     makes_frame: bool = False
+    committing: bool = False
     error: Exception | None = None
 
     @property
@@ -324,6 +362,9 @@ class BuildLocks:
 
     def names(self) -> list[str]:
         return list(self._taken)
+
+    def committing(self) -> dict[str, BuildLock]:
+        return {name: one for name, one in self._taken.items() if one.committing and not one.mine}
 
     def making_frames(self, lower_name: str) -> list[str]:
         """The names that equal `lower_name` when lower-cased, among new DataFrames that are built but not yet published."""
@@ -364,6 +405,7 @@ class BuildLocks:
         taken = self._taken.get(name)
         if taken is not None and (taken is build_lock or (build_lock is None and taken.mine)):
             del self._taken[name]
+            taken.committing = False
         self._changed.notify_all()
 
 

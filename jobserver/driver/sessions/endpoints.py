@@ -92,6 +92,9 @@ class Endpoints:
     def _pieces(self, attempt: RunningAttempt, order: RunOrder) -> Iterator[Any]:
         operation, names = operation_of(order.config), self._names
         attempt.restricted = operation.tables is not None
+        if (tables := attempt.query.replica_tables) is not None:
+            # This Spark session lacks the context's catalog, so it must not serve the connection after an activation.
+            operation = replace(operation, session=f"replica {operation.session}", tables=tables)
         with names.used_by(attempt, operation.session):
             if order.main_class == JDBC:
                 yield from self._jdbc().run(attempt, operation, accelerate=order.accelerate)

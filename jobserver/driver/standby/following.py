@@ -1,7 +1,8 @@
 """Lets a hot standby poll its context's manifests and restore named objects in advance of an activation. Writes nothing.
 
 A version of a named object is immutable, so the restored object stays valid for any later manifest that lists the same version.
-At most `PREPARED` objects, the newest ones, are restored in advance. The others are restored on first use.
+At most `PREPARED` objects, the newest ones, are restored in advance. The others are restored on first use. If the standby is a
+replica, its queries also advance the state and restore the DataFrames that they read (`replica.py`).
 """
 
 from __future__ import annotations
@@ -9,16 +10,18 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 from checkpoint.base import Base
-from checkpoint.errors import CheckpointError
+from checkpoint.errors import CheckpointError, Superseded
 from checkpoint.manifest import Kind, NamedObject
+from checkpoint.replicated import is_replicated, replicated_frames
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage
 from jobserver.driver.objects.origins import origin_of
 from jobserver.driver.objects.warming import warm_order
+from jobserver.model import AttemptRef
 from sparkjobserver.api import ObjectDamaged
 
 log = logging.getLogger(__name__)
@@ -54,7 +57,14 @@ class Standby:
         self._ended = threading.Event()
         self._first_poll_over = threading.Event()
         self._looking = threading.Lock()
+        self._advancing = threading.Lock()
+        self._changing = (
+            threading.RLock()
+        )  # guards `_prepared`, which is replaced instead of changed, and the pins
         self._prepared: dict[str, LiveVersion] = {}
+        self._queried: frozenset[str] = frozenset()
+        self._retired: set[LiveVersion] = set()
+        self._wanted_in: Base | None = None
         self._read: set[str] = set()
         self._filling: set[LiveVersion] = set()
         self._known = Base(None)
@@ -62,9 +72,9 @@ class Standby:
         self._newest_read: str | None = None
         self._looked_at: float | None = None
 
-    def follow(self) -> None:
-        """Start a thread that reads the newest manifest, and then polls for new ones until `end` is called."""
-        threading.Thread(target=self._follow, name="standby", daemon=True).start()
+    def follow(self, *, fills: Callable[[], bool] = lambda: False) -> None:
+        """Start a thread that polls for manifests until `end` is called. While `fills()` is true, it also calls `fill`."""
+        threading.Thread(target=self._follow, args=(fills,), name="standby", daemon=True).start()
 
     def wait_for_first_poll(self, timeout: float | None = None) -> bool:
         """Waits until the first poll of `follow` is over. Returns False after a timeout, or once `end` has been called."""
@@ -74,7 +84,9 @@ class Standby:
         """Read the newest manifest, and restore its objects in advance. Failures are logged."""
         with self._looking:
             try:
-                base = self._newest(self._known)
+                base = self.advance(self._newest)
+            except Superseded:
+                return  # a takeover is about to write its first manifest
             except CheckpointError as error:
                 # The manifest is being committed or cleaned up, or the store is unavailable. The next poll tries again.
                 log.warning("failed to load the newest manifest: %s", error)
@@ -84,21 +96,11 @@ class Standby:
                 log.exception("failed to load the newest manifest")
                 return
             began = time.monotonic()
-            if base is not self._known:
-                self._known, self._wanted = base, wanted_of(base.objects)
-            wanted = self._wanted
-            extended = []
-            for held in list(self._prepared.values()):
-                record = wanted.get(held.name)
-                if record is not None and held.version == record.version:
-                    continue
-                if record is not None and record.segments:
-                    # Drop this version only after the new one is prepared, so that their shared segments stay cached.
-                    extended.append(held)
-                else:
-                    self._drop(held)
+            if base is not self._wanted_in:
+                self._wanted_in, self._wanted = base, wanted_of(base.objects)
+            extended = self._drop_outdated()
             try:
-                for name, record in wanted.items():
+                for name, record in self._wanted.items():
                     if self._ended.is_set():
                         return
                     self._prepare(name, record)
@@ -111,11 +113,66 @@ class Standby:
                         self._filled_late(held)
             self._newest_read, self._looked_at = base.name, began
 
+    def _drop_outdated(self) -> list[LiveVersion]:
+        """Returns the outdated versions that must stay until their successors are prepared, as they share cached segments."""
+        extended = []
+        with self._changing:
+            objects = self._known.objects
+            self._queried = frozenset(name for name in self._queried if is_replicated(objects.get(name)))
+            self._wanted = self._wanted | {name: objects[name] for name in self._queried}
+            for held in self._prepared.values():
+                record = objects.get(held.name) if held.name in self._wanted else None
+                if record is not None and held.version == record.version:
+                    continue
+                if record is not None and record.segments:
+                    extended.append(held)
+                else:
+                    self._drop(held)
+        return extended
+
+    def advance(self, read: Callable[[Base], Base]) -> Base:
+        """Passes the known state to `read`, and adopts the result unless another thread has found a newer state meanwhile."""
+        before = self._known
+        after = read(before)
+        with self._advancing:
+            if self._known is before or (after.name or "") > (self._known.name or ""):
+                self._known = after
+            return self._known
+
+    def pin(self, words: Collection[str], ref: AttemptRef) -> dict[str, LiveVersion]:
+        """Restores the `replicated_frames` of the known state, and keeps them until `unpin`. Empty after `end`."""
+        with self._changing:
+            found = {}
+            for word, record in replicated_frames(self._known.objects, words).items():
+                old = self._prepared.get(record.name)
+                if self._ended.is_set():
+                    return {}
+                self._queried |= {record.name}
+                found[word] = old if old and old.version == record.version else self._restore(record)
+                if old and old is not found[word]:
+                    self._drop(old)
+                    if self._ended.is_set():
+                        self._filled_late(old)
+            for held in found.values():
+                held.users.add(ref)
+            return found
+
+    def unpin(self, pinned: Iterable[LiveVersion], ref: AttemptRef) -> None:
+        """Frees the versions that have been replaced, unless another query still reads them."""
+        with self._changing:
+            for held in pinned:
+                held.users.discard(ref)
+                if held in self._retired and not held.users:
+                    self._retired.discard(held)
+                    self._storage.discard(held)
+                elif self._ended.is_set():
+                    self._filled_late(held)
+
     def _preload_used(self) -> None:
         used = {
             held.serial: held
             for name, held in self._prepared.items()
-            if self._wanted[name].used or self._accelerated(name)
+            if name in self._queried or self._wanted[name].used or self._accelerated(name)
         }
         for serial in used.keys() - self._preloaded:
             self._preload(used[serial])
@@ -196,19 +253,39 @@ class Standby:
 
         The order matters: if `end` runs between the two steps, `end` still returns the object, and its caller can free the cache.
         """
-        if not self._ended.is_set():
-            self._storage.discard(held)
-        self._prepared = {name: other for name, other in self._prepared.items() if other is not held}
+        with self._changing:
+            if held.users and not self._ended.is_set():
+                self._retired.add(held)
+            elif not self._ended.is_set():
+                self._storage.discard(held)
+            self._prepared = {name: other for name, other in self._prepared.items() if other is not held}
+
+    def _restore(self, record: NamedObject) -> LiveVersion:
+        held = self._storage.restore(record)
+        with self._changing:
+            self._prepared = self._prepared | {record.name: held}
+        if self._ended.is_set() and held.segments:
+            # `end` may have returned without this version. Report it, or else its segments could stay cached forever.
+            self._filled_late(held)
+        return held
+
+    def _is_due(self, record: NamedObject) -> bool:
+        """Whether a version is neither restored yet, nor already replaced in the state that a query has confirmed."""
+        held, newest = self._prepared.get(record.name), self._known.objects.get(record.name)
+        return (
+            newest is not None
+            and newest.version == record.version
+            and not (held and held.version == record.version)
+        )
 
     def _prepare(self, name: str, record: NamedObject) -> None:
-        if name in self._prepared and self._prepared[name].version == record.version:
-            return
         try:
-            self._prepared[name] = held = self._storage.restore(record)
+            # Queries restore only DataFrames. They must not wait for a JVM object, whose restore can take long.
+            with self._changing if record.kind is Kind.DATAFRAME else nullcontext():
+                if not self._is_due(record):
+                    return
+                held = self._restore(record)
             if self._ended.is_set():
-                # `end` may have returned without this version. Report it, or else its segments could stay cached forever.
-                if held.segments:
-                    self._filled_late(held)
                 return
             # Read the object once to warm up Spark's code. Skip later versions of a DataFrame: reading them runs the same code.
             if name not in self._read or record.kind is not Kind.DATAFRAME:
@@ -224,13 +301,15 @@ class Standby:
             # Catch everything, because Spark's errors have no common base class.
             log.exception("failed to preload named object %r", name)
 
-    def _follow(self) -> None:
+    def _follow(self, fills: Callable[[], bool]) -> None:
         try:
             self.poll()
         finally:
             self._first_poll_over.set()
         while not self._ended.wait(FOLLOW_EVERY):
             self.poll()
+            if fills():
+                self.fill()
 
 
 def wanted_of(objects: Mapping[str, NamedObject]) -> dict[str, NamedObject]:

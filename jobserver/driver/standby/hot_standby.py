@@ -6,7 +6,7 @@ import logging
 import time
 from typing import Any
 
-from checkpoint.follow import follow
+from checkpoint.follow import confirm, follow
 from jobserver.driver.binding import Role
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.job_factory import JobFactory
@@ -19,9 +19,11 @@ from jobserver.driver.spark.root import Spark, warm_up_parquet
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.standby.query_warm_up import QueryWarmUp
 from jobserver.driver.standby.recorded_queries import NotedQueries
+from jobserver.driver.standby.replica import Replica
 from jobserver.driver.standby.stream_warm_up import StreamWarmUp
 from jobserver.driver.store_access import StoreAccess
 from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.messages.values import ContextRef
 
 log = logging.getLogger(__name__)
@@ -69,8 +71,9 @@ class HotStandby:
         self._accelerator.configure(context.settings)
         folder = ContextFolder(files, context.id)
         storage = self._jobs.storage(folder)
+        is_replica = ContextSettings.stored(context.settings).replicas > 0
         standby = Standby(
-            lambda known: follow(files, context.id, known, self._store.keys),
+            lambda known: (confirm if is_replica else follow)(files, context.id, known, self._store.keys),
             storage,
             self._filled_late,
             self._accelerator.preload,
@@ -98,9 +101,17 @@ class HotStandby:
                     lambda: [*requested.fresh(), *streams.fresh()] if standby.wait_for_first_poll() else []
                 )
                 self.follower = standby
-                standby.follow()
+                if is_replica:
+                    self._jobs.replicate(Replica(standby, folder, lambda: self._store.keys), context.settings)
+                standby.follow(fills=lambda: is_replica and self._needs_caches())
         if self.follower is not None:
             self.follower.wait_for_first_poll(deadline - time.monotonic())
+
+    def _needs_caches(self) -> bool:
+        """Whether this replica runs queries on Spark, and so needs Spark's cache like the active driver."""
+        return self._spark.executors.there and (
+            not self._accelerator.is_on or bool(self._accelerator.read_by_spark)
+        )
 
     def fill(self) -> None:
         """Load the objects that this hot standby has restored into Spark's cache. Called shortly before the standby is activated.

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from jobserver.model.access.table_names import qualified
 from jobserver.model.contexts.accelerator import EngineUse
 
 
@@ -15,6 +16,8 @@ class QueryState:
 
     frames: dict[str, Any] | None = None
     """The DataFrame versions that all its queries read, by lower-case name. None if each query reads the newest version."""
+    on_replica: bool = False
+    """It is a replica's query, and may read only `frames`."""
     cached: bool = False
     """Its result came from the result cache."""
     shaped: bool = False
@@ -24,6 +27,14 @@ class QueryState:
 
     def pin(self, frames: Mapping[str, Any]) -> None:
         self.frames = dict(frames)
+
+    def confine(self, frames: Mapping[str, Any]) -> None:
+        self.frames, self.on_replica = dict(frames), True
+
+    @property
+    def replica_tables(self) -> tuple[str, ...] | None:
+        """For a replica's query, its DataFrames in the form of a `query` grant."""
+        return tuple(sorted(map(qualified, self.frames or ()))) if self.on_replica else None
 
     def record_cache_hit(self) -> None:
         self.cached = True

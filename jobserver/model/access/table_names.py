@@ -31,6 +31,11 @@ def parse_tables(text: str) -> Tables:
     return ALL_TABLES if "*" in names else tuple(sorted(qualified))
 
 
+def qualified(name: str) -> str:
+    """The entry of a grant that covers exactly the named DataFrame with this lower-case name."""
+    return f"{SESSION_CATALOG}.default.{name.replace('.', '`')}"
+
+
 def covers(tables: Tables | None, name: str, schema: str = "default", catalog: str = SESSION_CATALOG) -> bool:
     """Whether `tables` includes a table or view. None stands for a user who is not restricted."""
     prefix = f"{catalog}.{schema}.".lower()

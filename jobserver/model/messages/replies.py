@@ -97,6 +97,26 @@ class CachedResult(Reply):
     result: str | None
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Offer(Reply):
+    """A driver's load, and what it knows about a query."""
+
+    active: bool
+    running: int
+    """The number of running jobs, without streams."""
+    settings: str
+    """The `driver_digest` of the driver's settings."""
+    able: bool
+    """From the active driver: whether a replica can read the query's DataFrames. From a replica: whether it can run the query."""
+    manifest: str | None = None
+    """The newest manifest that the active driver has acknowledged, or that a replica has confirmed."""
+    epoch: int = 0
+    token: str = ""
+    jvm_silence: float = 0.0
+    profiles: bool | None = None
+    """As in `Status`."""
+
+
 @dataclass(frozen=True, slots=True)
 class Killing(Reply):
     """Whether the attempt was running."""

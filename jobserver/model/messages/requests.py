@@ -200,6 +200,32 @@ class Run(Request[replies.Done]):
 
 
 @dataclass(frozen=True, slots=True)
+class OfferQuery(OpenRequest[replies.Offer]):
+    """Asks a driver of a context with replicas for its load, and whether a replica can answer a query with these `words`.
+
+    With `from_store`, a replica confirms the newest manifest in the checkpoint store before it replies.
+    """
+
+    kind = "offer"
+    words: tuple[str, ...] = ()
+    from_store: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RunOnReplica(OpenRequest[replies.Done]):
+    """Starts a query on the confirmed `manifest` or a later one. Its events go to the sender, and need no acknowledgment.
+
+    Any server may then send `Kill` and `GetProgress` for it. The error `cannot` means that the driver is not a replica, or is
+    running `max_jobs` queries.
+    """
+
+    kind = "run_on_replica"
+    run: Run
+    manifest: str
+    max_jobs: int
+
+
+@dataclass(frozen=True, slots=True)
 class LookUpResult(Request[replies.CachedResult]):
     """Looks up a query in the result cache, without running anything."""
 

@@ -242,8 +242,15 @@ class JobRecord:
     """The owning team. None if teams were not configured when the job was submitted."""
     saved_query: str | None = added(None)
     """The name of the saved query that the job runs, if any."""
+    replica: str | None = added(None)
+    """The server whose replica runs the latest attempt, or has run it. None if the owner does."""
     waiting: Waiting | None = added(None)  # noqa: RUF009 - `added` returns a field
     """Why the job is not running yet. This field is never stored; see `JobWatch.with_waiting`."""
+
+    @property
+    def on_replica(self) -> bool:
+        """Whether a replica is running the job. The owner then leaves it alone."""
+        return self.replica is not None and self.state is JobState.RUNNING
 
     def moved(self, state: JobState, **changes: Any) -> JobRecord:
         """Returns a copy in another state. Avoids `dataclasses.replace`, which would take 10% of the server's time per job."""

@@ -30,6 +30,7 @@ from jobserver.model.messages.events import (
 )
 from jobserver.model.messages.requests import Kill
 from jobserver.model.messages.values import StreamingAttempt
+from jobserver.model.replicas import ABANDONED, is_abandoned
 from jobserver.model.waiting import FOR_MOVE
 from jobserver.owner.jobs.cache_lookup import CacheLookup
 from jobserver.owner.jobs.delivery import BinaryPath, Delivery
@@ -110,12 +111,22 @@ class ContextJobs:
 
         `saved` maps job IDs to the attempt whose progress is in the checkpoint. `why` is the old driver's exit reason.
         """
-        unfinished = await self._store.unfinished_jobs(self.context.id)
+        unfinished = await self._own_jobs()
         await self._recovery.decide_all(unfinished, held, saved or {}, why)
         await self._recovery.isolate_suspects(self._settings.isolation_timeout)
         came, self._recovering = self._recovering or [], None
         for event in came:
             self._on_event(event)
+
+    async def _own_jobs(self) -> list[JobRecord]:
+        """The unfinished jobs, except those that replicas are running. Takes back the ones whose lease has expired."""
+        own = []
+        for job in await self._store.unfinished_jobs(self.context.id):
+            if not job.on_replica:
+                own.append(job)
+            elif is_abandoned(job, self._writes.now()):
+                own += filter(None, [await self._store.replica_jobs.pass_on(job, ABANDONED)])
+        return own
 
     @property
     def death(self) -> Death:
@@ -210,7 +221,7 @@ class ContextJobs:
             job = await self._store.job(job.id) or job
             if job.state.final:
                 self._waiters.ended(job)
-        if job.id not in self.table.rows and not job.state.final:
+        if job.id not in self.table.rows and not job.state.final and not job.on_replica:
             for one in (*await self._waiting_cells(), job) if is_cell(job.spec) else (job,):
                 if one.id not in self.table.rows:
                     self.table.wait(one)
@@ -226,7 +237,7 @@ class ContextJobs:
 
     async def sweep(self) -> int:
         """Checks the database for new and ended jobs whose notification was lost. Returns the number of unfinished jobs."""
-        unfinished = await self._store.unfinished_jobs(self.context.id)
+        unfinished = await self._own_jobs()
         for job in unfinished:
             if job.state in (JobState.QUEUED, JobState.RESTARTING):
                 await self.arrive(job)
@@ -247,7 +258,7 @@ class ContextJobs:
         unknown = job.id not in self.table.admission.running and (
             known is None or known.attempt < job.attempt or queued
         )
-        return self._open and job.state is JobState.RUNNING and unknown
+        return self._open and job.state is JobState.RUNNING and unknown and not job.on_replica
 
     async def _take_up(self, job_id: str) -> None:
         """Sends the driver an attempt that became RUNNING in the database without this owner noticing.
@@ -358,7 +369,7 @@ class ContextJobs:
             self.table.release(new.record.id)
             _settle(accepted, error)
             return
-        if (job.id, job.state, job.attempt) != (new.record.id, JobState.RUNNING, 1):
+        if (job.id, job.state, job.attempt, job.replica) != (new.record.id, JobState.RUNNING, 1, None):
             self.table.release(new.record.id)
             await self.arrive(job)
             _settle(accepted, job)
@@ -397,7 +408,11 @@ class ContextJobs:
                 await self._writes.claim_slot(job.id)
                 self.table.hold(job.id, job.team)
                 return False
-            if row is not None and row.state is JobState.RUNNING and row.attempt == job.attempt + 1:
+            if row is not None and (row.state, row.attempt, row.replica) == (
+                JobState.RUNNING,
+                job.attempt + 1,
+                None,
+            ):
                 await self._writes.check_fence()
                 return True
         await self._outcomes.not_ours(job)

@@ -34,8 +34,9 @@ class Delivery:
 
     async def deliver(self, job: JobRecord) -> bool:
         """Sends the attempt to the driver. Returns False if the driver rejects it as a duplicate. Raises Superseded."""
+        request = run_request(job, self._binary_path, awaited=self._waiters.any_for_acceptance(job.id))
         try:
-            await self._link.request(self._request(job), timeout=RUN_TIMEOUT)
+            await self._link.request(request, timeout=RUN_TIMEOUT)
         except RefusedByDriver as refusal:
             if refusal.code == Refused.DUPLICATE:
                 return False
@@ -48,21 +49,23 @@ class Delivery:
             )
         return True
 
-    def _request(self, job: JobRecord) -> Run:
-        spec = job.spec
-        return Run(
-            AttemptRef(job.id, job.attempt),
-            spec.main_class,
-            tuple(JobBinary(ref.name, ref.type, ref.digest, self._binary_path(ref)) for ref in spec.binaries),
-            spec.config,
-            pool=spec.pool,
-            sql=spec.sql,
-            result_format=spec.result_format,
-            for_csv=spec.for_csv,
-            reuse=spec.reuse,
-            accelerate=spec.accelerate,
-            appends_once=spec.appends_once,
-            streaming=spec.stream is not None,
-            awaited=self._waiters.any_for_acceptance(job.id),
-            in_turn=is_cell(spec),
-        )
+
+def run_request(job: JobRecord, binary_path: BinaryPath, *, awaited: bool) -> Run:
+    """The request that starts the job's latest attempt."""
+    spec = job.spec
+    return Run(
+        AttemptRef(job.id, job.attempt),
+        spec.main_class,
+        tuple(JobBinary(ref.name, ref.type, ref.digest, binary_path(ref)) for ref in spec.binaries),
+        spec.config,
+        pool=spec.pool,
+        sql=spec.sql,
+        result_format=spec.result_format,
+        for_csv=spec.for_csv,
+        reuse=spec.reuse,
+        accelerate=spec.accelerate,
+        appends_once=spec.appends_once,
+        streaming=spec.stream is not None,
+        awaited=awaited,
+        in_turn=is_cell(spec),
+    )

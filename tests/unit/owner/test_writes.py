@@ -28,7 +28,7 @@ class LostReply:
         return False
 
     async def job(self, job_id):
-        return SimpleNamespace(state=JobState.RUNNING, attempt=1)
+        return SimpleNamespace(state=JobState.RUNNING, attempt=1, replica=None)
 
     async def fence(self, context_id):
         return SimpleNamespace(epoch=self._epoch, token=f"t{self._epoch}", owner="s2")

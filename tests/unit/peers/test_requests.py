@@ -45,6 +45,7 @@ from jobserver.peers.requests import (
     CollectProfile,
     Configure,
     Drain,
+    FindReplica,
     Follow,
     GiveHotDriver,
     GiveWarmDriver,
@@ -234,6 +235,7 @@ def answering(one, asked):
 def test_every_question_is_in_the_frozen_text():
     assert {type(one.question) for one in exchanges()} == {*OVER_HTTP, Submit} - {
         Configure,
+        FindReplica,
         IsSteady,
         ReportLoad,
     }

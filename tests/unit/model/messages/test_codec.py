@@ -18,8 +18,10 @@ from jobserver.model.messages.requests import (
     Flush,
     Hello,
     LookUpResult,
+    OfferQuery,
     Ping,
     Run,
+    RunOnReplica,
     UseKeys,
 )
 from jobserver.model.protocol import ProtocolError, Refused
@@ -41,7 +43,8 @@ def parsed(request):
 
 
 def test_every_request_of_that_release_was_recorded():
-    assert {one["request"]["t"] for one in EXCHANGES} == REQUESTS.keys() - {UseKeys.kind, ConfirmUpkeep.kind}
+    later = {UseKeys.kind, ConfirmUpkeep.kind, OfferQuery.kind, RunOnReplica.kind}
+    assert {one["request"]["t"] for one in EXCHANGES} == REQUESTS.keys() - later
 
 
 @pytest.mark.parametrize("old", [one["request"] for one in EXCHANGES], ids=lambda old: old["t"])

@@ -1,0 +1,91 @@
+"""Handles the requests with which servers spread queries over a context's active driver and its replicas."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from dataclasses import replace
+
+from checkpoint.errors import CheckpointError
+from checkpoint.replicated import replicated_frames
+from jobserver.driver.binding import Role
+from jobserver.driver.driver import Driver
+from jobserver.driver.jobs.attempts import AttemptRefused
+from jobserver.driver.jobs.orders import run_order
+from jobserver.driver.listener import Connection
+from jobserver.model.contexts.changes import driver_digest
+from jobserver.model.messages.replies import Offer
+from jobserver.model.messages.requests import OfferQuery, RunOnReplica
+from jobserver.model.messages.values import ContextRef
+from jobserver.model.protocol import Refused
+
+log = logging.getLogger(__name__)
+
+
+class Offers:
+    """Thread-safe. `jvm_silence` is as in `Status`."""
+
+    def __init__(self, driver: Driver, jvm_silence: Callable[[], float]) -> None:
+        self._driver = driver
+        self._ownership, self._services, self._jobs = driver.ownership, driver.services, driver.jobs
+        self._jvm_silence = jvm_silence
+        self._digest: tuple[ContextRef | None, str] = (None, "")
+
+    def offer(self, request: OfferQuery, *, may_block: bool) -> Offer | None:
+        """Returns None if the reply has to wait for the store or a commit, and `may_block` is false."""
+        binding, words = self._ownership.binding, frozenset(request.words)
+        registry, journal, replica = self._jobs.registry, self._ownership.journal, self._jobs.replica
+        able, manifest = False, None
+        if binding.role is Role.ACTIVE and registry and journal and journal.has_replicas:
+            if not may_block and registry.commits_of(words):
+                return None
+            registry.await_commits(words)
+            able, manifest = bool(replicated_frames(journal.objects(), words)), journal.last_commit
+        elif binding.role is Role.STANDBY and replica and self._driver.spark.executors.there:
+            if request.from_store and not may_block:
+                return None
+            try:
+                manifest = (
+                    replica.confirm_in_store(words) if request.from_store else replica.standby.known.name
+                )
+            except CheckpointError as error:
+                log.info("the checkpoint store has not confirmed a manifest for a query: %s", error)
+            able = manifest is not None
+        self._kill_orphans()
+        return Offer(
+            active=binding.role is Role.ACTIVE,
+            running=sum(not attempt.streams.has_queries for attempt in self._services.runner.running),
+            settings=self._settings(binding.context),
+            able=able,
+            manifest=manifest,
+            epoch=binding.epoch,
+            token=binding.token,
+            jvm_silence=self._jvm_silence(),
+            profiles=self._services.profiler.has_news(),
+        )
+
+    def run(self, connection: Connection, request: RunOnReplica) -> None:
+        """Starts a query. Raises AttemptRefused."""
+        order, services = replace(run_order(request.run), manifest=request.manifest), self._services
+        with self._ownership.changing:
+            if self._ownership.binding.role is not Role.STANDBY or self._jobs.replica is None:
+                raise AttemptRefused(Refused.CANNOT, "it is no longer a replica")
+            if len(services.runner.running) >= request.max_jobs:
+                raise AttemptRefused(Refused.CANNOT, f"it is running {request.max_jobs} queries")
+            services.requesters[order.ref] = connection
+            try:
+                services.runner.start(order)
+            except AttemptRefused:
+                del services.requesters[order.ref]
+                raise
+
+    def _kill_orphans(self) -> None:
+        """Nobody can record the result of a query whose server has disconnected."""
+        for ref, connection in list(self._services.requesters.items()):
+            if not connection.open:
+                self._services.runner.kill(ref)
+
+    def _settings(self, context: ContextRef | None) -> str:
+        if context is not None and self._digest[0] is not context:
+            self._digest = context, driver_digest(context.settings)
+        return self._digest[1]

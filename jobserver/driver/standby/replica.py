@@ -1,0 +1,53 @@
+"""Lets a hot standby answer read-only queries on the DataFrames of a confirmed manifest. Does not depend on Spark.
+
+The standby's state only ever advances to manifests that the owner or the checkpoint store has confirmed. A query may therefore
+use a newer state than the one that was confirmed for it. Queries that have started continue if the standby is activated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from functools import partial
+
+from checkpoint.base import Base
+from checkpoint.follow import confirm, resume
+from checkpoint.keys import Secret
+from checkpoint.replicated import replicated_frames
+from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.objects.held import LiveVersion
+from jobserver.driver.objects.journal import ContextFolder
+from jobserver.driver.standby.following import Standby
+from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.model import ErrorInfo
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """Thread-safe. Methods raise CheckpointError. `keys` returns the cluster's current keys."""
+
+    standby: Standby
+    folder: ContextFolder
+    keys: Callable[[], Secret]
+
+    def confirm_in_store(self, words: Collection[str]) -> str | None:
+        """Returns the newest manifest, which has every acknowledged write. None if the query cannot be answered from it."""
+        base = self.standby.advance(
+            lambda known: confirm(self.folder.files, self.folder.context_id, known, self.keys())
+        )
+        return base.name if replicated_frames(base.objects, words) else None
+
+    def pin(self, attempt: RunningAttempt, manifest: str, words: Collection[str]) -> dict[str, LiveVersion]:
+        """Gives the attempt its DataFrames, as of `manifest` or later. Also raises JobFailed and ObjectDamaged."""
+        self.standby.advance(partial(self._at_least, manifest))
+        found = self.standby.pin(words, attempt.ref)
+        if not found:
+            raise JobFailed(ErrorInfo("it does not have the current version of the query's DataFrames"))
+        attempt.leaving.append(partial(self.standby.unpin, found.values(), attempt.ref))
+        attempt.query.confine(found)
+        return found
+
+    def _at_least(self, manifest: str, known: Base) -> Base:
+        if known.name is not None and known.name >= manifest:
+            return known
+        return resume(self.folder.files, self.folder.context_id, known, manifest, self.keys())

@@ -1,0 +1,145 @@
+"""Chooses the driver for a query, and has the manifest confirmed that a replica must reach. Use only on the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from random import Random
+
+from ha.clock import now
+from jobserver.model import Fence
+from jobserver.model.contexts.changes import driver_digest
+from jobserver.model.errors import JobServerError
+from jobserver.model.messages.replies import Offer
+from jobserver.model.messages.requests import OfferQuery
+from jobserver.model.replicas import least_loaded
+from jobserver.replicas.links import QueryLink
+from jobserver.store.metadata import Metadata
+
+OFFER_TIMEOUT = 0.05
+"""How long a query waits for the drivers' offers, in seconds."""
+STORE_TIMEOUT = 2.0
+"""How long a replica may take to confirm a manifest in the checkpoint store, in seconds."""
+CANDIDATES = 2
+"""How many replicas are compared for one query. They are drawn at random, so that the cost does not grow with their number."""
+OWNER_CHECK_INTERVAL = 5.0
+"""While queries arrive, the owner is contacted at least this often, in seconds. That also keeps the context awake."""
+OWNER_RECHECK_INTERVAL = 0.05
+"""The same, while the owner is unavailable."""
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """A replica, its server, and the manifest that the query must see.
+
+    `fence` belongs to the driver that confirmed the manifest, and must still hold when the attempt is recorded. It is None if the
+    checkpoint store has confirmed the manifest.
+    """
+
+    replica: QueryLink
+    server: str
+    manifest: str
+    fence: Fence | None
+
+
+class ContextDrivers:
+    """The drivers of one context, by driver ID. `is_steady` asks the owner whether it starts jobs, and may raise or hang."""
+
+    def __init__(self, context_id: str, store: Metadata, is_steady: Callable[[], Awaitable[bool]]) -> None:
+        self.context_id = context_id
+        self.links: dict[str, QueryLink] = {}
+        self.max_jobs = 0
+        self.active: QueryLink | None = None
+        self._store = store
+        self._is_steady = is_steady
+        self._chance = Random(context_id)
+        self._owner_available = True
+        self._owner_checked_at = now()
+        self._checking: asyncio.Task[bool] | None = None
+
+    async def route(self, words: tuple[str, ...], *, avoid_owner: bool = False) -> Route | None:
+        """Returns None if the owner should run the query. Raises StoreUnavailable."""
+        responsive = [link for link in self.links.values() if not link.silent]
+        replicas = [link for link in responsive if link.server is not None]
+        if not replicas:
+            return None
+        interval = OWNER_CHECK_INTERVAL if self._owner_available else OWNER_RECHECK_INTERVAL
+        if now() - self._owner_checked_at >= interval:
+            self._check_owner()
+        asked = self._chance.sample(replicas, min(len(replicas), CANDIDATES))
+        asked += [link for link in responsive if link.server is None]
+        replies = await asyncio.gather(*(link.offer(OfferQuery(words), OFFER_TIMEOUT) for link in asked))
+        offers = {
+            link: _with_assigned(offer, link) for link, offer in zip(asked, replies, strict=True) if offer
+        }
+        # A superseded driver may still respond.
+        active = max(
+            (link for link in offers if offers[link].active),
+            key=lambda link: offers[link].epoch,
+            default=None,
+        )
+        owner, self.active = None if active is None else offers[active], active or self.active
+        chosen = least_loaded(
+            owner,
+            {link: offer for link, offer in offers.items() if not offer.active},
+            self.max_jobs,
+            avoid_owner=avoid_owner or not self._owner_available,
+            wins_tie=self._chance.randrange(len(replicas) + 1) == 0,
+        )
+        if chosen is None or chosen.server is None:
+            return None
+        if owner is None or owner.manifest is None:
+            return await self.confirmed_by_store(chosen, words)
+        return Route(chosen, chosen.server, owner.manifest, Fence(self.context_id, owner.epoch, owner.token))
+
+    async def confirmed_by_store(self, replica: QueryLink, words: tuple[str, ...]) -> Route | None:
+        """Returns None if the replica cannot answer the query. Raises StoreUnavailable."""
+        offer = await replica.offer(OfferQuery(words, from_store=True), STORE_TIMEOUT)
+        if offer is None or not offer.able or offer.manifest is None or replica.server is None:
+            return None
+        route = Route(replica, replica.server, offer.manifest, None)
+        # Read the settings last. If they are still the replica's, the manifest's writer has followed the rules for replicas.
+        context = await self._store.context(self.context_id)
+        return route if context is not None and driver_digest(context.settings) == offer.settings else None
+
+    async def owner_responds(self, patience: float) -> bool:
+        """Whether the owner and its driver respond within `patience` seconds. If not, new queries avoid them."""
+        check, active, end = self._check_owner(), self.active, now() + patience
+        if (
+            active is not None
+            and not active.link.closed
+            and await active.offer(OfferQuery(), patience) is None
+        ):
+            return False
+        if not check.done():
+            await asyncio.wait([check], timeout=max(end - now(), 0.0))
+        if not check.done():
+            self._owner_available = False
+        return check.done() and not check.cancelled() and check.result()
+
+    def _check_owner(self) -> asyncio.Task[bool]:
+        if self._checking is None or self._checking.done():
+            self._checking = asyncio.create_task(self._ask_owner(), name="check-owner")
+        return self._checking
+
+    async def _ask_owner(self) -> bool:
+        """Returns whether the owner is serving the context. During a planned move it is, but new queries avoid it."""
+        self._owner_checked_at = now()
+        try:
+            self._owner_available = await self._is_steady()
+        except JobServerError:
+            self._owner_available = False
+            return False
+        return True
+
+    async def close(self) -> None:
+        if self._checking is not None:
+            self._checking.cancel()
+        for link in list(self.links.values()):
+            await link.close()
+
+
+def _with_assigned(offer: Offer, link: QueryLink) -> Offer:
+    """Counts the queries that have not reached the driver yet, so that a burst does not go to one driver."""
+    return offer if link.assigned <= offer.running else replace(offer, running=link.assigned)

@@ -1,0 +1,91 @@
+"""This server's connection to one driver of a context with replicas. Use only on the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from ha.clock import now
+from jobserver.launch.link import DriverLink, LinkBroken, RefusedByDriver
+from jobserver.model import AttemptOutcome, AttemptRef
+from jobserver.model.messages.events import AttemptAccepted, AttemptFinished, Event
+from jobserver.model.messages.replies import Offer
+from jobserver.model.messages.requests import Kill, OfferQuery, RunOnReplica
+from jobserver.owner.jobs.delivery import RUN_TIMEOUT
+from jobserver.owner.profiles import ProfileCollector
+
+MAX_JVM_SILENCE = 2.0
+"""A driver whose JVM has not responded for this many seconds counts as silent."""
+
+
+class QueryLink:
+    """`server` is the ID of the server whose hot standby the driver is, or None if the driver is active.
+
+    `assigned` counts this server's queries that are on their way to the driver or running there.
+    """
+
+    def __init__(self, link: DriverLink, server: str | None, profiles: ProfileCollector) -> None:
+        self.link = link
+        self.server = server
+        self.profiles = profiles
+        self.assigned = 0
+        self.listed_at = now()
+        self._missed_at = 0.0
+        self._running: dict[AttemptRef, tuple[asyncio.Future[AttemptOutcome], Callable[[], None]]] = {}
+        link.listen(self._on_event)
+        link.on_closed = self._on_closed
+
+    @property
+    def silent(self) -> bool:
+        """Whether nothing has arrived from the driver since a request timed out. Queries then skip it without waiting."""
+        return self.link.closed or self.link.heard_at < self._missed_at
+
+    async def offer(self, request: OfferQuery, timeout: float) -> Offer | None:
+        """Returns None if the driver does not respond in time."""
+        try:
+            offer = await self.link.request(request, timeout=timeout)
+        except RefusedByDriver:
+            return None
+        except LinkBroken:
+            self._missed_at = now()
+            return None
+        if offer.active:
+            self.server = None
+        elif not request.words:
+            self.profiles.pinged(self.link, offer.profiles)
+        return offer if offer.jvm_silence < MAX_JVM_SILENCE else None
+
+    async def run(self, request: RunOnReplica, validated: Callable[[], None]) -> AttemptOutcome:
+        """Runs a query, and kills it if this call is canceled. Raises DriverFailed."""
+        ref = request.run.ref
+        outcome: asyncio.Future[AttemptOutcome] = asyncio.get_running_loop().create_future()
+        self._running[ref] = outcome, validated
+        try:
+            await self.link.request(request, timeout=RUN_TIMEOUT)
+            return await outcome
+        except asyncio.CancelledError:
+            self.link.tell(Kill(ref))
+            raise
+        finally:
+            del self._running[ref]
+            if outcome.done() and not outcome.cancelled():
+                outcome.exception()  # the request has reported the same error
+
+    async def close(self) -> None:
+        self.profiles.close()
+        await self.link.close()
+        self._on_closed("the connection was closed")
+
+    def _on_event(self, event: Event) -> None:
+        match event:
+            case AttemptAccepted(ref) if ref in self._running:
+                self._running[ref][1]()
+            case AttemptFinished(outcome):
+                waiting = self._running.get(AttemptRef(outcome.job_id, outcome.attempt))
+                if waiting is not None and not waiting[0].done():
+                    waiting[0].set_result(outcome)
+
+    def _on_closed(self, why: str) -> None:
+        for outcome, _ in self._running.values():
+            if not outcome.done():
+                outcome.set_exception(LinkBroken(why))

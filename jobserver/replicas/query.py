@@ -1,0 +1,283 @@
+"""Follows one read-only query from its submission to its end, on the server that received it. Use only on the event loop.
+
+The query goes to the least loaded driver. If that driver or the owner stops responding, the attempt is ended in the database and
+another driver starts the next one, so a wrong suspicion costs only time. A replica's attempt can only succeed or be killed. After
+any error, the owner runs the query, and reports the error if it persists.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Protocol
+
+from ha.clock import now
+from jobserver.launch.link import LinkBroken, RefusedByDriver
+from jobserver.model import AttemptOutcome, ErrorInfo, JobRecord, JobState, OutcomeKind
+from jobserver.model.errors import OutcomeUnknown, StoreUnavailable, TooLarge
+from jobserver.model.messages.requests import OfferQuery, RunOnReplica
+from jobserver.owner.jobs.delivery import run_request
+from jobserver.owner.jobs.suspects import SUSPECT_AFTER
+from jobserver.owner.writes import retried
+from jobserver.peers.requests import Accepted, NewJob, Until
+from jobserver.replicas.drivers import ContextDrivers, Route
+from jobserver.replicas.links import QueryLink
+from jobserver.store.acceptance import check_same_request
+from jobserver.store.metadata import Metadata
+
+CHECK_DELAY = 0.05
+"""A query's driver is first checked after this many seconds."""
+PATIENCE = 0.1
+"""How long that driver may take to respond, in seconds. Both times grow with the query's age, as more work would be lost."""
+AGE_SHARE = 0.1
+RENEW_INTERVAL = 0.5
+"""Seconds between renewals of the lease. A renewal also finds out whether another server has killed the query."""
+FOLLOW_TIMEOUT = 30.0
+MAX_REPLICA_ATTEMPTS = 3
+"""After this many attempts on replicas, the query stays with the owner."""
+
+
+class OwnerRoute(Protocol):
+    """The way that jobs take in a context without replicas."""
+
+    async def submit_to_owner(self, new: NewJob, until: Until, deadline: float) -> Accepted: ...
+
+    async def follow_stored(self, job: JobRecord, until: Until, deadline: float) -> JobRecord: ...
+
+
+@dataclass(frozen=True, slots=True)
+class QueryParts:
+    """What all queries share. `job_ended` is called for each job whose end this server has committed."""
+
+    store: Metadata
+    owner: OwnerRoute
+    job_ended: Callable[[JobRecord], None]
+
+
+class Query:
+    """`job` is the latest known record. It is None until `recorded` is set. The client waits for `until` up to `deadline`."""
+
+    def __init__(
+        self,
+        parts: QueryParts,
+        drivers: ContextDrivers,
+        new: NewJob,
+        words: tuple[str, ...],
+        until: Until,
+        deadline: float,
+    ) -> None:
+        self._parts, self._store = parts, parts.store
+        self._drivers = drivers
+        self._new = new
+        self._words = words
+        self._until, self._deadline = until, deadline
+        self._attempts_left = MAX_REPLICA_ATTEMPTS
+        self._with_owner: asyncio.Task[None] | None = None
+        self._owner_since = 0.0
+        self.job: JobRecord | None = None
+        loop = asyncio.get_running_loop()
+        self.recorded: asyncio.Future[None] = loop.create_future()
+        self.reached: dict[Until, asyncio.Future[None]] = {stage: loop.create_future() for stage in Until}
+
+    async def run(self) -> None:
+        """Returns when the job has ended. Raises the errors of `Metadata.insert_job`."""
+        try:
+            while self.job is None or not self.job.state.final:
+                if not (self._attempts_left and await self._try_replica()):
+                    await self._wait_for_owner()
+        finally:
+            self._leave_owner()
+
+    def note(self, job: JobRecord) -> None:
+        """Takes a record that has been committed, and notifies those who wait for it."""
+        if self.job is None or not self.job.state.final:
+            self.job = job
+        for event in (self.recorded, *(self.reached.values() if job.state.final else ())):
+            _set(event)
+
+    # On the owner
+
+    async def _wait_for_owner(self) -> None:
+        """Returns when the job has ended, or when the owner does not respond and a replica could run the query."""
+        if self.job is not None and self.job.state.final:
+            return
+        if self._with_owner is None:
+            self._with_owner, self._owner_since = asyncio.create_task(self._ask_owner()), now()
+        task = self._with_owner
+        with _assigned(self._drivers.active):
+            if self._attempts_left:
+                await _watch(task, self._owner_since, self._drivers.owner_responds)
+            else:
+                await asyncio.wait([task])
+        if task.done():
+            task.result()
+
+    async def _ask_owner(self) -> None:
+        owner, done = self._parts.owner, False
+        if self.job is None:
+            accepted = await owner.submit_to_owner(self._new, self._until, self._deadline)
+            self.note(accepted.job)
+            done = accepted.done
+        assert self.job is not None
+        if self._until is Until.ACCEPTED and not (done or self.reached[Until.ACCEPTED].done()):
+            self.note(await owner.follow_stored(self.job, Until.ACCEPTED, self._deadline))
+        _set(self.reached[Until.ACCEPTED])
+        while not self.job.state.final:
+            self.note(await owner.follow_stored(self.job, Until.ENDED, now() + FOLLOW_TIMEOUT))
+
+    def _leave_owner(self) -> None:
+        task, self._with_owner = self._with_owner, None
+        if task is not None and not task.cancel() and not task.cancelled():
+            task.exception()
+
+    # On a replica
+
+    async def _try_replica(self) -> bool:
+        """Returns whether a replica has had an attempt."""
+        try:
+            route = await self._drivers.route(self._words, avoid_owner=self._with_owner is not None)
+            if route is None:
+                return False
+            with _assigned(route.replica):
+                job = await self._start(route)
+                if job is None and route.fence is not None and not (self.job and self.job.state.final):
+                    # The driver that confirmed the manifest may have been superseded.
+                    route = await self._drivers.confirmed_by_store(route.replica, self._words)
+                    job = None if route is None else await self._start(route)
+                if route is None or job is None:
+                    return False
+                self._leave_owner()
+                self._attempts_left -= 1
+                self.note(job)
+                await self._run_attempt(route, job)
+        except (StoreUnavailable, OutcomeUnknown):  # if an attempt was recorded, its lease will expire
+            return False
+        return True
+
+    async def _start(self, route: Route) -> JobRecord | None:
+        """Records an attempt on the replica. Returns None if the database refuses it, or if the job is running elsewhere."""
+        rows, new = self._store.replica_jobs, self._new
+        if self.job is None:
+            job = await rows.insert(new.record, route.server, route.fence, new.queue_limit, new.callback_url)
+            if job is not None:
+                return job
+        if (job := await self._store.submitted_before(self.job or new.record)) is None:
+            return None
+        check_same_request(job, new.record)
+        self.note(job)
+        if job.state is JobState.RUNNING and not job.on_replica and self._with_owner is not None:
+            job = await rows.pass_on(job, "The owner or its driver did not respond") or job
+        is_waiting = job.state in (JobState.QUEUED, JobState.RESTARTING)
+        return (
+            await rows.start(job, route.server, route.fence)
+            if is_waiting and job.deaths < SUSPECT_AFTER
+            else None
+        )
+
+    async def _run_attempt(self, route: Route, job: JobRecord) -> None:
+        rows, outcome = self._store.replica_jobs, await self._outcome(route, job)
+        if isinstance(outcome, AttemptOutcome):
+            try:
+                moved = await retried(job.context_id, partial(rows.finish, job, outcome))
+            except TooLarge as error:
+                self._attempts_left, outcome = 0, error.message
+        if isinstance(outcome, str):
+            why = f"The replica on server {route.server} passed the query on: {outcome}"
+            moved = await retried(job.context_id, partial(rows.pass_on, job, why))
+        if moved is not None and moved.state.final:
+            self._parts.job_ended(moved)
+        self.note(moved or await retried(job.context_id, partial(self._store.job, job.id)) or job)
+
+    async def _outcome(self, route: Route, job: JobRecord) -> AttemptOutcome | str:
+        """Returns the attempt's result or the end of its time limit, or else the reason why it has neither."""
+        run = run_request(job, lambda binary: None, awaited=self._until is Until.ACCEPTED)
+        request, began = RunOnReplica(run, route.manifest, self._drivers.max_jobs), now()
+        attempt = asyncio.create_task(route.replica.run(request, partial(_set, self.reached[Until.ACCEPTED])))
+        lease = _Lease(self._store, job, attempt)
+        try:
+            await _watch(attempt, began, partial(_responds, route.replica), self.reached[Until.ENDED])
+            if lease.timed_out:
+                text = f"Job {job.id} exceeded its time limit of {job.spec.time_limit:g} s"
+                error = ErrorInfo(text, "jobserver.TimeLimitExceeded")
+                return AttemptOutcome(job.id, job.attempt, OutcomeKind.KILLED, error=error)
+            if not attempt.done() or attempt.cancelled():
+                return "it did not respond"
+            outcome = attempt.result()
+        except RefusedByDriver as refusal:
+            return refusal.sentence
+        except LinkBroken as broken:
+            return broken.message
+        finally:
+            attempt.cancel()
+            lease.end()
+        if outcome.kind is OutcomeKind.FINISHED:
+            return outcome
+        self._attempts_left = 0
+        return "it could not run the query"  # its error may mislead, because a replica has only some of the tables
+
+
+class _Lease:
+    """Renews an attempt's lease. Cancels the attempt when its record has changed or its time limit has passed."""
+
+    def __init__(self, store: Metadata, job: JobRecord, attempt: asyncio.Task[AttemptOutcome]) -> None:
+        self.timed_out = False
+        self._task = asyncio.create_task(self._keep(store, job, attempt), name="query-lease")
+
+    def end(self) -> None:
+        self._task.cancel()
+
+    async def _keep(self, store: Metadata, job: JobRecord, attempt: asyncio.Task[AttemptOutcome]) -> None:
+        end, is_ours = now() + (job.spec.time_limit or math.inf), True
+        while is_ours and not self.timed_out:
+            left = end - now()
+            await asyncio.sleep(min(RENEW_INTERVAL, left))
+            self.timed_out = left <= RENEW_INTERVAL
+            with contextlib.suppress(StoreUnavailable, OutcomeUnknown):
+                is_ours = self.timed_out or await store.replica_jobs.renew(job)
+        attempt.cancel()
+
+
+async def _watch(
+    work: asyncio.Future[AttemptOutcome] | asyncio.Future[None],
+    began: float,
+    responds: Callable[[float], Awaitable[bool]],
+    *others: asyncio.Future[None],
+) -> None:
+    """Returns when `work` or one of `others` is done, or when `responds(seconds)` returns false."""
+
+    async def check() -> None:
+        while True:
+            await asyncio.sleep(min(max(CHECK_DELAY, (now() - began) * AGE_SHARE), 1.0))
+            if not await responds(max(PATIENCE, (now() - began) * AGE_SHARE)):
+                return
+
+    checking = asyncio.create_task(check(), name="query-watch")
+    try:
+        await asyncio.wait([work, checking, *others], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        checking.cancel()
+
+
+async def _responds(replica: QueryLink, seconds: float) -> bool:
+    return await replica.offer(OfferQuery(), seconds) is not None
+
+
+@contextlib.contextmanager
+def _assigned(link: QueryLink | None) -> Iterator[None]:
+    if link is None:
+        yield
+        return
+    link.assigned += 1
+    try:
+        yield
+    finally:
+        link.assigned -= 1
+
+
+def _set(event: asyncio.Future[None]) -> None:
+    if not event.done():
+        event.set_result(None)

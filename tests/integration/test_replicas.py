@@ -1,0 +1,233 @@
+"""A context with a replica on real Spark: which queries it answers, and that they continue while the owner does not respond."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import signal
+import uuid
+from collections.abc import Iterator
+
+import pytest
+from leftovers import no_process_left
+from live_cluster import Live
+from signals import freeze_between_writes, kill_server, other_than
+
+from tests.fakes.hive_client import HiveClient
+
+pytestmark = [pytest.mark.spark, pytest.mark.spark35, pytest.mark.busy]
+
+CONTEXT = "shop"
+TIMEOUT = 180
+CODE = """
+def load(spark, env, config):
+    frame = spark.range(config["rows"]).selectExpr("id", "id % 10 as amount")
+    env.named_objects.update(config["name"], lambda: frame, durability=config.get("durability", "sync"))
+"""
+ENDLESS = "select max(hash(s.id, r.id)) from sales s cross join range(100000000000) r"
+_numbers = itertools.count(1)
+
+
+@pytest.fixture(scope="module")
+def live(start_cluster, tmp_path_factory) -> Iterator[Live]:
+    # The long timeouts keep a frozen owner in place, so that no failover can answer the queries.
+    settings = {
+        "ha": {"standby": "cold"},
+        "zookeeper": {"session_timeout": "30s"},
+        "driver": {"driver_timeout": "30s"},
+    }
+    with no_process_left(
+        start_cluster(tmp_path_factory.mktemp("replicas"), servers=2, **settings)
+    ) as cluster:
+        live = Live(cluster)
+        live.context(CONTEXT, replicas=1, **{"idle-timeout": "off"})
+        live.upload(CODE, name="tables")
+        load(live, "sales", 1000)
+        live.eventually(
+            lambda: sql(live, "select count(*) from sales"), lambda reply: "replica" in reply, TIMEOUT
+        )
+        yield live
+
+
+@pytest.fixture(scope="module")
+def owner(live):
+    return live.agreed(CONTEXT)["owner"]
+
+
+@pytest.fixture(scope="module")
+def other(live, owner):
+    return other_than(live, owner)
+
+
+def load(live, name, rows, **options):
+    live.value("tables", "tables:load", CONTEXT, {"name": name, "rows": rows, **options}, timeout=TIMEOUT)
+
+
+def submit(live, text, server=None, key=None, **query):
+    query = {"context": CONTEXT, "sync": "true", "timeout": TIMEOUT, **query}
+    path = "/jobs?" + "&".join(f"{name}={value}" for name, value in query.items())
+    headers = {"Content-Type": "application/json", **({"Idempotency-Key": key} if key else {})}
+    return live.ask("POST", path, json.dumps({"sql": text}), server=server, headers=headers, timeout=TIMEOUT)
+
+
+def sql(live, text, server=None, **query):
+    reply = submit(live, text, server, **query)
+    assert reply.status == 200, str(reply)
+    return reply.json
+
+
+def rows(reply):
+    assert "status" not in reply, reply
+    return reply["result"]["rows"]
+
+
+def until_on_replica(live, text, expected, server=None):
+    """Repeats a query until the replica answers it. Every answer must be right."""
+
+    def ask():
+        reply = sql(live, text, server)
+        assert rows(reply) == expected, reply
+        return reply
+
+    return live.eventually(ask, lambda reply: "replica" in reply)
+
+
+def start_on_replica(live, server, **query):
+    for _ in range(40):
+        reply = submit(live, f"{ENDLESS} where s.id > -{next(_numbers)}", server, sync="false", **query)
+        assert reply.status == 202, str(reply)
+        if "replica" in live.job(job_id := reply.json["jobId"]):
+            return job_id
+        live.ask("DELETE", f"/jobs/{job_id}")
+    raise AssertionError("no query went to the replica")
+
+
+def test_both_drivers_answer_through_either_server(live, other):
+    for server in live.ids:
+        replies = [
+            sql(live, f"select count(*) from sales where id >= {first}", server) for first in range(40)
+        ]
+        assert [rows(reply) for reply in replies] == [[[1000 - first]] for first in range(40)]
+        assert {reply.get("replica") for reply in replies} == {None, other}
+
+
+def test_a_replica_sees_each_acknowledged_write(live):
+    load(live, "events", 10)
+    for count in range(11, 15):
+        sql(live, "insert into events values (0, 0)")
+        until_on_replica(live, "select count(*) from events", [[count]])
+    load(live, "events", 3)
+    until_on_replica(live, "select count(*) from events", [[3]])
+    sql(live, "drop table events")
+    for _ in range(10):
+        reply = submit(live, "select count(*) from events")
+        assert (reply.status, "TABLE_OR_VIEW_NOT_FOUND" in reply.body.decode()) == (400, True), str(reply)
+
+
+def test_a_view_on_a_replica_is_never_stale(live):
+    load(live, "plays", 20)
+    sql(live, "create materialized view totals as select amount, count(*) as n from plays group by all")
+    for count in (3, 4):
+        sql(live, "insert into plays values (0, 0)")
+        until_on_replica(live, "select n from totals where amount = 0", [[count]])
+
+
+def test_only_the_owner_reads_a_dataframe_after_an_async_update(live):
+    load(live, "prices", 5)
+    until_on_replica(live, "select count(*) from prices", [[5]])
+    for count in (6, 7):
+        load(live, "prices", count, durability="async")
+        replies = [sql(live, "select count(*) from prices") for _ in range(10)]
+        assert [(rows(reply), reply.get("replica")) for reply in replies] == [([[count]], None)] * 10
+
+
+def test_a_replica_passes_on_a_query_that_needs_the_catalog(live):
+    sql(live, "create table regions using parquet as select 3L as amount")
+    text = "select count(*) from sales join regions using (amount)"
+
+    def ask():
+        reply = sql(live, text)
+        assert (rows(reply), reply.get("replica")) == ([[100]], None)
+        return live.job(reply["jobId"])
+
+    assert live.eventually(ask, lambda job: "returnedAttempts" in job)["returnedAttempts"] == [1]
+
+
+def test_a_query_on_a_replica_is_recorded_idempotent_and_profiled(live, other):
+    def ask():
+        key, text = uuid.uuid4().hex, f"select max(id) from sales where id > -{next(_numbers)}"
+        return sql(live, text, key=key), text, key
+
+    reply, text, key = live.eventually(ask, lambda asked: "replica" in asked[0])
+    assert [sql(live, text, server, key=key) for server in live.ids] == [reply] * 2
+    assert submit(live, "select 1 from sales", key=key).status == 422
+    job = live.job(reply["jobId"])
+    assert (job["status"], job["replica"], job["result"]["rows"]) == ("FINISHED", other, [[999]])
+    profile = live.eventually(
+        lambda: live.get(f"/jobs/{reply['jobId']}/profile"), lambda found: found["complete"]
+    )
+    assert profile["queries"] or profile["engine"], profile
+
+
+def test_any_server_kills_a_query_on_a_replica(live, owner, other):
+    job_id = start_on_replica(live, other)
+    assert live.ask("DELETE", f"/jobs/{job_id}", server=owner).json == {"status": "KILLED"}
+    assert live.job(job_id)["status"] == "KILLED"
+    until_on_replica(live, "select count(*) from sales", [[1000]])  # a busy replica would get no query
+
+
+def test_a_query_on_a_replica_ends_at_its_time_limit(live, other):
+    job = live.ended(start_on_replica(live, other, **{"timeout-run": 4}))
+    assert (job["status"], job["result"]["errorClass"]) == ("KILLED", "jobserver.TimeLimitExceeded")
+
+
+async def test_a_replica_answers_a_jdbc_connection_unless_it_has_definitions(live, other):
+    client = await HiveClient(f"{live.cluster.url(other)}/cliservice").open(
+        {"spark.jobserver.context": CONTEXT}
+    )
+
+    async def replicas_of(text, expected):
+        for _ in range(30):
+            assert [list(row) for row in await client.rows(text)] == expected
+        return {live.job(job["jobId"]).get("replica") for job in live.get("/jobs?limit=30")}
+
+    await client.rows("set time zone 'Asia/Tokyo'")
+    assert await replicas_of("select max(hour(timestamp_seconds(id))) from sales", [[9]]) == {None, other}
+    await client.rows("create temporary view mine as select * from sales where id < 7")
+    assert await replicas_of("select count(*) from mine join sales using (id)", [[7]]) == {None}
+
+
+@pytest.mark.parametrize("frozen", ["server", "driver", "both"])
+def test_a_replica_answers_with_the_newest_write_while_the_owner_is_frozen(live, owner, other, frozen):
+    before, count = live.agreed(CONTEXT), 100 + next(_numbers)
+    load(live, "latest", count)
+    server, driver = live.cluster.servers[owner].id.pid, before["driver"]["pid"]
+    try:
+        if frozen != "driver":
+            freeze_between_writes(live, server)
+        if frozen != "server":
+            os.killpg(driver, signal.SIGSTOP)
+        replies = [sql(live, "select count(*) from latest", other) for _ in range(10)]
+    finally:
+        os.killpg(driver, signal.SIGCONT)
+        os.kill(server, signal.SIGCONT)
+    assert [(rows(reply), reply.get("replica")) for reply in replies] == [([[count]], other)] * 10
+    assert live.agreed(CONTEXT)["epoch"] == before["epoch"]
+
+
+def test_the_replica_takes_over_and_the_query_of_a_dead_server_runs_again(live, owner, other):
+    job_id, driver = start_on_replica(live, owner), live.agreed(CONTEXT)["driver"]["pid"]
+    freeze_between_writes(live, live.cluster.servers[owner].id.pid)
+    os.killpg(driver, signal.SIGKILL)
+    kill_server(live, owner)
+    assert rows(sql(live, "select count(*) from sales")) == [[1000]]
+    job = live.eventually(
+        lambda: live.job(job_id), lambda job: job["status"] == "RUNNING" and "replica" not in job
+    )
+    assert job["returnedAttempts"] == [1]
+    live.ask("DELETE", f"/jobs/{job_id}")
+    assert live.agreed(CONTEXT)["last_failover"]["kind"] == "restored-hot"
+    sql(live, "insert into sales values (0, 0)")
+    assert rows(sql(live, "select count(*) from sales join regions using (amount)")) == [[100]]
+    assert rows(sql(live, "select count(*) from sales")) == [[1001]]
