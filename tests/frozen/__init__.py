@@ -44,6 +44,7 @@ Context settings whose launch settings take effect are in `context_settings_2.js
 A schema that only adds tables or nullable columns has an export with such rows: `export_<revision>.jsonl`.
 That of 0007 has the documents of job profiles, and `collect_profile_1.txt` has the RPC that stores one.
 That of 0008 has the documents of schedules, and that of 0009 an incarnation and a context's last commit.
+That of 0010 has a query that a replica is running.
 A profile whose queries have operators is in `profile_operators_1.txt`.
 """
 

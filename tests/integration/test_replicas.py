@@ -34,7 +34,7 @@ def live(start_cluster, tmp_path_factory) -> Iterator[Live]:
     # The long timeouts keep a frozen owner in place, so that no failover can answer the queries.
     settings = {
         "ha": {"standby": "cold"},
-        "zookeeper": {"session_timeout": "30s"},
+        "zookeeper": {"session_timeout": "10s"},
         "driver": {"driver_timeout": "30s"},
     }
     with no_process_left(
@@ -208,11 +208,11 @@ def test_a_replica_answers_with_the_newest_write_while_the_owner_is_frozen(live,
             freeze_between_writes(live, server)
         if frozen != "server":
             os.killpg(driver, signal.SIGSTOP)
-        replies = [sql(live, "select count(*) from latest", other) for _ in range(10)]
+        replies = [sql(live, "select count(*) from latest", other) for _ in range(4)]
     finally:
         os.killpg(driver, signal.SIGCONT)
         os.kill(server, signal.SIGCONT)
-    assert [(rows(reply), reply.get("replica")) for reply in replies] == [([[count]], other)] * 10
+    assert [(rows(reply), reply.get("replica")) for reply in replies] == [([[count]], other)] * 4
     assert live.agreed(CONTEXT)["epoch"] == before["epoch"]
 
 

@@ -10,9 +10,11 @@ import contextlib
 
 import pytest
 
-from checkpoint import layout
+from checkpoint import fence, layout
+from checkpoint.base import Base
 from checkpoint.epoch import begin_epoch
-from checkpoint.errors import CheckpointError, Missing
+from checkpoint.errors import CheckpointError, Missing, Superseded
+from checkpoint.follow import confirm
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.sealing import MAX_ATTEMPTS
 from checkpoint.writer import Changes, CheckpointWriter
@@ -301,3 +303,100 @@ def test_a_refused_write_that_comes_back_would_be_seen() -> None:
         ("gate", 2, frozenset(["1:0", "1:1"])),
     )
     assert "went on without it" in (fault_in(story) or "")
+
+
+# Replicas. The folder `acknowledged` stands for the clients' knowledge, so that a reader can tell what preceded its query.
+
+
+def replicated(epoch: int, commits: int, *, keeps: bool = True) -> Actor:
+    """Like `restoring`, in a context with replicas. It reports all its objects with each acknowledgment."""
+
+    def pause(error: CheckpointError) -> None:
+        if isinstance(error, Superseded):
+            raise error  # the driver would wait for an adoption
+
+    def run(files: SteppedFiles, tell: Tell) -> None:
+        try:
+            base = begin_epoch(files, CONTEXT, epoch, f"t{epoch}", SECRET)
+        except CheckpointError:
+            return
+        tell("gate", epoch, frozenset(base.objects))
+        writer = CheckpointWriter(files, CONTEXT, epoch, f"t{epoch}", base, SECRET)
+        for number in range(commits):
+            item = NamedObject(f"{epoch}:{number}", Kind.VALUE, "v", "materialize", "sync", inline=b"x")
+            with contextlib.suppress(CheckpointError):
+                writer.commit(Changes(put=[item]), pause=pause if keeps else None)
+                tell(f"state {writer.last_commit}", epoch, frozenset(writer.objects()))
+                files.write_new(f"acknowledged/{item.name}", b"")
+
+    return run
+
+
+def querying(queries: int) -> Actor:
+    """Runs queries one after the other, each on a replica that knows nothing of the earlier ones."""
+
+    def run(files: SteppedFiles, tell: Tell) -> None:
+        seen = frozenset[str]()
+        for _ in range(queries):
+            required = seen | frozenset(files.names("acknowledged"))
+            with contextlib.suppress(CheckpointError):
+                base = confirm(files, CONTEXT, Base(None), SECRET)
+                seen = frozenset(base.objects)
+                tell("missed", 0, required - seen)
+                tell(f"query {base.name}", fence.epoch_of(base.name or ""), seen)
+
+    return run
+
+
+def anomaly_in(story: tuple[Event, ...]) -> str | None:
+    for what, epoch, names in story:
+        if what == "missed" and names:
+            return f"a query missed {set(names)}"
+        for then, after, state in story if what.startswith("query") else ():
+            is_later = then.startswith("state") and then.split()[1] > what.split()[1]
+            if (is_later or (then == "gate" and after > epoch)) and not names <= state:
+                return f"a query saw {set(names - state)}, which was discarded"
+    return None
+
+
+class ReplicaReadsNoMarkers(Lying):
+    def names(self, folder: str) -> list[str]:
+        return [] if is_marker(folder + "/") and not self.own else super().names(folder)
+
+
+class ReplicaReadsMarkersFirst(Lying):
+    markers: list[str]
+
+    def names(self, folder: str) -> list[str]:
+        if not self.own and folder == layout.manifest_folder(CONTEXT):
+            self.markers = super().names(layout.marker_folder(CONTEXT))
+        return self.markers if is_marker(folder + "/") and not self.own else super().names(folder)
+
+
+@pytest.mark.parametrize(
+    ("actors", "faults"),
+    [
+        ((replicated(1, 2), replicated(2, 1), querying(2)), 0),
+        ((replicated(1, 1), replicated(2, 0), replicated(3, 0), querying(1)), 0),
+        ((replicated(1, 1), replicated(2, 0), querying(1)), 1),
+        ((replicated(1, 2), querying(2)), MAX_ATTEMPTS),
+    ],
+)
+def test_a_replica_sees_every_acknowledged_write_and_none_that_is_discarded(actors, faults) -> None:
+    stories = set(Exploration(actors, faults=faults).stories())
+    assert {anomaly_in(story) for story in stories} == {None}
+    assert any(what.startswith("query") and names for story in stories for what, _, names in story)
+
+
+@pytest.mark.parametrize(
+    ("files", "actors", "faults"),
+    [
+        (ReplicaReadsNoMarkers, (replicated(1, 1), replicated(2, 0), querying(1)), 0),
+        (ReplicaReadsMarkersFirst, (replicated(1, 1), replicated(2, 0), querying(1)), 0),
+        (SteppedFiles, (replicated(1, 2, keeps=False), querying(1)), MAX_ATTEMPTS),
+    ],
+)
+def test_without_this_rule_a_replica_sees_a_write_that_is_discarded(files, actors, faults) -> None:
+    assert any(
+        "discarded" in (anomaly_in(story) or "") for story in Exploration(actors, files, faults).stories()
+    )
