@@ -83,6 +83,7 @@ nav:
       - memory.md
       - limits.md
       - high-availability.md
+      - replicas.md
       - drills.md
       - monitoring.md
       - spark-ui.md
