@@ -34,7 +34,7 @@ setup-debian:
 demo: setup
 	@$(BIN)/python -m jobserver.cli.main demo $(if $(TLS),--tls)
 
-# Runs all drills twice on a local cluster of three servers. For other drills: DRILL="--random --seconds 3600"
+# Runs all drills twice on a local cluster of three servers, except DRILL=lose-zone. For other drills: DRILL="--random --seconds 3600"
 DRILL ?= all --rounds 2 --interval 0.5
 drill: setup
 	@mkdir -p build

@@ -84,6 +84,7 @@ nav:
       - limits.md
       - high-availability.md
       - replicas.md
+      - zones.md
       - drills.md
       - monitoring.md
       - spark-ui.md

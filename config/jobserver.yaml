@@ -38,6 +38,9 @@ server:
   # Name of the machine. If null, the server detects it. Servers with the same machine name monitor each
   # other's processes.
   machine: null
+  # Name of the server's failure domain, such as a rack or an availability zone. Standbys, replicas and new
+  # owners prefer other zones. It has the form of a Kubernetes label value.
+  zone: null
   # Minimum log level: debug, info, warning or error.
   log_level: info
   # Format of the server log. With `json`, each line is an object with fields such as `job_id`, `context` and

@@ -33,7 +33,10 @@ def server_of(data: bytes) -> ServerInfo:
     values = _known(ServerInfo, json.loads(data))
     for key, kind in (("unreachable", Unreachable), ("starved", Starved)):
         values[key] = tuple(kind(**_known(kind, one)) for one in values.get(key, ()))
-    lists = {key: tuple(values.get(key, ())) for key in ("hot", "readying", "leaving", "kept", "warm_for")}
+    lists = {
+        key: tuple(values.get(key, ()))
+        for key in ("hot", "readying", "leaving", "kept", "warm_for", "near_drivers")
+    }
     if values.get("awake") is not None:
         lists["awake"] = tuple(values["awake"])
     if memory := values.get("memory"):

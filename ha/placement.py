@@ -1,7 +1,8 @@
 """Decides which server gets a context. All servers with the same view of the cluster compute the same order. No I/O.
 
 Rendezvous hashing spreads contexts evenly, and keeps a context's order stable when servers join or leave. New contexts and new
-hot standbys go to the least loaded servers. Existing contexts and standbys are not moved because of load.
+hot standbys go to the least loaded servers. Existing contexts and standbys are not moved because of load. A context's drivers are
+spread over zones, and within a zone over machines.
 """
 
 from __future__ import annotations
@@ -18,33 +19,53 @@ from ha.coordination import OwnerNode, ServerInfo
 from ha.reach import without_way_to
 
 
-def standby_order(context_id: str, servers: Mapping[str, ServerInfo]) -> list[str]:
-    """Ids of the servers in the order in which they may take over the context.
+def standby_order(
+    context_id: str, servers: Mapping[str, ServerInfo], owner: ServerInfo | None = None
+) -> list[str]:
+    """Ids of the servers in the order in which they may take over the context from `owner`.
 
-    The server with the context's hot driver is first, and draining servers are last. The others are in a pseudorandom but stable
-    order. Ordering by load would send all contexts of a dead server to the same least loaded server.
+    Servers with a hot driver of the context are first, and draining servers are last. Servers in another zone or on another
+    machine precede those that may have failed together with `owner`. The rest is a pseudorandom but stable order. Ordering by
+    load would send all contexts of a dead server to the same least loaded server.
     """
+    apart = [owner] if owner is not None and _knows_zones(servers) else []
 
-    def rank(server: str) -> tuple[bool, bool, bytes]:
+    def rank(server: str) -> tuple[bool, bool, _Overlap, bytes]:
         info = servers[server]
-        return info.draining, context_id not in info.hot, _weight(context_id, server)
+        return info.draining, context_id not in info.hot, _overlap(info, apart), _weight(context_id, server)
 
     return sorted(servers, key=rank)
 
 
 def standby_rank(
-    context_id: str, servers: Mapping[str, ServerInfo], me: str, *, but: str | None = None
+    context_id: str,
+    servers: Mapping[str, ServerInfo],
+    me: str,
+    *,
+    but: str | None = None,
+    last_seen: ServerInfo | None = None,
 ) -> int:
-    """The zero-based position of server `me` in the standby order. The argument `but` names a failed server to exclude."""
-    order = [server for server in standby_order(context_id, servers) if server != but]
+    """The zero-based position of server `me` in the standby order, without the failed owner `but`.
+
+    `last_seen` describes that owner if it has already left `servers`.
+    """
+    owner = servers.get(but or "", last_seen)
+    order = [server for server in standby_order(context_id, servers, owner) if server != but]
     return order.index(me) if me in order else len(order)
+
+
+def driver_location(
+    driver_id: str | None, owner: ServerInfo, servers: Mapping[str, ServerInfo]
+) -> ServerInfo:
+    """The server that stands for the zone and machine of a context's driver: its owner, unless that adopted it from elsewhere."""
+    return next((servers[name] for name in sorted(servers) if driver_id in servers[name].near_drivers), owner)
 
 
 @dataclass(frozen=True, slots=True)
 class HotStandbyRequest:
     """A context that needs hot standbys: one, or as many as its `replicas`.
 
-    In bytes, `memory` is the driver's heap and `need` its share of the memory budget.
+    In bytes, `memory` is the driver's heap and `need` its share of the memory budget. `driver_id` is the active driver.
     """
 
     context_id: str
@@ -52,6 +73,7 @@ class HotStandbyRequest:
     memory: int
     need: int = 0
     replicas: int = 0
+    driver_id: str | None = None
 
     @property
     def count(self) -> int:
@@ -67,7 +89,7 @@ def hot_standbys(
        many, those that are furthest from the context's other drivers stay.
     2. Missing drivers go to the servers with enough capacity that are furthest from the others, and then to those with the fewest
        contexts and hot drivers. Every context gets its first hot driver before any gets its second.
-    3. A context whose drivers could be spread better over zones gets one more. When that one is ready, step 1 drops another.
+    3. A context whose drivers could be further apart gets one more. When that one is ready, step 1 drops another.
     """
     rooms = {name: _Room(info) for name, info in servers.items() if not info.draining}
     for owner in owners:
@@ -102,13 +124,15 @@ class _Plan:
             if name != wish.owner and (servers[name].supports_configure or not wish.replicas)
         ]
         self._others = [info.id for info in others]
+        self._owner = servers.get(wish.owner) if _knows_zones(servers) else None
+        self._active = self._owner and driver_location(wish.driver_id, self._owner, servers)
         self._hot = [info.id for info in others if wish.context_id in info.hot]
         self._starting = [info.id for info in others if wish.context_id in info.readying]
 
     def keep_existing(self) -> None:
         for existing in (self._hot, self._starting):
             while len(self.chosen) < self.wish.count and (left := self._unchosen(existing)):
-                self._choose(min(left, key=lambda name: (self._overlap(name), self._weight(name))))
+                self._choose(min(left, key=lambda name: (self._closeness(name), self._weight(name))))
 
     def add_one(self) -> None:
         if able := self._with_room():
@@ -117,12 +141,14 @@ class _Plan:
     def spread(self) -> None:
         if len(self.chosen) < self.wish.count or not set(self.chosen) <= set(self._hot):
             return
-        # Do not count the driver that would be dropped. Otherwise drivers would move back and forth between equal zones.
-        worst = max(self._overlap(name).zone for name in self.chosen) - 1
-        if starting := [name for name in self._unchosen(self._starting) if self._overlap(name).zone < worst]:
+        if starting := list(filter(self._improves, self._unchosen(self._starting))):
             self._choose(min(starting, key=self._weight))
-        elif able := [name for name in self._with_room() if self._overlap(name).zone < worst]:
+        elif able := list(filter(self._improves, self._with_room())):
             self._start_on_best(able)
+
+    def _improves(self, name: str) -> bool:
+        """Whether the drivers would be further apart with this server instead of one of the chosen servers."""
+        return any(self._overlap(name, without=old) < self._overlap(old, without=old) for old in self.chosen)
 
     def _with_room(self) -> list[str]:
         return [name for name in self._unchosen(self._others) if self._rooms[name].fits(self.wish)]
@@ -131,7 +157,7 @@ class _Plan:
         return [name for name in names if name not in self.chosen]
 
     def _start_on_best(self, able: list[str]) -> None:
-        best = min(able, key=lambda name: (self._overlap(name), self._rooms[name].load, self._weight(name)))
+        best = min(able, key=lambda name: (self._closeness(name), self._rooms[name].load, self._weight(name)))
         # Subtract memory only for a new hot driver. A server's reported free memory already accounts for running drivers.
         self._rooms[best].free -= self.wish.need
         self._choose(best)
@@ -140,32 +166,34 @@ class _Plan:
         self.chosen.append(name)
         self._rooms[name].take(self.wish)
 
-    def _overlap(self, name: str) -> _Overlap:
-        copies = [self._servers.get(one) for one in (self.wish.owner, *self.chosen)]
-        return _overlap(self._servers[name], copies, self._servers)
+    def _closeness(self, name: str) -> tuple[_Overlap, _Overlap]:
+        """Compares a server with the context's drivers, and then with its owner, which may be elsewhere than its driver."""
+        return self._overlap(name), _overlap(self._servers[name], [self._owner] if self._owner else [])
+
+    def _overlap(self, name: str, without: str | None = None) -> _Overlap:
+        standbys = [self._servers[one] for one in self.chosen if one != without]
+        return _overlap(self._servers[name], [self._active, *standbys] if self._active else [])
 
     def _weight(self, name: str) -> bytes:
         return _weight(self.wish.context_id, name)
 
 
 class _Overlap(NamedTuple):
-    """How many of a context's drivers a server would share its zone with, and its machine. Less is better."""
+    """With how many others a server shares its zone, and its machine. Less is better."""
 
-    zone: int = 0
-    machine: int = 0
+    zone: int
+    machine: int
 
 
-def _overlap(
-    info: ServerInfo, copies: Iterable[ServerInfo | None], servers: Mapping[str, ServerInfo]
-) -> _Overlap:
-    """Compares a server with the servers in `copies`. All servers without a zone count as one zone.
+def _overlap(info: ServerInfo, others: Iterable[ServerInfo]) -> _Overlap:
+    """All servers without a zone count as one zone."""
+    in_zone = [one for one in others if one.zone == info.zone]
+    return _Overlap(len(in_zone), sum(one.host == info.host for one in in_zone))
 
-    Releases up to 0.3.0 ignore zones and machines. While such a server is a member, all do, so that they compute the same result.
-    """
-    if not all(one.supports_configure for one in servers.values()):
-        return _Overlap()
-    known = [one for one in copies if one is not None]
-    return _Overlap(sum(one.zone == info.zone for one in known), sum(one.host == info.host for one in known))
+
+def _knows_zones(servers: Mapping[str, ServerInfo]) -> bool:
+    """Releases up to 0.3.0 ignore zones and machines. While such a server is a member, all do, so that they still agree."""
+    return all(one.supports_configure for one in servers.values())
 
 
 class _Room:
@@ -245,16 +273,17 @@ def move_targets(
     """Ids of the candidate servers for a switchover, best first.
 
     In order of importance, a server ranks higher if the owner can reach it, if it has the context's hot driver, if it has a warm
-    driver, and if it has fewer contexts. For a sleeping context, drivers do not matter. Instead, a server ranks higher if its
-    release can take over a context without waking it.
+    driver, if it is in another zone than the owner, and if it has fewer contexts. For a sleeping context, drivers do not matter.
+    Instead, a server ranks higher if its release can take over a context without waking it.
     """
     able = {name: info for name, info in servers.items() if name != owner and not info.draining}
 
     def rank(server: str) -> tuple[bool, ...]:
         info, cut_off = able[server], owner in without_way_to(server, servers)
+        same_zone = owner in servers and servers[owner].zone == info.zone
         if owner in servers and servers[owner].lets_sleep(context_id):
-            return cut_off, not info.knows_sleep
-        return cut_off, context_id not in info.hot, context_id not in info.warm_for, not info.warm
+            return cut_off, not info.knows_sleep, same_zone
+        return cut_off, context_id not in info.hot, context_id not in info.warm_for, not info.warm, same_zone
 
     return sorted(place(context_id, able, owners), key=rank)
 

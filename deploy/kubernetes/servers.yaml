@@ -48,7 +48,7 @@ spec:
       labels: {app.kubernetes.io/name: jobserver}
       annotations:
         # Servers read their configuration only at startup, so a change must replace the pods.
-        checksum/settings: "093cfcb625855456"
+        checksum/settings: "9cb90bc6997149ba"
         prometheus.io/scrape: "true"
         prometheus.io/port: "8090"
         prometheus.io/scheme: http
@@ -71,6 +71,12 @@ spec:
               matchLabels:
                 app.kubernetes.io/name: jobserver
             topologyKey: kubernetes.io/hostname
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway     # nodes may have no zone, and a zone may be down
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: jobserver}
       containers:
         - name: server
           image: &image "jobserver:0.3.0"
@@ -83,6 +89,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_UID                     # for drills
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+            - name: ZONE                        # Kubernetes 1.35 and later copy this label from the node
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: SERVER_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: ADVERTISE, value: "http://$(SERVER_ID).jobserver-peers:8090"}

@@ -44,6 +44,7 @@ def run(
     *,
     keep: bool = False,
     tls: bool = False,
+    zones: int = 0,
     order: drill.DrillOptions = DEMO,
 ) -> int:
     """Runs the drills and returns the exit code. `directory` defaults to a temporary directory, kept only on failure."""
@@ -52,7 +53,7 @@ def run(
             f"{directory} contains the data of another cluster. The demo requires an empty directory."
         )
     folder = directory or Path(tempfile.mkdtemp(prefix="jobserver-drill-"))
-    plan = Plan(folder, servers, port or free_row(servers), sections(standby), tls=tls)
+    plan = Plan(folder, servers, port or free_row(servers), sections(standby), tls=tls, zones=zones)
     code = None
     typer.echo(f"Starting ZooKeeper and {servers} servers in {folder} …")
     try:

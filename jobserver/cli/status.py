@@ -53,12 +53,18 @@ def troubles(picture: Picture) -> list[str]:
 
 
 def servers_table(picture: Picture) -> Table:
-    """One row for each server. The state is the last column, because it can be long."""
+    """One row for each server. The state is the last column, because it can be long. Zones are shown if there are any."""
+    keys = ["url", "pid", *(["zone"] if any(server.get("zone") for server in picture["servers"]) else [])]
     rows = (
-        (server["id"], server["url"], _text(server["pid"]), waiting_text(server), state_text(server, picture))
+        (
+            server["id"],
+            *(_text(server.get(key)) for key in keys),
+            waiting_text(server),
+            state_text(server, picture),
+        )
         for server in picture["servers"]
     )
-    return shown.table(("server", "url", "pid", "standby drivers", "state"), rows, "Servers")
+    return shown.table(("server", *keys, "standby drivers", "state"), rows, "Servers")
 
 
 def contexts_table(picture: Picture) -> Table:

@@ -42,13 +42,16 @@ def run(
     tls: bool = False,
     connect_port: int | None = None,
     thrift_port: int | None = None,
+    zones: int = 0,
 ) -> int:
     """Runs the cluster. Returns the exit code: 0 if a signal stopped it, or 1 if all servers exited on their own."""
     base = base_sections(standby, config, drills=drills)
     for key, first in (("connect_port", connect_port), ("thrift_port", thrift_port)):
         if first is not None:
             base["server"] = {**base.get("server", {}), key: first}
-    plan = Plan(directory, servers, port, base, mysql=mysql, postgres=postgres, hdfs=hdfs, tls=tls)
+    plan = Plan(
+        directory, servers, port, base, mysql=mysql, postgres=postgres, hdfs=hdfs, tls=tls, zones=zones
+    )
     try:
         with ending_signals(), running(plan) as cluster:
             announce(cluster)

@@ -25,7 +25,7 @@ from jobserver.kubernetes.pod_spec import PodSettings
 from jobserver.launch.launcher import Launcher
 from jobserver.launch.link import Connect, DriverLink
 from jobserver.launch.packages import PackageCache, Resolve, no_jars
-from jobserver.model import BinaryRef, ContextRecord, JobRecord
+from jobserver.model import BinaryRef, ContextRecord, DriverRecord, JobRecord
 from jobserver.model.contexts.launch_spec import heap_bytes
 from jobserver.model.contexts.setting_rules import SettingRules
 from jobserver.model.ids import new_id
@@ -110,6 +110,8 @@ class Ports:
     """Returns how many errors of each kind this server has received from the checkpoint store."""
     pod_settings: PodSettings | None = None
     """None if drivers are child processes of their servers."""
+    pod_in_zone: Callable[[DriverRecord], bool] = lambda driver: False
+    """Returns whether a driver has its own pod in this server's zone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -338,6 +340,7 @@ def _standbys(settings: Settings, secret: Secret, ports: Ports, pool: DriverPool
             cluster=settings.cluster.name,
             secret=secret,
         ),
+        lambda driver: ports.launcher.runs_here(driver) or ports.pod_in_zone(driver),
     )
 
 

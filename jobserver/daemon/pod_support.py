@@ -38,6 +38,7 @@ def pod_launcher(settings: Settings, launching: LauncherSettings, connect: Conne
         _template("driver_template", chosen.driver_template),
         {team: _template(f"team_templates.{team}", file) for team, file in chosen.team_templates.items()},
         grace=round(settings.driver.start_timeout + settings.contexts.move_grace + MOVE_MARGIN),
+        zone=settings.server.zone,
     )
     try:
         from jobserver.kubernetes.api import Pods

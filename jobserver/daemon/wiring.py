@@ -131,7 +131,7 @@ def wire(settings: Settings, store: Metadata) -> Parts:
         ports = replace(
             ports, launcher=pods, start_lock=no_lock, memory_ledger=None, resolve_packages=resolved_by_driver
         )
-        ports = replace(ports, pod_settings=pods.pod_settings)
+        ports = replace(ports, pod_settings=pods.pod_settings, pod_in_zone=pods.in_zone)
     follow_users_file(settings, store.limits)
     core = assemble(settings, secret, ports)
     internal = internal_routes(core.peer_handlers.respond, secret, core.service.request_memory)
@@ -173,7 +173,7 @@ def _with_faults(
     local = None if folder is None else Layout(folder.absolute())
     drivers = from_settings.drivers_folder(settings)
     faults = Faults(
-        FaultInjector(ports.me, ports.store, Cut(internal), here, standby_of, local, outage),
+        FaultInjector(ports.me, ports.store, Cut(internal), here, standby_of, local, outage, drivers),
         Traces(ports.store, ports.files, drivers, core.registry, coordination.has_node, standby_of, here),
         pod=os.environ.get("POD_UID"),
         driver_pods=settings.kubernetes.driver_template is not None,
@@ -206,6 +206,7 @@ def _identity(settings: Settings) -> ServerInfo:
         hot_limit=settings.ha.hot_limit,
         hot_memory=settings.ha.hot_memory,
         cores=usable_cores(),
+        zone=settings.server.zone,
     )
 
 

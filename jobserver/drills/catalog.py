@@ -40,6 +40,7 @@ class Drill:
     """The drill fails if a request has to be retried for one of these reasons."""
     restores: bool = False
     """Whether the whole cluster is backed up and restored before the fault. Only a temporary cluster allows that."""
+    needs_zones: bool = False
 
 
 def _local(fault: Fault, breaks: str, promise: str, words: str, excused: str = NO_ERROR) -> Drill:
@@ -80,6 +81,14 @@ DRILLS = (
         Nemesis.kill_sleepers_owner,
         clients=(),
         settings={"idle-timeout": f"{IDLE:g}s"},
+    ),
+    Drill(
+        "lose-zone",
+        "kills every server and driver of the owner's zone",
+        "a hot standby in another zone takes over with all data",
+        Nemesis.lose_zone,
+        settings={"standby": "hot"},
+        needs_zones=True,
     ),
     Drill("freeze-server", "freezes the owner, then resumes it", _FENCED, Nemesis.freeze_owner),
     Drill("freeze-both", "freezes the owner and the driver, then resumes them", _FENCED, Nemesis.freeze_both),

@@ -26,11 +26,12 @@ class Cluster:
 
     `picture` is a response to GET /cluster. `patience` is the timeout for all waits, in seconds. `away` holds the servers that a
     fault has made unavailable. They are skipped when a server is chosen for a request. `kubernetes` is set if faults
-    target pods. `disaster` is set only for a temporary cluster, whose data a drill may destroy.
+    target pods. `disaster` is set only for a temporary cluster, whose data a drill may destroy. `zones` has each server's zone.
     """
 
     def __init__(self, picture: Mapping[str, Any], exchange: Exchange, patience: float) -> None:
         self.urls: dict[str, str] = {one["id"]: one["url"] for one in picture["servers"]}
+        self.zones: dict[str, str | None] = {one["id"]: one.get("zone") for one in picture["servers"]}
         self.away: set[str] = set()
         self.kubernetes: Kubernetes | None = None
         self.disaster: Disaster | None = None

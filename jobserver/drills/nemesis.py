@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
@@ -104,6 +105,28 @@ class Nemesis:
         )
         self._went_on(before)
         self.kill_driver()
+
+    def lose_zone(self) -> None:
+        """Waits for a hot standby in another zone, and then kills all servers of the owner's zone at once, with their drivers."""
+        before, zones = self.places[-1], self.cluster.zones
+        zone = zones[before.owner]
+        self.cluster.until(
+            f"a hot standby outside zone {zone}",
+            lambda: any(
+                one["mode"] == "hot" and zones.get(one["server"]) != zone
+                for one in self.context.shown(self.cluster.anybody()).get("standbys", ())
+            ),
+        )
+        lost = sorted(server for server in zones if zones[server] == zone)
+        self.broken.append(f"zone {zone} killed: {', '.join(lost)} and their drivers")
+        with ThreadPoolExecutor(len(lost)) as threads:
+            list(threads.map(partial(self._end, fault=Fault.KILL_MACHINE), lost))
+        self._taken_over(before)
+        self._replaced(before)
+        after = self.places[-1]
+        seen = f"{after.owner} in zone {zones[after.owner]} took over ({after.how})"
+        expected = after.owner not in lost and after.how == "restored-hot"
+        self.checks.append(judged("zone", seen, unknown=[] if expected else [seen]))
 
     # Freezes and partitions
 

@@ -86,6 +86,9 @@ class Runner:
     def _supports(self, drill: Drill) -> bool:
         if drill.restores:
             return self._cluster.disaster is not None
+        if drill.needs_zones:
+            zones = set(self._cluster.zones.values())
+            return len(zones) > 1 and None not in zones and self._cluster.kubernetes is None
         return all(drill.needs in (None, *said["faults"]) for said in self._said)
 
     def _check_pods(self) -> None:
@@ -223,6 +226,11 @@ class Runner:
 def _why_skipped(drill: Drill) -> str:
     if drill.restores:
         return "it rolls back the whole cluster, so it requires the temporary cluster of --local"
+    if drill.needs_zones:
+        return (
+            "it requires server.zone on all servers, at least two zones, and drivers without their own pods, as in "
+            "`jobserver drill lose-zone --local`"
+        )
     if drill.needs is Fault.FILL_STORE:
         return "it requires --local, and root or unprivileged user namespaces to mount a small file system"
     return "it requires components that `jobserver up` manages"

@@ -1,4 +1,4 @@
-"""Injects faults into this server, into a drill's driver on the same machine, or into a component of the local cluster.
+"""Injects faults into this server, into drivers on the same machine, or into a component of the local cluster.
 
 A request names a fault, never a process. The processes to signal come from the server's own records.
 """
@@ -19,8 +19,8 @@ from jobserver.faults.cut import Cut
 from jobserver.faults.outage import Outage, prepare
 from jobserver.faults.secret_file import SECRET_FAULTS, edit_secrets
 from jobserver.local import small_disk
-from jobserver.local.layout import Layout, LocalParts, read_parts
-from jobserver.local.processes import ProcessId, send, session_of
+from jobserver.local.layout import Layout, LocalParts, read_driver, read_parts
+from jobserver.local.processes import ProcessId, alive, send, session_of
 from jobserver.model import DriverRecord
 from jobserver.model.drills import CONTEXT, Fault
 from jobserver.model.errors import FaultRefused
@@ -49,7 +49,8 @@ Effect = Ending | Outage | Cut | Callable[[], None]
 class FaultInjector:
     """Injects faults. Call it only from the event loop. `local` is the cluster's folder if `jobserver up` started the cluster.
 
-    `outage` is the default duration of a fault, in seconds. It leaves enough time for a takeover to happen.
+    `outage` is the default duration of a fault, in seconds. It leaves enough time for a takeover to happen. `drivers` is the
+    folder with the directories of this server's drivers.
     """
 
     me: ServerInfo
@@ -59,6 +60,7 @@ class FaultInjector:
     standby_of: Callable[[str], DriverRecord | None]
     local: Layout | None
     outage: float
+    drivers: Path
     _process: subprocess.Popen[bytes] | None = None
     _ordered: bool = False
 
@@ -96,7 +98,8 @@ class FaultInjector:
         self._ordered, self._process = True, None
         try:
             driver = await self._driver(fault, context_id) if fault in _OF_DRIVERS else []
-            effect = self._effect(fault, driver, seconds)
+            every = await asyncio.to_thread(self._all_drivers) if fault is Fault.KILL_MACHINE else []
+            effect = self._effect(fault, driver or every, seconds)
             detail = {"context": context_id, "driver": str(driver[0].pid)} if driver else {}
             detail |= {"seconds": f"{seconds:g}"} if isinstance(effect, Outage | Cut) else {}
             noted = Operation(self.store.now(), principal, f"drill: {fault}", self.me.id, detail)
@@ -133,6 +136,7 @@ class FaultInjector:
             Fault.KILL_DRIVER: Ending(driver[:1]),
             Fault.KILL_STANDBY: Ending(driver[:1]),
             Fault.KILL_BOTH: Ending([*driver[:1], *server]),
+            Fault.KILL_MACHINE: Ending([*driver, *server]),
             Fault.STOP_SERVER: Ending(server, signal.SIGTERM),
             Fault.FREEZE_SERVER: Outage(seconds, server),
             Fault.FREEZE_DRIVER: Outage(seconds, frozen_longer=driver),
@@ -164,6 +168,10 @@ class FaultInjector:
             )
         first = ProcessId(driver.pid, driver.pid_started)
         return [first, *(one for one in await asyncio.to_thread(session_of, first) if one != first)]
+
+    def _all_drivers(self) -> list[ProcessId]:
+        found = filter(None, map(read_driver, self.drivers.glob("*/driver.json")))
+        return [process for first in found if alive(first) for process in session_of(first)]
 
     def _parts(self) -> LocalParts:
         return LocalParts() if self.local is None else read_parts(self.local)

@@ -19,6 +19,8 @@ from jobserver.model.units import size_of
 DRIVER_LABEL: Final = "jobserver/driver"
 EXECUTOR_LABEL: Final = "jobserver/executor-of"
 """The labels of a driver's pod and of its executors' pods. Their value is the driver's ID."""
+ZONE_LABEL: Final = "topology.kubernetes.io/zone"
+"""The label that names a node's zone. Since release 1.35, Kubernetes copies it to the node's pods."""
 OWNER_ANNOTATION: Final = "jobserver/owner-config-map"
 """In a template, names a ConfigMap that owns the pod. Deleting it, as `helm uninstall` does, deletes the pod."""
 PORT: Final = 7070
@@ -27,6 +29,7 @@ LAUNCH_FILE: Final = "/var/run/jobserver/launch.json"
 """The path at which a driver's pod finds its configuration. The file comes from a Secret that the pod owns."""
 WORK_DIR: Final = "/var/lib/jobserver"
 OVERHEAD: Final = "spark.driver.memoryOverhead"
+_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 _KUBECTL_DEFAULT: Final = (
     "kubectl.kubernetes.io/default-container"  # otherwise, `kubectl logs` may show a sidecar
 )
@@ -39,17 +42,24 @@ _AVOID: Final = "spark.jobserver.pod.avoid"
 
 @dataclass(frozen=True, slots=True)
 class PodSettings:
-    """What all driver pods of a cluster share. `grace` is the default termination grace period in seconds."""
+    """What all driver pods of a cluster share. `grace` is the default termination grace period in seconds.
+
+    `zone` is the zone of the server that starts the pods.
+    """
 
     cluster: str
     template: Manifest
     team_templates: Mapping[str, Manifest]
     grace: int
+    zone: str | None = None
 
     @property
     def labels(self) -> dict[str, str]:
         """The labels that select all driver pods of the cluster."""
         return {"jobserver/cluster": self.cluster[:63].rstrip("_-")}
+
+    def is_in_zone(self, pod: Manifest) -> bool:
+        return self.zone is not None and (pod["metadata"].get("labels") or {}).get(ZONE_LABEL) == self.zone
 
 
 def pod_name(driver_id: str) -> str:
@@ -75,7 +85,7 @@ def for_pod(spec: LaunchSpec, team: str | None, accelerator_memory: int | None) 
 
 
 def apart_from(spec: LaunchSpec, driver: DriverRecord | None) -> LaunchSpec:
-    """Returns the spec of a standby for `driver`. If that driver is a pod, the standby prefers another node."""
+    """Returns the spec of a standby for `driver`. If that driver is a pod, the standby prefers another zone and node."""
     if driver is None or not driver.in_pod:
         return spec
     return replace(spec, spark_conf=tuple(sorted((*spec.spark_conf, (_AVOID, driver.driver_id)))))
@@ -120,6 +130,13 @@ def driver_pod(settings: PodSettings, spec: LaunchSpec, driver_id: str) -> Manif
     _avoid(pod, settings.labels, weight=1)
     if _AVOID in conf:
         _avoid(pod, {DRIVER_LABEL: conf[_AVOID]}, weight=100)
+    if settings.zone is not None:  # the servers' placement of standbys then applies to their pods too
+        zone = {"matchExpressions": [{"key": ZONE_LABEL, "operator": "In", "values": [settings.zone]}]}
+        _add(
+            _section(_section(pod, "affinity"), "nodeAffinity"),
+            _PREFERRED,
+            {"weight": 100, "preference": zone},
+        )
     pod["restartPolicy"] = "Never"  # only the context's owner may replace a driver
     pod.setdefault("terminationGracePeriodSeconds", settings.grace)
     labels = {**(given.get("labels") or {}), **settings.labels, DRIVER_LABEL: driver_id}
@@ -183,12 +200,11 @@ def _mount(pod: dict[str, Any], path: str, volume: Manifest) -> None:
 
 
 def _avoid(pod: dict[str, Any], labels: Mapping[str, str], weight: int) -> None:
-    """Makes the pod prefer nodes that run no pod with these labels."""
-    term = {"labelSelector": {"matchLabels": labels}, "topologyKey": "kubernetes.io/hostname"}
+    """Makes the pod prefer zones and nodes that run no pod with these labels."""
     rules = _section(_section(pod, "affinity"), "podAntiAffinity")
-    _add(
-        rules, "preferredDuringSchedulingIgnoredDuringExecution", {"weight": weight, "podAffinityTerm": term}
-    )
+    for key in (ZONE_LABEL, "kubernetes.io/hostname"):
+        term = {"labelSelector": {"matchLabels": labels}, "topologyKey": key}
+        _add(rules, _PREFERRED, {"weight": weight, "podAffinityTerm": term})
 
 
 def _section(parent: dict[str, Any], key: str) -> dict[str, Any]:

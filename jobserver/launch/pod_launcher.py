@@ -63,6 +63,7 @@ class PodLauncher:
         self._pods = pods
         self._connect = connect
         self._unwanted: set[str] = set()
+        self._in_zone: set[str] = set()
         self._deleting: set[asyncio.Task[None]] = set()
         self._seen: dict[tuple[str, Stage], float] = {}
 
@@ -88,6 +89,10 @@ class PodLauncher:
 
     def runs_here(self, driver: DriverRecord) -> bool:
         return False
+
+    def in_zone(self, driver: DriverRecord) -> bool:
+        """Whether the last cleanup found the driver's pod in this server's zone."""
+        return pod_name(driver.driver_id) in self._in_zone
 
     def hurry(self) -> None:
         """Does nothing, because Kubernetes divides CPU time among pods."""
@@ -229,6 +234,7 @@ class PodLauncher:
         `at` is the time on this server's monotonic clock, so that the clocks of the nodes do not matter. Raises RequestFailed.
         """
         pods = await self._pods.labeled(self.pod_settings.labels)
+        self._in_zone = {pod["metadata"]["name"] for pod in pods if self.pod_settings.is_in_zone(pod)}
         before, self._seen = self._seen, {}
         for pod in pods:
             if (limit := leftover_after(pod, self._settings.start_timeout)) is not None:

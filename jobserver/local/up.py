@@ -46,7 +46,8 @@ class Plan:
     """The options of a local cluster. `base` holds the sections of a settings file. Server ports are consecutive from `port`.
 
     `mysql` or `postgres` starts a database server, which overrides the database in `base`. `hdfs` starts HDFS, which holds the
-    checkpoints unless `base` specifies another root. `tls` encrypts all connections except those to HDFS.
+    checkpoints unless `base` specifies another root. `tls` encrypts all connections except those to HDFS. The servers are
+    assigned to `zones` zones in turn.
     """
 
     directory: Path
@@ -57,6 +58,7 @@ class Plan:
     hdfs: bool = False
     tls: bool = False
     postgres: bool = False
+    zones: int = 0
 
 
 class LocalCluster:
@@ -212,7 +214,14 @@ class LocalCluster:
             files.write_settings(
                 self.layout,
                 server_id,
-                files.server_values(base, self.layout, server_id, port, self._zookeeper.address, java),
+                files.server_values(
+                    self._with_zone(base, port - self.plan.port),
+                    self.layout,
+                    server_id,
+                    port,
+                    self._zookeeper.address,
+                    java,
+                ),
             )
             for server_id, port in ports.items()
         ]
@@ -237,6 +246,11 @@ class LocalCluster:
             checkpoint_root=settings[0].checkpoint.root,
         )
         self._publish()
+
+    def _with_zone(self, base: Mapping[str, Any], index: int) -> Mapping[str, Any]:
+        if not self.plan.zones:
+            return base
+        return {**base, "server": {**base["server"], "zone": f"z{index % self.plan.zones + 1}"}}
 
     def _with_database(self, java: Path) -> dict[str, Any]:
         port, tls = free_ports(1)[0], self._tls

@@ -8,18 +8,22 @@ from enum import StrEnum
 from typing import Any
 
 CONTEXT = "jobserver-drill"
-"""The name of a drill's main context, and the prefix of all drill context names. Faults target no other context's driver."""
+"""The name of a drill's main context, and the prefix of all drill context names. Only `KILL_MACHINE` kills other drivers."""
 LONGEST_OUTAGE = 300.0
 """Maximum duration of an injected freeze, partition or outage, in seconds."""
 
 
 class Fault(StrEnum):
-    """A fault that a drill can ask a server to inject. The `_BOTH` faults affect the server and a driver on the same machine."""
+    """A fault that a drill can ask a server to inject. The `_BOTH` faults affect the server and a driver on the same machine.
+
+    `KILL_MACHINE` kills the server and all processes of all drivers that it has started.
+    """
 
     KILL_SERVER = "kill-server"
     KILL_DRIVER = "kill-driver"
     KILL_BOTH = "kill-both"
     KILL_STANDBY = "kill-standby"
+    KILL_MACHINE = "kill-machine"
     STOP_SERVER = "stop-server"
     FREEZE_SERVER = "freeze-server"
     FREEZE_DRIVER = "freeze-driver"

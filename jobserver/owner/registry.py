@@ -197,7 +197,11 @@ class ContextRegistry:
         """
         gone = None if but == self._me.id else but
         turn = self._claim_stagger * standby_rank(
-            context_id, self._coordination.servers, self._me.id, but=gone
+            context_id,
+            self._coordination.servers,
+            self._me.id,
+            but=gone,
+            last_seen=self._seen.get(gone or ""),
         )
         if but not in self._seen or not self._seen[but].lets_sleep(context_id):
             return turn

@@ -14,7 +14,7 @@ import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from checkpoint import layout, reserve
@@ -28,6 +28,7 @@ from jobserver.owner.registry import ContextRegistry
 from jobserver.service.damage import DamageMonitor
 from jobserver.service.freshness import stream_warnings
 from jobserver.standby.pool import DriverPool
+from jobserver.standby.redundancy import redundancy_warnings
 from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
@@ -104,8 +105,8 @@ class HealthMonitor:
 
         It is degraded if ZooKeeper, the checkpoint store, a server or a driver is unreachable, or if the database or the
         checkpoint store is read-only. It is also degraded if one of its contexts has no executors, cannot access the checkpoint
-        store from Spark, has a failed or restarting stream, or is blocked. A context is blocked if its queued jobs must wait
-        while it runs, one at a time, the jobs that may have crashed its driver.
+        store from Spark, has a failed or restarting stream, lacks replicas, has all its drivers in one zone, or is blocked. A
+        context is blocked if its queued jobs must wait while it runs, one at a time, the jobs that may have crashed its driver.
         """
         down, files = await asyncio.gather(self._without_sql(), self._without_files())
         unwritten = None if down is not None else await self._store.write_trouble()
@@ -131,6 +132,9 @@ class HealthMonitor:
         parts += [*self.damage.lost, *self.damage.damaged]
         for controller in self._registry.holding():
             parts += stream_warnings(controller.streams.context_name, controller.streams.all())
+            if controller.jobs is not None:
+                context = replace(controller.jobs.context, driver=controller.driver)
+                parts += redundancy_warnings(context, self._me, self._coordination.servers)
         return Health(
             down,
             (*parts, *concerning(self._me, self._coordination.servers), *self._starved(), *self._blocked()),

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Annotated, Literal
 from urllib.parse import urlsplit
 
-from pydantic import AfterValidator, Field, SecretStr
+from pydantic import AfterValidator, BeforeValidator, Field, SecretStr
 
 from jobserver.model.hosts import bare, with_port
 from jobserver.settings.api import (
@@ -78,6 +78,12 @@ StandbyMode = Literal["cold", "warm", "hot"]
 LogLevel = Literal["debug", "info", "warning", "error"]
 Port = Annotated[int, Field(ge=1, le=65535)]
 ServerId = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")]
+# YAML and environment variables turn a name such as 1 into a number.
+Zone = Annotated[
+    str,
+    Field(pattern=r"^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$"),
+    BeforeValidator(lambda value: str(value) if type(value) is int else value),
+]
 
 
 class ServerSettings(Section):
@@ -115,6 +121,9 @@ class ServerSettings(Section):
     machine: Annotated[str, Field(min_length=1)] | None = None
     """Name of the machine. If null, the server detects it. Servers with the same machine name monitor each other's
     processes."""
+    zone: Zone | None = None
+    """Name of the server's failure domain, such as a rack or an availability zone. Standbys, replicas and new owners prefer
+    other zones. It has the form of a Kubernetes label value."""
     log_level: LogLevel = "info"
     """Minimum log level: debug, info, warning or error."""
     log_format: Literal["text", "json"] = "text"

@@ -68,6 +68,7 @@ class HotStandbys:
     """This server's hot standby drivers. Use only on the event loop.
 
     `taking_over(context_id)` returns whether this server is taking over that context. The standby is kept during the takeover.
+    `is_near` returns whether a driver runs on this machine, or in a pod of this server's zone.
     """
 
     def __init__(
@@ -78,6 +79,7 @@ class HotStandbys:
         pool: DriverPool,
         spec_of: Callable[[ContextRecord], LaunchSpec],
         settings: StandbySettings,
+        is_near: Callable[[DriverRecord], bool],
     ) -> None:
         self._me = me
         self._coordination = coordination
@@ -85,6 +87,7 @@ class HotStandbys:
         self._pool = pool
         self._spec_of = spec_of
         self._settings = settings
+        self._is_near = is_near
         self._preparation = Preparation(me, coordination, pool, spec_of, settings.mode)
         self._bound: dict[str, StartedDriver] = {}
         self._starting: set[str] = set()
@@ -96,6 +99,8 @@ class HotStandbys:
         self._promised: dict[str, float] = {}
         self._readying: set[asyncio.Task[None]] = set()
         self._tending = asyncio.Lock()
+        self.near_drivers: tuple[str, ...] = ()
+        """See `ServerInfo.near_drivers`."""
         self.on_change: Callable[[], None] = lambda: None
         self.taking_over: Callable[[str], bool] = lambda context_id: False
 
@@ -125,6 +130,7 @@ class HotStandbys:
                 self._drop_outdated(context)
             await self._preparation.update(living.values())
             self._refill()
+            self._note_near_drivers(living)
             mine, kept = self._chosen(living)
             for context_id in [bound for bound in self._bound if bound not in kept]:
                 log.info(
@@ -136,6 +142,18 @@ class HotStandbys:
             missing = [living[context_id] for context_id in sorted(mine - self._bound.keys())]
             # Leave standbys whose packages are still downloading to a later `tend`. Waiting would delay moves and other starts.
             await self._start([one for one in missing if self._pool.packages.refreshed(self._spec_of(one))])
+
+    def _note_near_drivers(self, living: Mapping[str, ContextRecord]) -> None:
+        """Finds the drivers that stayed here when their contexts got new owners, so that their standbys are placed elsewhere."""
+        servers, owners = self._coordination.servers, self._coordination.owners
+        if (me := servers.get(self._me)) is None:
+            return
+        far = {name for name, info in servers.items() if info.host != me.host}
+        drivers = [one.driver for one in living.values() if one.id in owners and owners[one.id].server in far]
+        near = tuple(sorted(driver.driver_id for driver in drivers if driver and self._is_near(driver)))
+        if near != self.near_drivers:
+            self.near_drivers = near
+            self.on_change()
 
     def _drop_outdated(self, context: ContextRecord) -> None:
         """Kills a standby that has earlier settings. If a takeover gets such a driver first, it refuses its activation."""
@@ -362,7 +380,9 @@ class HotStandbys:
         if self._me not in servers:
             # this server currently has no ZooKeeper session, so start no standbys and keep the existing ones
             return set(), set(living)
-        servers[self._me] = replace(servers[self._me], hot=self.hot, readying=self.readying)
+        servers[self._me] = replace(
+            servers[self._me], hot=self.hot, readying=self.readying, near_drivers=self.near_drivers
+        )
         chosen = hot_standbys(wishes, servers, owners.values())
         mine = {context_id for context_id, names in chosen.items() if self._me in names}
         # keep the hot standby of a context that is failing over, because the context's next owner may need that driver
@@ -386,6 +406,7 @@ class HotStandbys:
             heap_bytes(spec.driver_memory),
             self._pool.budget.need_of(context),
             ContextSettings.stored(context.settings).replicas,
+            context.driver.driver_id if context.driver else None,
         )
 
     async def behind(self) -> dict[str, dict[str, Any]]:

@@ -59,7 +59,7 @@ class Readiness:
             owner = owners.get(context.id)
             pictures[context.id] = tuple(
                 self._picture(context, servers[server], told.get(server, {}))
-                for server in standby_order(context.id, servers)
+                for server in standby_order(context.id, servers, servers.get(owner.server) if owner else None)
                 if owner is None or server != owner.server
             )
         return pictures

@@ -35,10 +35,10 @@ def process():
 
 
 @pytest.fixture
-async def enabled(behind, process):
+async def enabled(behind, process, tmp_path):
     me = ServerInfo("s1", "life", "", "", process.pid, identify(process.pid).started, "")
     breaker = FaultInjector(
-        me, behind.service.store, Cut(web.Application()), lambda _: False, lambda _: None, None, 9.0
+        me, behind.service.store, Cut(web.Application()), lambda _: False, lambda _: None, None, 9.0, tmp_path
     )
     async with served(replace(behind.service, faults=Faults(breaker, None))) as rest:
         yield rest

@@ -133,6 +133,7 @@ class FakeServer:
             own_start_ticks(),
             "0",
             cores=cluster.cores.get(name, 2),
+            zone=cluster.zones.get(name),
         )
         self.coordination = FakeCoordination(cluster.ensemble)
         self.store = cluster.store_of(name)
@@ -200,6 +201,7 @@ class FakeCluster:
         self.resolve_packages: Callable[..., Any] = lambda _server, request: no_jars(request)
         self.cores: dict[str, int] = {}
         """The cores of the servers that do not have two, by name."""
+        self.zones: dict[str, str] = {}
         self.secrets: dict[str, Any] = {}
         self._lives = 0
 

@@ -19,9 +19,11 @@ def cluster(minio, tmp_path_factory):
         yield running
 
 
-# `disk-full` and `restore` need the temporary cluster of `--local`.
+# `disk-full`, `lose-zone` and `restore` need the temporary cluster of `--local`.
 @pytest.mark.parametrize(
-    "chosen", [one for one in DRILLS if one.name not in ("disk-full", "restore")], ids=lambda one: one.name
+    "chosen",
+    [one for one in DRILLS if one.name not in ("disk-full", "lose-zone", "restore")],
+    ids=lambda one: one.name,
 )
 def test_drill(cluster, chosen, tmp_path):
     order = drill.DrillOptions(DrillPlan([chosen], interval=0.5), 120.0, json_file=tmp_path / "card.json")

@@ -357,7 +357,8 @@ SCHEMAS: dict[str, Schema] = {
                 "drivers that the server cannot connect to, each with `kind`, `name`, `address`, `why`, `via` "
                 "and a summary in `text`. `warm_for` lists the contexts with their own Spark settings for which "
                 "the server has a warm driver. `load` has `cpus`, `load_average`, `memory_limit`, and the `memory_used`, "
-                "`jobs_running` and `jobs_waiting` of its contexts; it is null if the server did not report it.",
+                "`jobs_running` and `jobs_waiting` of its contexts; it is null if the server did not report it. "
+                "`zone` is the server's `server.zone`, or null.",
             },
             "leader": nullable(TEXT),
             "gone": {

@@ -91,6 +91,7 @@ function living(server, { leader, contexts }) {
       ? button("Drain", () => askDrain(server.id, owned))
       : action("Undrain", () => request("POST", path`cluster/${server.id}/undrain`));
   const holds = [
+    server.zone && `zone ${server.zone}`,
     count(server.contexts, "context"),
     server.asleep && `${server.asleep} asleep`,
     server.hot_standbys && count(server.hot_standbys, "hot standby"),

@@ -98,7 +98,9 @@ def drill(
     local: Annotated[
         bool,
         typer.Option(
-            "--local", help="Run the drills on a temporary cluster of three servers without warm drivers."
+            "--local",
+            help="Run the drills on a temporary cluster of three servers without warm drivers. If you name lose-zone, "
+            "it has six servers in three zones.",
         ),
     ] = False,
     kube_context: Annotated[
@@ -152,7 +154,8 @@ def drill(
     if local:
         from jobserver.cli import demo
 
-        sys.exit(demo.run(None, 3, None, "cold", order=order))
+        servers, zones = (6, 3) if any(one.needs_zones for one in programme.drills) else (3, 0)
+        sys.exit(demo.run(None, servers, None, "cold", zones=zones, order=order))
     sys.exit(drill.run_remote(url, order, kubernetes))
 
 

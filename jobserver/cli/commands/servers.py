@@ -114,12 +114,22 @@ def up(
             help="Binary JDBC port of the first server. The other servers use the following ports.",
         ),
     ] = None,
+    zones: Annotated[
+        int,
+        typer.Option(
+            min=0, help="Number of zones, named z1, z2 and so on, to which the servers are assigned in turn."
+        ),
+    ] = 0,
 ) -> None:
     """Run a local cluster of ZooKeeper and several servers until you press Ctrl-C."""
     from jobserver.cli import up
 
     if mysql and postgres:
         raise typer.BadParameter("a cluster has one database; use either --mysql or --postgres")
+    if zones > servers:
+        raise typer.BadParameter(
+            f"{zones} zones need at least {zones} servers; raise --servers or lower --zones"
+        )
     parts = {"drills": drills, "mysql": mysql, "postgres": postgres, "hdfs": hdfs, "tls": tls}
     sys.exit(
         up.run(
@@ -130,6 +140,7 @@ def up(
             config,
             connect_port=connect_port,
             thrift_port=thrift_port,
+            zones=zones,
             **parts,
         )
     )

@@ -146,11 +146,19 @@ def test_a_running_cluster_is_never_rolled_back_even_if_it_offers_every_fault():
         Runner(cluster, DrillPlan(named(["restore"])), print)
 
 
+@pytest.mark.parametrize("zones", [(None, None), ("a", "a"), ("a", None)])
+def test_a_zone_is_killed_only_if_all_servers_have_zones_and_another_remains(zones):
+    cluster = remote()
+    cluster.zones = dict(zip(cluster.urls, zones, strict=True))
+    with pytest.raises(FaultRefused, match=r"requires server\.zone on all servers, at least two zones"):
+        Runner(cluster, DrillPlan(named(["lose-zone"])), print)
+
+
 def test_drills_that_could_not_run_are_on_the_scorecard_and_nothing_is_guessed():
     runner = Runner(remote(), DrillPlan(), print)
     runner.run()
     card = runner.scorecard()
-    assert set(card.skipped) == {drill.name for drill in DRILLS if drill.needs} | {"restore"}
+    assert set(card.skipped) == {drill.name for drill in DRILLS if drill.needs} | {"lose-zone", "restore"}
     assert card.verdict == "unknown"
     assert card.drills[0].checks == (Check("context", Verdict.UNKNOWN, "no such setting"),)
 

@@ -93,12 +93,31 @@ def test_without_a_template_the_launch_spec_depends_on_neither_team_nor_accelera
     )
 
 
-def test_a_hot_standby_prefers_another_node_than_its_driver():
+def test_a_pod_prefers_the_zone_of_its_server():
+    zoned = pod_spec.PodSettings("shop", template(), {}, 150, "west")
+    [rule] = pod_of(pods=zoned)["spec"]["affinity"]["nodeAffinity"][
+        "preferredDuringSchedulingIgnoredDuringExecution"
+    ]
+    assert rule["preference"]["matchExpressions"] == [
+        {"key": "topology.kubernetes.io/zone", "operator": "In", "values": ["west"]}
+    ]
+    assert "nodeAffinity" not in pod_of()["spec"]["affinity"]
+    pods = [
+        {"metadata": {"labels": labels}}
+        for labels in ({pod_spec.ZONE_LABEL: "west"}, {pod_spec.ZONE_LABEL: "east"}, {})
+    ]
+    assert list(map(zoned.is_in_zone, pods)) == [True, False, False]
+    assert not any(map(PODS.is_in_zone, pods))
+
+
+def test_a_hot_standby_prefers_another_zone_and_node_than_its_driver():
     driver = DriverRecord("active", "127.0.0.1", 7070, 0, 0, "", 1)
     pod = pod_spec.driver_pod(PODS, pod_spec.apart_from(spec_of(), driver), "d1")
     rules = pod["spec"]["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
     weights = {rule["weight"]: rule["podAffinityTerm"]["labelSelector"]["matchLabels"] for rule in rules}
     assert weights == {1: {"jobserver/cluster": "shop"}, 100: {"jobserver/driver": "active"}}
+    keys = [rule["podAffinityTerm"]["topologyKey"] for rule in rules if rule["weight"] == 100]
+    assert keys == ["topology.kubernetes.io/zone", "kubernetes.io/hostname"]
     assert pod_spec.apart_from(spec_of(), DriverRecord("child", "127.0.0.1", 1, 99, 1, "", 1)) == spec_of()
 
 

@@ -101,6 +101,7 @@ def test_an_unknown_key_unlike_any_other_gets_no_suggestion():
         ("server", "port", "8090", "server.port: '8090' is not an integer."),
         ("server", "port", 70000, "server.port: 70000 is not at most 65535."),
         ("server", "host", 7, "server.host: 7 is not a string."),
+        ("server", "zone", "rack 1", "server.zone: 'rack 1' is not of the form"),
         ("contexts", "max_jobs", 0, "contexts.max_jobs: 0 is not at least 1."),
         ("contexts", "max_jobs", True, "contexts.max_jobs: True is not an integer."),
         ("ha", "standby", "hott", "ha.standby: 'hott' is not one of 'cold', 'warm' or 'hot'."),
@@ -437,3 +438,7 @@ def test_a_mark_at_the_start_of_a_file_is_no_part_of_it(tmp_path):
     secret.write_text("hush\n", encoding="utf-8-sig")
     settings.write_text(f"cluster: {{secret_file: {secret}}}", encoding="utf-8-sig")
     assert secret_of(load(settings).cluster) == "hush"
+
+
+def test_a_zone_may_be_named_by_a_number():
+    assert settings_of({"server": {"zone": 1}}).server.zone == "1"

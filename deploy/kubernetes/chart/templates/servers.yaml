@@ -63,6 +63,12 @@ spec:
       {{- include "jobserver.pod" . | nindent 6 }}
       affinity:
         {{- include "jobserver.serverAffinity" . | nindent 8 }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway     # nodes may have no zone, and a zone may be down
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: jobserver}
       {{- if .Values.trial.enabled }}
       initContainers:
         - name: users                 # Helm cannot compute the password hash
@@ -86,6 +92,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_UID                     # for drills
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+            - name: ZONE                        # Kubernetes 1.35 and later copy this label from the node
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: SERVER_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             {{- if .Values.tls.secretName }}

@@ -2,6 +2,7 @@
 
 import pytest
 
+from jobserver.model.access.team_limits import Limit, TeamLimits
 from jobserver.model.contexts.changes import changed, digest, driver_digest, needs_new_driver, not_set
 from jobserver.model.contexts.keys import flatten
 from jobserver.model.contexts.settings import EXTRA_OPTIONS, FORMAT, HEAP, ContextSettings, for_storage
@@ -85,3 +86,9 @@ def test_only_a_change_between_no_replicas_and_some_needs_a_new_driver(others, o
     after = changed(before, {"replicas": new, "max-jobs": 3}, {})
     expected = (old in (None, 0)) != (new in (None, "0"))
     assert needs_new_driver(before, after) == (driver_digest(before) != driver_digest(after)) == expected
+
+
+def test_each_replica_counts_toward_the_driver_memory_of_a_team():
+    limits, before = TeamLimits(default_heap=100), for_storage({}, {"replicas": 1})
+    assert (limits.memory_of({}), limits.memory_of(before)) == (None, 200)
+    assert limits.growth(before, changed(before, {"replicas": 3}, {})) == {Limit.DRIVER_MEMORY: 200}
