@@ -178,7 +178,7 @@ def test_any_server_kills_a_query_on_a_replica(live, owner, other):
 
 
 def test_a_query_on_a_replica_ends_at_its_time_limit(live, other):
-    job = live.ended(start_on_replica(live, other, **{"timeout-run": 4}))
+    job = live.ended(start_on_replica(live, other, timeoutRun=4))
     assert (job["status"], job["result"]["errorClass"]) == ("KILLED", "jobserver.TimeLimitExceeded")
 
 
