@@ -33,7 +33,7 @@ _WITH_ERROR = (JobState.ERROR, JobState.KILLED, JobState.RESTARTING)
 
 def report(job: JobRecord, zone: tzinfo | None = None) -> dict[str, object]:
     """Describes a job without its result. Existing clients expect the keys in this order."""
-    return in_list(listed(job), zone) | _engine(job) | _replica(job) | _warnings(job) | _scheduling(job)
+    return in_list(listed(job), zone) | _engine(job) | _warnings(job) | _scheduling(job)
 
 
 def _scheduling(job: JobRecord) -> dict[str, object]:
@@ -66,6 +66,8 @@ def in_list(job: ListedJob, zone: tzinfo | None = None) -> dict[str, object]:
         shown["reused"] = True
     if job.engine:  # omit why this engine was chosen: the reasons may quote a private job's statement
         shown["engine"] = job.engine.summary()
+    if job.replica:
+        shown["replica"] = job.replica
     if job.state in _WITH_ERROR and job.error is not None:
         shown["result"] = error_value(job.error)
     return shown
@@ -132,7 +134,8 @@ def ended(job: JobRecord) -> HttpResponse:
             encoded(f'{{"jobId":{dumps(job.id)}{engine}{replica}{warnings}{value}}}'),
             JSON,
             ({"X-Reused": "true"} if job.reused else {})
-            | ({"X-Engine": job.engine.name} if job.engine else {}),
+            | ({"X-Engine": job.engine.name} if job.engine else {})
+            | ({"X-Replica": job.replica} if job.replica else {}),
         )
     if not job.state.final:
         return error_response(TimedOut(f"job {job.id} has not ended yet", job.id))

@@ -172,7 +172,7 @@ async def get_job_config(call: Call) -> HttpResponse:
             200,
             "The result or error of the job, if the request waited for it.",
             ref("JobValue"),
-            headers=("Preference-Applied", "X-Engine", "X-Job-Id", "X-Reused", "X-Truncated"),
+            headers=("Preference-Applied", "X-Engine", "X-Job-Id", "X-Replica", "X-Reused", "X-Truncated"),
             others=COLUMNAR,
         ),
         Response(

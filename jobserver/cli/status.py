@@ -24,7 +24,12 @@ def show(client: JobClient, *, as_json: bool) -> None:
     if as_json:
         print(json.dumps(picture, indent=2))
         return
-    for table in (servers_table(picture), contexts_table(picture), failovers_table(picture)):
+    for table in (
+        servers_table(picture),
+        contexts_table(picture),
+        replicas_table(picture),
+        failovers_table(picture),
+    ):
         if table.row_count:
             shown.show(table)
             print()
@@ -79,6 +84,17 @@ def contexts_table(picture: Picture) -> Table:
         for context in picture["contexts"]
     )
     return shown.table(("context", "state", "owner", "driver", "standbys"), rows, "Contexts")
+
+
+def replicas_table(picture: Picture) -> Table:
+    """One row for each replica, with its lag and the queries that it answered in the last minute."""
+    rows = (
+        (context["name"], each["server"], f"{one['lag']:.1f} s", str(one["queries"]), f"{one['share']:.0%}")
+        for context in picture["contexts"]
+        for each in context["standbys"]
+        if (one := each.get("replica"))
+    )
+    return shown.table(("context", "server", "lag", "queries in 1 min", "share"), rows, "Replicas")
 
 
 def failovers_table(picture: Picture) -> Table:

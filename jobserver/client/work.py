@@ -67,6 +67,7 @@ class EndedJob:
     * `engine`: Which engine ran the job's queries on named DataFrames, or `None` if it ran no such query. The keys are
       `name` (`duckdb`, `spark` or `mixed`), the query counts `accelerated` and `spark`, and the `reasons` why queries
       were not accelerated. `mixed`, if present, counts the queries that ran partly on each engine.
+    * `replica`: The server whose replica ran the query, or `None` if the context's owner ran it.
     """
 
     id: str
@@ -75,13 +76,14 @@ class EndedJob:
     error: Mapping[str, Any] | None = None
     warnings: tuple[str, ...] = ()
     engine: Mapping[str, Any] | None = None
+    replica: str | None = None
 
 
 def ended(job: Mapping[str, Any]) -> EndedJob:
-    warnings, engine = tuple(job.get("warnings", ())), job.get("engine")
+    details = tuple(job.get("warnings", ())), job.get("engine"), job.get("replica")
     if job["status"] == "FINISHED":
-        return EndedJob(job["jobId"], "FINISHED", job.get("result"), warnings=warnings, engine=engine)
-    return EndedJob(job["jobId"], job["status"], error=job.get("result"), warnings=warnings, engine=engine)
+        return EndedJob(job["jobId"], "FINISHED", job.get("result"), None, *details)
+    return EndedJob(job["jobId"], job["status"], None, job.get("result"), *details)
 
 
 def laid_over(text: str, values: Mapping[str, str]) -> str:

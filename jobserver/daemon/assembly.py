@@ -254,6 +254,7 @@ def _service(
         activity.job_ended(job)
 
     jobs.replicas = ReplicaQueries(replicas, QueryParts(store, jobs, answered))
+    contexts.readiness.replicas = replicas.status
     watch = JobWatch(store, files, owners, replicas)
     timeouts = from_settings.idle_timeouts(settings)
     sessions = Sessions(
@@ -292,6 +293,7 @@ def _service(
         settings.ha.standby,
         fits_pool,
         partial(last_backup.began_at, files),
+        partial(replicas.status_on, me),
     )
     return Service(
         access=Access(store, data, ports.new_id, settings.contexts.predefined),

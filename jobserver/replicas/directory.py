@@ -17,6 +17,7 @@ from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.errors import JobServerError
 from jobserver.model.messages.requests import GetProgress, OfferQuery
 from jobserver.model.progress import JobProgress
+from jobserver.model.replica_status import ReplicaStatus
 from jobserver.owner.profiles import ProfileCollector
 from jobserver.peers.requests import (
     PROGRESS_TIMEOUT,
@@ -80,6 +81,14 @@ class ReplicaDirectory:
             for drivers in self.contexts.values():
                 await drivers.close()
 
+    def status(self, context_id: str) -> dict[str, ReplicaStatus]:
+        """The status of a context's replicas at the last update, by server ID."""
+        return self.contexts[context_id].status if context_id in self.contexts else {}
+
+    def status_on(self, server: str) -> list[tuple[str, ReplicaStatus]]:
+        """The same for one server's replicas, each with its context's name."""
+        return [(one.name, one.status[server]) for one in self.contexts.values() if server in one.status]
+
     async def progress(self, job: JobRecord) -> JobProgress | None:
         """The progress of a query that a replica is running, if that replica responds."""
         with contextlib.suppress(JobServerError):
@@ -116,7 +125,7 @@ class ReplicaDirectory:
         if (drivers := self.contexts.get(context.id)) is None:
             is_steady: Callable[[], Awaitable[bool]] = partial(self._servers.call, IsSteady(context.id))
             drivers = self.contexts[context.id] = ContextDrivers(context.id, self._store, is_steady)
-        drivers.max_jobs = self._max_jobs(context)
+        drivers.name, drivers.max_jobs = context.name, self._max_jobs(context)
         servers = [server.id for server in self._coordination.servers.values() if context.id in server.hot]
         await asyncio.gather(
             self._keep(drivers, context.driver, None), *(self._find(drivers, server) for server in servers)
@@ -125,6 +134,7 @@ class ReplicaDirectory:
         for driver_id, link in list(drivers.links.items()):
             if link.link.closed or (now() - link.listed_at > LINGER and (link.silent or not link.assigned)):
                 await drivers.links.pop(driver_id).close()
+        drivers.measure()
 
     async def _find(self, drivers: ContextDrivers, server: str) -> None:
         links = drivers.links.values()

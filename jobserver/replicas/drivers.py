@@ -13,6 +13,7 @@ from jobserver.model.contexts.changes import driver_digest
 from jobserver.model.errors import JobServerError
 from jobserver.model.messages.replies import Offer
 from jobserver.model.messages.requests import OfferQuery
+from jobserver.model.replica_status import ReplicaStatus
 from jobserver.model.replicas import least_loaded
 from jobserver.replicas.links import QueryLink
 from jobserver.store.metadata import Metadata
@@ -49,8 +50,11 @@ class ContextDrivers:
     def __init__(self, context_id: str, store: Metadata, is_steady: Callable[[], Awaitable[bool]]) -> None:
         self.context_id = context_id
         self.links: dict[str, QueryLink] = {}
+        self.name = ""
         self.max_jobs = 0
         self.active: QueryLink | None = None
+        self.status: dict[str, ReplicaStatus] = {}
+        """The status of each replica, by server ID."""
         self._store = store
         self._is_steady = is_steady
         self._chance = Random(context_id)
@@ -132,6 +136,19 @@ class ContextDrivers:
             self._owner_available = False
             return False
         return True
+
+    def measure(self) -> None:
+        """Updates `status` from the drivers' replies to the latest pings. A silent driver's queries are not counted."""
+        reports = {link: link.report for link in self.links.values() if link.report}
+        answered = {link: 0 if link.silent else report.answered or 0 for link, report in reports.items()}
+        committed = max((report.manifest or "" for report in reports.values() if report.active), default=None)
+        self.status = {}
+        for link, report in reports.items():
+            if link.server is not None:
+                link.lag.observe(committed, report.manifest, now())
+                self.status[link.server] = ReplicaStatus(
+                    link.lag.seconds, answered[link], sum(answered.values())
+                )
 
     async def close(self) -> None:
         if self._checking is not None:

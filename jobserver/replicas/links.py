@@ -11,6 +11,7 @@ from jobserver.model import AttemptOutcome, AttemptRef
 from jobserver.model.messages.events import AttemptAccepted, AttemptFinished, Event
 from jobserver.model.messages.replies import Offer
 from jobserver.model.messages.requests import Kill, OfferQuery, RunOnReplica
+from jobserver.model.replica_status import Lag
 from jobserver.owner.jobs.delivery import RUN_TIMEOUT
 from jobserver.owner.profiles import ProfileCollector
 
@@ -21,7 +22,8 @@ MAX_JVM_SILENCE = 2.0
 class QueryLink:
     """`server` is the ID of the server whose hot standby the driver is, or None if the driver is active.
 
-    `assigned` counts this server's queries that are on their way to the driver or running there.
+    `assigned` counts this server's queries that are on their way to the driver or running there. `report` is the driver's latest
+    reply to a ping.
     """
 
     def __init__(self, link: DriverLink, server: str | None, profiles: ProfileCollector) -> None:
@@ -30,6 +32,8 @@ class QueryLink:
         self.profiles = profiles
         self.assigned = 0
         self.listed_at = now()
+        self.report: Offer | None = None
+        self.lag = Lag()
         self._missed_at = 0.0
         self._running: dict[AttemptRef, tuple[asyncio.Future[AttemptOutcome], Callable[[], None]]] = {}
         link.listen(self._on_event)
@@ -49,6 +53,8 @@ class QueryLink:
         except LinkBroken:
             self._missed_at = now()
             return None
+        if offer.answered is not None:
+            self.report = offer
         if offer.active:
             self.server = None
         elif not request.words:

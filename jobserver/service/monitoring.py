@@ -1,8 +1,8 @@
 """The state of a server and of the cluster, for Prometheus and for `GET /cluster?load=true`.
 
-Only one server exports each value, so sums over all servers are correct. A context's values come from its owner, and values read
-from the database come from the leader. Event counters are in `Activity`, and the gauges shared with `/metricz` are in
-`HealthMonitor`.
+Only one server exports each value, so sums over all servers are correct. A context's values come from its owner, a replica's
+from its server, and values read from the database from the leader. Event counters are in `Activity`, and the gauges shared with
+`/metricz` are in `HealthMonitor`.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from jobserver.model.contexts.settings import STANDBY_MODES
 from jobserver.model.errors import JobServerError, OwnerUnavailable
 from jobserver.model.lifecycle import LIVING_CONTEXT_STATES
 from jobserver.model.load import ServerLoad
+from jobserver.model.replica_status import WINDOW, ReplicaStatus
 from jobserver.model.sessions import Dialect
 from jobserver.owner.activity import CHECKPOINT_CAUSES, Activity
 from jobserver.owner.load import context_load
@@ -82,6 +83,8 @@ class Sources:
     """Whether a failover of the context can use a warm driver with the default configuration."""
     last_backup: Callable[[], datetime | None] = lambda: None
     """Returns when the last good backup began. Blocks, and raises CheckpointError."""
+    replicas: Callable[[], Iterable[tuple[str, ReplicaStatus]]] = tuple
+    """Returns the status of this server's replicas, each with its context's name."""
 
 
 class Monitoring:
@@ -148,6 +151,24 @@ class Monitoring:
         yield from self._totals()
         yield from self._of_contexts()
         yield from self._of_live_data()
+        yield from self._of_replicas()
+
+    def _of_replicas(self) -> Iterator[Metric]:
+        """Replicas with the same label report their longest lag, and their share of all queries of their contexts."""
+        merged = dict.fromkeys(self.activity.labels, ReplicaStatus(0.0, 0, 0))
+        for name, new in self._of.replicas():
+            old = merged[label := self.activity.label_of(name)]
+            merged[label] = ReplicaStatus(
+                max(old.lag, new.lag), old.queries + new.queries, old.total + new.total
+            )
+        meaning = "Age of the oldest commit that this server's replica has not read."
+        yield _gauges(
+            "replica_lag_seconds", meaning, "context", {key: one.lag for key, one in merged.items()}
+        )
+        meaning = f"Share of the context's queries of the last {WINDOW} s that this server's replica answered, from 0 to 1."
+        yield _gauges(
+            "replica_query_share", meaning, "context", {key: one.share for key, one in merged.items()}
+        )
 
     def _of_live_data(self) -> Iterator[Metric]:
         """Yields stream and data age metrics. Includes sleeping contexts, which can have failed streams and aging data."""

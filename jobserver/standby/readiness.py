@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from ha.coordination import Coordination, ServerInfo
@@ -13,13 +13,15 @@ from jobserver.model import ContextRecord, ContextState
 from jobserver.model.contexts.memory import standby_shortage
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.errors import OwnerUnavailable
+from jobserver.model.replica_status import ReplicaStatus
 from jobserver.peers.requests import HotProgress, Peers
 
 log = logging.getLogger(__name__)
 
 Picture = dict[str, Any]
 """The description of one standby server, with the keys `server` and `mode`. A hot standby also has the fields that
-`HotStandbys.behind` returns. The key `reason` is present if the server lacks the memory for a hot standby."""
+`HotStandbys.behind` returns, and a replica has `replica`. The key `reason` is present if the server lacks the memory for a hot
+standby."""
 Progress = dict[str, dict[str, Any]]
 
 
@@ -40,6 +42,7 @@ class Readiness:
         self._peers = peers
         self._fits_pool = fits_pool
         self._hot_need = hot_need
+        self.replicas: Callable[[str], Mapping[str, ReplicaStatus]] = lambda _context_id: {}
 
     async def of(self, contexts: Sequence[ContextRecord]) -> dict[str, tuple[Picture, ...]]:
         """Returns each context's standby servers in takeover order, by context ID. An ended context has none."""
@@ -75,7 +78,9 @@ class Readiness:
 
     def _picture(self, context: ContextRecord, info: ServerInfo, told: Progress) -> Picture:
         if context.id in info.hot:
-            return {"server": info.id, "mode": "hot", **told.get(context.id, {})}
+            status = self.replicas(context.id).get(info.id)
+            replica = {"replica": status.shown()} if status else {}
+            return {"server": info.id, "mode": "hot", **told.get(context.id, {}), **replica}
         warm = context.id in info.warm_for or (info.warm > 0 and self._fits_pool(context, info))
         picture = {"server": info.id, "mode": "warm" if warm else "cold"}
         reason = self._lacks_hot(context) and standby_shortage(context.name, self._hot_need(context), info)

@@ -50,6 +50,7 @@ _SHOWN: Final = (
     jobs.c.reused,
     jobs.c.engine,
     jobs.c.principal,
+    jobs.c.replica,
     _KIND.label("kind"),
     _WHOLE_CLASS.label("spec"),
 )

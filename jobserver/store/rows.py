@@ -254,6 +254,7 @@ def listed_of(row: Sequence[Any]) -> ListedJob:
         reused,
         engine,
         principal,
+        replica,
         kind,
         spec,
     ) = row
@@ -271,6 +272,7 @@ def listed_of(row: Sequence[Any]) -> ListedJob:
         _KINDS.get(kind),
         _engine_of(engine),
         principal,
+        replica,
     )
 
 

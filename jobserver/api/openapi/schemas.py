@@ -123,7 +123,7 @@ SCHEMAS: dict[str, Schema] = {
             **nullable(TEXT),
             "description": "The server that owns the context in this epoch, or null while the owner is changing.",
         },
-        standbys=array({"type": "object"}),
+        standbys=array(ref("Standby")),
         lastFailover=nullable(record({"at": TEXT, "kind": TEXT, "seconds": NUMBER}, damage=array(TEXT))),
         trouble={
             **TEXT,
@@ -141,6 +141,14 @@ SCHEMAS: dict[str, Schema] = {
                 accelerator=nullable(ref("Accelerator")),
             )
         ),
+    ),
+    "Standby": record(
+        {"server": TEXT, "mode": {"enum": ["hot", "warm", "cold"]}},
+        replica={
+            **record({"lag": NUMBER, "queries": WHOLE, "share": NUMBER}),
+            "description": "Present if the standby is a replica. `lag` is the age in seconds of the oldest commit that it has "
+            "not read. It answered `queries` in the last minute, which is the fraction `share` of the context's read-only queries.",
+        },
     ),
     "Accelerator": {
         "description": "The query accelerator of a context's driver. The query counts restart with each driver.",
@@ -205,7 +213,7 @@ SCHEMAS: dict[str, Schema] = {
         engine=ref("Engine"),
         replica={
             **TEXT,
-            "description": "The server whose replica runs or has answered the query. Lists omit it.",
+            "description": "The server whose replica runs or has answered the query.",
         },
         waitingFor={
             **record({"reason": TEXT, "message": TEXT}),
@@ -366,7 +374,7 @@ SCHEMAS: dict[str, Schema] = {
                 "description": "Servers that were `stopped` or `lost` in the last three days and have not rejoined.",
             },
             "contexts": {
-                **array({"type": "object"}),
+                **array(record({}, standbys=array(ref("Standby")))),
                 "description": "The contexts of the cluster. `owner` is the server that owns a context in the given `epoch`, "
                 "or null while the owner is changing. `trouble` contains a message while the context has no "
                 "executors.",

@@ -6,7 +6,7 @@ import { contextChoice } from "./contexts.js";
 import { action, tell } from "./dialogs.js";
 import { fill, h, update } from "./dom.js";
 import { quoted, sqlEditor } from "./editor.js";
-import { enginePill, engineReasons } from "./engine.js";
+import { enginePill, engineReasons, replicaPill } from "./engine.js";
 import { problem } from "./errors.js";
 import { count, duration, parse, path, withQuery } from "./format.js";
 import { queryHistory } from "./history.js";
@@ -156,7 +156,7 @@ function outcomesOf(tab, signal, { draw, remember }) {
     restore(tab, outcome);
     return [choice, progressOf(outcome, link, signal)];
   }
-  const { result, reused, engine } = outcome.answer;
+  const { result, reused, engine, replica } = outcome.answer;
   const [rows, hasColumns] = [count(result.rows.length, "row"), result.schema.length > 0];
   const truncation = `Showing only the first ${rows}. Summaries and charts omit the rest; downloads do not.`;
   return [
@@ -167,6 +167,7 @@ function outcomesOf(tab, signal, { draw, remember }) {
       soft(`${hasColumns ? rows : "Done"} in ${duration(outcome.seconds)}`),
       reused && reusedPill(),
       enginePill(engine),
+      replicaPill(replica),
       link,
       h("span.gap"),
       hasColumns && downloads(outcome.asked, outcome.answer, tab.name),

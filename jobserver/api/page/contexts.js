@@ -64,7 +64,14 @@ function stateOf({ state, asleep }) {
 
 const READINESS = { hot: "A driver has the data loaded", warm: "A driver is running", cold: "A driver must be started first" };
 
-function standbyOf({ server, mode, rehearsed }) {
+function standbyOf({ server, mode, rehearsed, replica }) {
+  if (replica) {
+    const [lag, share] = [`${replica.lag.toFixed(1)} s`, `${Math.round(100 * replica.share)}%`];
+    const title = `Queries answered in the last minute: ${replica.queries}. Despite a lag, its results are current.`;
+    const state = rehearsed ? "replica" : "replica, warming up";
+    const figures = h("div", h("small", `lag ${lag}, ${share} of queries`));
+    return h("div", { title }, h(`span.pill.${toneOf(mode)}`, `${server} ${state}`), figures);
+  }
   const readiness = mode === "hot" ? `hot, ${rehearsed ? "ready" : "warming up"}` : mode;
   return h(`span.pill.${toneOf(mode)}`, { title: READINESS[mode] }, `${server} ${readiness}`);
 }

@@ -1,4 +1,4 @@
-// Which engine ran a job's queries on named DataFrames, and why a context's accelerator is disabled.
+// Which engine ran a job's queries on named DataFrames, on which replica, and why a context's accelerator is disabled.
 
 import { h } from "./dom.js";
 import { pill } from "./widgets.js";
@@ -9,6 +9,9 @@ export function enginePill(engine) {
   const title = `Queries on named DataFrames: ${engine.accelerated} on the accelerator, ${engine.spark} on Spark${both}.`;
   return h("span", { title }, pill(engine.name, engine.name === "spark" ? "plain" : "busy"));
 }
+
+export const replicaPill = (server) =>
+  server && h("span.pill.plain", { title: `The query ran on the replica of server ${server}.` }, `replica ${server}`);
 
 export const engineReasons = (engine) => engine?.reasons.map((reason) => h("p.soft", `Not accelerated: ${reason}`));
 

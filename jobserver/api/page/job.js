@@ -3,7 +3,7 @@
 import { diagnosticLinks, mayDiagnose } from "./diagnostics.js";
 import { action } from "./dialogs.js";
 import { fill, h, update } from "./dom.js";
-import { enginePill, engineReasons } from "./engine.js";
+import { enginePill, engineReasons, replicaPill } from "./engine.js";
 import { headline, problem, Refusal } from "./errors.js";
 import { moment, parse, path, withQuery } from "./format.js";
 import { highlighted } from "./highlight.js";
@@ -118,7 +118,7 @@ function headOf(job, { principal, team, cp, sql, args, pool, onFailover, session
   };
   return [
     heading(
-      [titleOf(job), pill(job.status), job.reused && reusedPill(), enginePill(job.engine)],
+      [titleOf(job), pill(job.status), job.reused && reusedPill(), enginePill(job.engine), replicaPill(job.replica)],
       mayRepeat && lacksOperators && action("Profile on Spark", profileOnSpark, { title: "Runs the query again" }),
       mayRepeat && h("a.button", { href: again }, "Edit and run again"),
       killable && killButton(job),

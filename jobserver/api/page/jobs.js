@@ -2,7 +2,7 @@
 
 import { confirm } from "./dialogs.js";
 import { h, update } from "./dom.js";
-import { enginePill } from "./engine.js";
+import { enginePill, replicaPill } from "./engine.js";
 import { headline, Refusal } from "./errors.js";
 import { count, duration, moment, path, withQuery } from "./format.js";
 import { follow, request } from "./requests.js";
@@ -64,7 +64,7 @@ function jobList(jobs, words, address) {
   const filter = (name, job) => h("a.filter", { href: address({ [name]: job[name] }), title: `Filter by this ${name}` }, job[name]);
   return list(jobs, {
     Job: (job) => summaryOf(job, words),
-    State: (job) => row(pill(job.status), job.reused && reusedPill(), enginePill(job.engine)),
+    State: (job) => row(pill(job.status), job.reused && reusedPill(), enginePill(job.engine), replicaPill(job.replica)),
     ...(jobs.some((job) => job.user) && { User: (job) => (job.user ? filter("user", job) : soft("")) }),
     Context: (job) => filter("context", job),
     Started: (job) => moment(job.startTime),

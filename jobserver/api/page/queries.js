@@ -12,8 +12,8 @@ import { save } from "./widgets.js";
 export const PARQUET = "application/vnd.apache.parquet";
 
 /**
- * Resolves to { jobId, result, reused, engine }, or { file } for CSV and Parquet. `waiting` gets the job's ID while it runs.
- * Waits by repeating the request: under one key that is one job, on whichever server.
+ * Resolves to { jobId, result, reused, engine, replica }, or { file } for CSV and Parquet. `waiting` gets the job's ID while it
+ * runs. Waits by repeating the request: under one key that is one job, on whichever server.
  */
 export async function runQuery({ context, session, sql, args }, { limit, accept = "application/json", waiting } = {}) {
   const headers = { Accept: accept, Prefer: "wait=1" };

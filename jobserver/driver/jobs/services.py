@@ -19,6 +19,7 @@ from jobserver.driver.listener import Connection
 from jobserver.driver.objects.retried_appends import retry_refusal
 from jobserver.driver.ownership import Ownership
 from jobserver.driver.spark.root import Spark, spark_ended
+from jobserver.driver.standby.answered import AnsweredQueries
 from jobserver.driver.store_access import StoreAccess
 from jobserver.driver.streams.monitor import StreamMonitor
 from jobserver.driver.threads.jobthreads import RunningAttempt
@@ -58,6 +59,7 @@ class JobServices:
         self.attempts = Attempts()
         self.requesters: dict[AttemptRef, Connection] = {}
         """The queries that this driver runs as a replica, each with the connection that gets its events."""
+        self.answered = AnsweredQueries()
         self.logs = JobLogs(store.files, config.job_log_limit)
         self.killer = Killer(Kills(spark, jobs.processes), config.kill_grace)
         self.runner = Runner(self.attempts, self.killer, self, config.driver_id)
@@ -103,6 +105,8 @@ class JobServices:
         if order.main_class != LOAD and (refusal := retry_refusal(appended, order.ref.attempt)):
             raise JobFailed(ErrorInfo(refusal, "jobserver.NotRetried"))
         self.profiler.note_retry(attempt)
+        if order.manifest is not None or (journal and journal.has_replicas):
+            self.answered.started(order)
         if not order.accelerate:
             self._jobs.accelerator.exclude(attempt)
         return self._jobs.job(attempt, order)
@@ -130,6 +134,7 @@ class JobServices:
 
     def finished(self, outcome: AttemptOutcome) -> None:
         """Send an attempt's outcome to the owner. `self.attempts` retains the outcome until the owner acknowledges it."""
+        self.answered.ended(outcome)
         ref = AttemptRef(outcome.job_id, outcome.attempt)
         if (requester := self.requesters.pop(ref, None)) is not None:
             self.attempts.ack(ref)

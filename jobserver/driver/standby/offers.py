@@ -62,6 +62,7 @@ class Offers:
             token=binding.token,
             jvm_silence=self._jvm_silence(),
             profiles=self._services.profiler.has_news(),
+            answered=None if words else self._services.answered.count(),
         )
 
     def run(self, connection: Connection, request: RunOnReplica) -> None:

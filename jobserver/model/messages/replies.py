@@ -115,6 +115,8 @@ class Offer(Reply):
     jvm_silence: float = 0.0
     profiles: bool | None = None
     """As in `Status`."""
+    answered: int | None = None
+    """How many recent queries the driver has answered. Set only if the request has no words."""
 
 
 @dataclass(frozen=True, slots=True)

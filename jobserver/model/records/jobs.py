@@ -276,6 +276,7 @@ class ListedJob:
     kind: JobKind | None = field(default=None, compare=False)
     engine: EngineUse | None = None
     principal: str = "anonymous"
+    replica: str | None = None
 
 
 def listed(job: JobRecord) -> ListedJob:
@@ -294,6 +295,7 @@ def listed(job: JobRecord) -> ListedJob:
         job.kind,
         job.engine,
         job.principal,
+        job.replica,
     )
 
 

@@ -309,6 +309,14 @@ def test_status_shows_leader_owner_driver_standbys_and_the_last_failover():
     assert [column[0] for column in failovers] == ["demo", "2026-01-31T12:00:00Z", "adopted", "0.21 s", "3"]
 
 
+def test_status_lists_only_replicas_with_their_lag_and_share():
+    replica = {"server": "s2", "mode": "hot", "replica": {"lag": 1.5, "queries": 30, "share": 0.375}}
+    table = status.replicas_table(
+        {"contexts": [{"name": "shop", "standbys": [{"server": "s3", "mode": "hot"}, replica]}]}
+    )
+    assert [list(column.cells) for column in table.columns] == [["shop"], ["s2"], ["1.5 s"], ["30"], ["38%"]]
+
+
 def test_status_shows_dashes_for_what_a_starting_context_does_not_have():
     empty = {"name": "x", "state": "STARTED", "epoch": 0, "owner": None, "driver": None, "standbys": []}
     picture = {"contexts": [{**empty, "last_failover": None}]}
