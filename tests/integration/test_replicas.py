@@ -8,12 +8,14 @@ import os
 import signal
 import uuid
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 from leftovers import no_process_left
 from live_cluster import Live
 from signals import freeze_between_writes, kill_server, other_than
 
+from jobserver.client import JobClient, Work
 from tests.fakes.hive_client import HiveClient
 
 pytestmark = [pytest.mark.spark, pytest.mark.spark35, pytest.mark.busy]
@@ -180,6 +182,49 @@ def test_any_server_kills_a_query_on_a_replica(live, owner, other):
 def test_a_query_on_a_replica_ends_at_its_time_limit(live, other):
     job = live.ended(start_on_replica(live, other, timeoutRun=4))
     assert (job["status"], job["result"]["errorClass"]) == ("KILLED", "jobserver.TimeLimitExceeded")
+
+
+def test_responses_name_the_replica_and_every_server_reports_its_lag_and_share(live, owner, other):
+    text, job = "select count(*) from sales", f"/jobs?context={CONTEXT}"
+    live.ask("PUT", "/queries/count", json.dumps({"sql": text, "context": CONTEXT}))
+    session = live.ask("POST", f"/contexts/{CONTEXT}/sql-sessions").json["id"]
+
+    def on_replica(path, body, accept="application/json"):
+        headers = {
+            "Content-Type": "application/json",
+            "Accept": accept,
+            "Prefer": "wait=20",
+        }  # as the web UI does
+        ask = partial(live.ask, "POST", path, json.dumps(body), headers=headers)
+        return live.eventually(ask, lambda reply: reply.headers["X-Replica"] == other)
+
+    for path, body in [
+        (job, {"sql": text}),
+        (job, {"sql": "select repeat('x', 2000), id from sales", "limit": "all"}),
+        ("/jobs?query=count", {}),
+        (f"/contexts/{CONTEXT}/sql-sessions/{session}", {"sql": text}),
+    ]:
+        assert on_replica(path, body).json["replica"] == other
+    for accept in ("text/csv", "application/vnd.apache.arrow.stream", "application/vnd.apache.parquet"):
+        assert on_replica(job, {"sql": text}, accept).headers["Content-Type"].startswith(accept)
+    assert live.get("/jobs?limit=1")[0]["replica"] == other
+    client = JobClient(live.cluster.url(owner))
+    live.eventually(lambda: client.run(Work(sql=text, context=CONTEXT)), lambda ended: ended.replica == other)
+
+    def status(server):
+        return live.ask("GET", "/cluster", server=server).json["contexts"][0]["standbys"][0]["replica"]
+
+    replicas = [sql(live, text).get("replica") for _ in range(30)]
+    for server in live.ids:
+        live.eventually(
+            partial(status, server),
+            lambda shown: (
+                shown["queries"] >= replicas.count(other) and 0 < shown["share"] < 1 and shown["lag"] == 0
+            ),
+        )
+    share = 'jobserver_replica_query_share{context="_other"} '
+    metrics = [live.ask("GET", "/metrics", server=server).body.decode() for server in (owner, other)]
+    assert [float(text.split(share)[1].split()[0]) > 0 for text in metrics] == [False, True]
 
 
 async def test_a_replica_answers_a_jdbc_connection_unless_it_has_definitions(live, other):
