@@ -147,7 +147,7 @@ SCHEMAS: dict[str, Schema] = {
         replica={
             **record({"lag": NUMBER, "queries": WHOLE, "share": NUMBER}),
             "description": "Present if the standby is a replica. `lag` is the age in seconds of the oldest commit that it has "
-            "not read. It answered `queries` in the last minute, which is the fraction `share` of the context's read-only queries.",
+            "not read. It answered `queries` in the last minute, the fraction `share` of the context's read-only queries.",
         },
     ),
     "Accelerator": {
