@@ -43,6 +43,7 @@ class Operation:
     """One submission as its client saw it. Times are from one monotonic clock.
 
     `error` describes an unexpected response. `epoch` is the latest epoch that the drill had seen when it sent the request.
+    `replica` is the server whose replica answered, if one did.
     """
 
     number: int
@@ -55,6 +56,7 @@ class Operation:
     result: Any = None
     error: str | None = None
     epoch: int = 0
+    replica: str | None = None
 
     @property
     def responded(self) -> bool:

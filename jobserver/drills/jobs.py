@@ -114,6 +114,18 @@ def read_events(spark: Any, env: Any, config: Any) -> dict[str, Any]:
     return {"view": view, "rows": list(spark.sql(EVENTS_QUERY).first()), "repeated": repeated}
 
 
+def create_log(spark: Any, env: Any, config: Any) -> None:
+    """Creates the empty table of the replica workload, and a materialized view that counts each of its rows."""
+    env.named_objects.update("drill_log", lambda: spark.range(0, numPartitions=1), durability="sync")
+    definition = "select id, count(*) as n from drill_log group by id"
+    spark.sql(f"create or replace materialized view drill_log_counts as {definition}")
+
+
+def read_log(spark: Any, env: Any, config: Any) -> list[int]:
+    """Returns all rows of the replica workload's table."""
+    return [row[0] for row in spark.table("drill_log").collect()]
+
+
 def create_spare(spark: Any, env: Any, config: Any) -> None:
     """Creates and queries a named DataFrame of about 1 MB."""
     rows = spark.range(2**17, numPartitions=1).selectExpr("xxhash64(id) as id")

@@ -12,6 +12,7 @@ from jobserver.drills import checker, evidence, restore
 from jobserver.drills.catalog import Drill
 from jobserver.drills.context import Context
 from jobserver.drills.nemesis import Nemesis
+from jobserver.drills.replica_workload import AppendLog, answered
 from jobserver.drills.stream_workload import READER, VIEW_READER, Stream
 from jobserver.drills.workload import Workload
 from jobserver.model.drills import Check, Score, Verdict, worst
@@ -23,13 +24,13 @@ REQUIRED_RESPONSES = 2
 """The number of responses that each client must receive before the fault, and again after recovery."""
 RECOVERY_CHECK = "healing"
 """The name of the check that is added if the cluster does not recover."""
-_OF_DATA = ("updates", "rdd", "rewrites", "progress", "reads", "stream", "view")
+_OF_DATA = ("updates", "rdd", "rewrites", "progress", "reads", "stream", "view", "linearizable")
 
 
 class Play:
     """One run of a drill. Each client waits `interval` seconds between requests. A freeze or partition lasts `outage` seconds.
 
-    `stream` is the context's running stream, if it has one.
+    `stream` is the context's running stream, if it has one. `log` is its table of the replica workload, if it has one.
     """
 
     def __init__(
@@ -40,24 +41,26 @@ class Play:
         interval: float,
         outage: float,
         stream: Stream | None = None,
+        log: AppendLog | None = None,
     ) -> None:
         self._drill = drill
         self._context = context
         self._stream = stream
+        self._log = log
         self._cluster = cluster = context.cluster
         readers = [stream.reader(kind) for kind in (READER, VIEW_READER)] if stream else []
-        self._tasks = [context.task(kind) for kind in drill.clients] + readers
+        self._basic_tasks = [context.task(kind) for kind in drill.clients] + readers
+        self._tasks = self._basic_tasks + (log.tasks() if log else [])
         self._new_load = partial(
             Workload,
             lambda: list(cluster.urls.values()),
-            self._tasks,
             pause=interval,
             attempt=ATTEMPT,
             patience=cluster.patience + outage,
             exchange=cluster.exchange,
             numbers=context.numbers,
         )
-        self._load = self._new_load()
+        self._load = self._new_load(self._tasks)
         self._nemesis = Nemesis(cluster, context, self._load, random, outage)
         self._checks = self._nemesis.checks
         self._long_job: str | None = None
@@ -90,7 +93,7 @@ class Play:
     def _roll_back(self) -> bool:
         """Returns whether the drill can continue. The restore has its own clients, because it discards their later requests."""
         with unknown_on_error(RECOVERY_CHECK, self._checks):
-            restore.roll_back(self._nemesis, self._new_load(), self._stream)
+            restore.roll_back(self._nemesis, self._new_load(self._basic_tasks), self._stream)
         return not any(one.name == RECOVERY_CHECK or one.verdict is Verdict.FAILED for one in self._checks)
 
     def _break(self) -> None:
@@ -99,6 +102,7 @@ class Play:
             with unknown_on_error("fault", self._checks):
                 self._begin_long_job()
                 self._responded(since=0.0)
+                self._await_replica()
                 nemesis.poll()
                 # Wait a random time, so that the fault can hit requests at any stage.
                 time.sleep(nemesis.random.uniform(0.0, self._load.pause))
@@ -115,6 +119,13 @@ class Play:
             seconds = 10 * self._cluster.patience + self._nemesis.outage
             config = {"pause": self._load.pause / self._drill.steps, "seconds": seconds}
             self._long_job = self._context.start("count", config)
+
+    def _await_replica(self) -> None:
+        """The previous fault may have used up the replica, and this fault should meet one that answers queries."""
+        if self._log is not None:
+            self._cluster.until(
+                "a replica to answer", lambda: any(one.replica for one in answered(list(self._load.history)))
+            )
 
     def _responded(self, since: float) -> None:
         self._cluster.until(
@@ -135,6 +146,8 @@ class Play:
         self._check("updates", lambda: evidence.of_data(context, history))
         if (stream := self._stream) is not None:
             self._check("stream", lambda: stream.check(history))
+        if (log := self._log) is not None:
+            self._check("linearizable", lambda: log.check(history))
         # If the cluster did not recover, a server may still be down, so skip the checks that query every server.
         if not any(check.name == RECOVERY_CHECK for check in self._checks):
             self._check("owner", lambda: evidence.of_owner(context))

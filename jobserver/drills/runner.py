@@ -13,12 +13,13 @@ from pathlib import Path
 from random import Random
 
 from jobserver.client.core import JSON, TYPES, Refused
-from jobserver.drills import catalog, evidence, jobs, scala_workload
+from jobserver.drills import catalog, evidence, jobs, replica_workload, scala_workload
 from jobserver.drills.catalog import Drill
 from jobserver.drills.checker import judged
 from jobserver.drills.cluster import Cluster
 from jobserver.drills.context import BINARY, Context
 from jobserver.drills.play import RECOVERY_CHECK, Play, unknown_on_error
+from jobserver.drills.replica_workload import AppendLog
 from jobserver.drills.stream_workload import Stream
 from jobserver.model.drills import CONTEXT, Check, Fault, Score, Scorecard, Verdict, worst
 from jobserver.model.errors import ContextExists, FaultRefused, JobServerError
@@ -53,6 +54,8 @@ class DrillPlan:
     """The compiled Scala workload; None selects the Python workload."""
     stream: bool = False
     """Whether the drills also run a streaming job that appends to a named DataFrame, and clients that query it and its view."""
+    replicas: bool = False
+    """Whether the contexts have replicas, and clients whose appends and queries must be linearizable."""
 
 
 class Runner:
@@ -67,6 +70,7 @@ class Runner:
         self._contexts: list[Context] = []
         self._shared: Context | None = None
         self._streams: dict[Context, Stream] = {}
+        self._logs: dict[Context, AppendLog] = {}
         self._said = [cluster.faults(server) for server in cluster.urls]
         self._outage = programme.outage or max(said["seconds"] for said in self._said)
         self._check_pods()
@@ -160,12 +164,12 @@ class Runner:
         programme, begun, checks = self._programme, time.monotonic(), list[Check]()
         with unknown_on_error("context", checks):
             context = self._context_for(drill)
-            stream = self._stream_for(drill, context)
+            stream, log = self._stream_for(drill, context), self._log_for(drill, context)
         if checks:
             return _unplayed(drill.name, number, drill.promise, begun, checks)
         time.sleep(programme.pause)  # `--pause`: time for standbys to get ready
         random = Random(f"{programme.seed} {number} {drill.name}")
-        score = Play(drill, context, random, programme.interval, self._outage, stream).score(number)
+        score = Play(drill, context, random, programme.interval, self._outage, stream, log).score(number)
         if context is not self._shared:
             with contextlib.suppress(JobServerError):  # the final clean-up retries and reports any error
                 context.delete()
@@ -184,10 +188,18 @@ class Runner:
             self._streams[context].start()
         return self._streams.get(context)
 
+    def _log_for(self, drill: Drill, context: Context) -> AppendLog | None:
+        """Like `_stream_for`, for the table of the replica workload."""
+        if self._programme.replicas and drill.clients and context not in self._logs:
+            self._logs[context] = AppendLog(context)
+            self._logs[context].create()
+        return self._logs.get(context)
+
     def _created(self, name: str, settings: Mapping[str, str]) -> Context:
         self._contexts.append(Context(self._cluster, name, scala=self._programme.scala_jar is not None))
+        replicas = replica_workload.SETTINGS if self._programme.replicas else {}
         try:
-            self._contexts[-1].create({**NEEDED, **self._programme.settings, **settings})
+            self._contexts[-1].create({**NEEDED, **replicas, **self._programme.settings, **settings})
         except Refused:
             # Forget a context that was not created. Another drill may own that name, and clean-up must not delete its context.
             if not self._contexts[-1].id:

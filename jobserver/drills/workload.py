@@ -187,7 +187,9 @@ def with_response(request: Operation, response: Response) -> Operation:
     fields = _fields(response)
     good = (200, None) if request.sync else (202, "STARTED")
     if (response.status, fields.get("status")) == good and "jobId" in fields:
-        return replace(request, job_id=fields["jobId"], result=fields.get("result"))
+        return replace(
+            request, job_id=fields["jobId"], result=fields.get("result"), replica=fields.get("replica")
+        )
     return replace(request, job_id=fields.get("jobId"), error=f"{response.status} {_text(response)}")
 
 

@@ -51,6 +51,12 @@ def holds_are_ignored():
     holds.is_held = lambda files: False
 
 
+def freshness_is_not_checked():
+    from jobserver.driver.standby.replica import Replica
+
+    Replica._at_least = lambda self, manifest, known: known
+
+
 SWITCHES = {
     "SQL compares no epoch": ("serve", sql_compares_no_epoch),
     "markers are not read": ("jobserver.driver", markers_are_not_read),
@@ -58,6 +64,7 @@ SWITCHES = {
     "stream batches are not checked": ("jobserver.driver", stream_batches_are_not_checked),
     "incarnations are not checked": ("serve", incarnations_are_not_checked),
     "holds are ignored": ("jobserver.driver", holds_are_ignored),
+    "freshness is not checked": ("jobserver.driver", freshness_is_not_checked),
 }
 """Each with a word in the command of the processes that have this fence."""
 

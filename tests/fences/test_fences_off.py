@@ -6,6 +6,7 @@
 * Stream batches are not checked: with the stream workload, `kill-driver` reports `stream`, as a repeated batch was stored twice.
 * Incarnations are not checked: `restore` reports `old server`, as a server from before the restore has acknowledged a write.
 * Holds are ignored: `restore` reports `backup`, as the cleanup has deleted files that the backup needed.
+* Freshness is not checked: with the replica workload, `kill-server` reports `linearizable`, as a replica has missed appends.
 
 With the first two goes the regular look by which an owner or a driver finds that it was replaced: when it wakes, that look is
 mostly quicker than its first write. The fences against a late adoption and a late attempt matter only when a single message is
@@ -43,6 +44,7 @@ AIMS = {
     "stream batches are not checked": ("kill-driver", "stream", r"100 of \d+ rows are duplicates"),
     "incarnations are not checked": ("restore", "old server", "acknowledged .* after the restore"),
     "holds are ignored": ("restore", "backup", r"drill_\w+ is damaged"),
+    "freshness is not checked": ("kill-server", "linearizable", r"query \d+ on replica \S+ is stale"),
 }
 
 
@@ -62,11 +64,11 @@ class ThreeMachines(LocalCluster):
         super()._launch(server_id)
 
 
-def drilled(folder, names, rounds, *, stream):
+def drilled(folder, names, rounds, **workload):
     """The exit code, and the evidence of the checks that failed."""
     plan = Plan(folder / "cluster", 3, free_row(3), sections("cold"))
     order = drill.DrillOptions(
-        DrillPlan(named(names), rounds, clean_up=False, stream=stream), 60.0, json_file=folder / "card.json"
+        DrillPlan(named(names), rounds, clean_up=False, **workload), 60.0, json_file=folder / "card.json"
     )
     with ThreeMachines(plan, prepare_database=upgrade_url) as cluster, supervised(cluster):
         client = drill.reached([cluster.url("s1")], order.patience)
@@ -83,10 +85,15 @@ def test_the_drill_that_is_aimed_at_a_fence_notices_that_it_is_off(fence, tmp_pa
         f"from tests.fences.switches import switch_off\nswitch_off({fence!r})\n"
     )
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    code, failed = drilled(tmp_path, [name], ROUNDS, stream=check == "stream" or name == "restore")
+    stream = check == "stream" or name == "restore"
+    code, failed = drilled(tmp_path, [name], ROUNDS, stream=stream, replicas=check == "linearizable")
     assert code == 1
     assert re.search(loss, failed.get(check, "")), failed
 
 
 def test_with_all_fences_the_same_drills_find_nothing(tmp_path):
     assert drilled(tmp_path, sorted({name for name, _, _ in AIMS.values()}), 1, stream=True) == (0, {})
+
+
+def test_with_all_fences_queries_on_replicas_are_linearizable(tmp_path):
+    assert drilled(tmp_path, ["kill-server", "freeze-both"], 1, replicas=True) == (0, {})

@@ -28,6 +28,7 @@ class WorkloadKind(StrEnum):
     PYTHON = "python"
     SCALA = "scala"
     STREAM = "stream"
+    REPLICAS = "replicas"
 
 
 @app.command()
@@ -91,8 +92,9 @@ def drill(
     workload: Annotated[
         WorkloadKind,
         typer.Option(
-            help="Run Python jobs on a named DataFrame, Scala jobs on named RDDs, or the Python jobs beside a "
-            "stream into a named DataFrame. Scala requires Spark and Java on this machine."
+            help="Run Python jobs on a named DataFrame, Scala jobs on named RDDs, the Python jobs beside a "
+            "stream into a named DataFrame, or the Python jobs beside appends and queries in a context with replicas. "
+            "Scala requires Spark and Java on this machine."
         ),
     ] = WorkloadKind.PYTHON,
     local: Annotated[
@@ -149,6 +151,7 @@ def drill(
         settings=jobs.pairs(conf or []),
         scala_jar=drill.scala_jar() if workload is WorkloadKind.SCALA else None,
         stream=workload is WorkloadKind.STREAM,
+        replicas=workload is WorkloadKind.REPLICAS,
     )
     order = drill.DrillOptions(programme, patience or timeout, json_file, junit)
     if local:
