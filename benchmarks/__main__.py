@@ -59,6 +59,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "stream_latency": ("streams", {}),
     "stream_failover": ("streams", {"run": "run_failover"}),
     "switchover": ("switchover", {}),
+    "replicas": ("replicas", {}),
     "waking": ("sleep", {}),
     "sleepers": ("sleep", {"run": "run_many"}),
     "metadata": ("metadata", {}),

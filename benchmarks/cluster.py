@@ -187,6 +187,7 @@ def cluster(
     mysql: bool = False,
     postgres: bool = False,
     connect: bool = False,
+    drills: bool = False,
     contexts: Mapping[str, Any] | None = None,
     drivers: Mapping[str, Any] | None = None,
     store: Mapping[str, Any] | None = None,
@@ -196,7 +197,7 @@ def cluster(
     """Starts a cluster with the same Spark settings as the plain PySpark process. Stops it and all its drivers on exit.
 
     Each server has one warm driver if `standby` is "warm", and otherwise none. `contexts` holds the servers' `contexts` settings.
-    `drivers` holds further `driver` settings.
+    `drivers` holds further `driver` settings. `drills` lets clients inject faults.
     `mysql` or `postgres` starts a dedicated database server. If `connect` is true, each server opens a Spark Connect port.
     `store` contains the settings of a different checkpoint store, as returned by `Minio.sections`.
     `users_file` enables authentication. In that case, `headers` holds the credentials that `BenchCluster.ask` sends.
@@ -212,6 +213,7 @@ def cluster(
         sections = {"ha": {"standby": standby}, "driver": driver, "contexts": dict(contexts or {})}
         sections["server"] = {"connect_port": port + servers if connect else None}
         sections |= {"access": {"users_file": str(users_file)}} if users_file else {}
+        sections |= {"drills": {"enabled": True}} if drills else {}
         plan = Plan(
             Path(folder),
             servers,
