@@ -62,6 +62,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "replicas": ("replicas", {}),
     "waking": ("sleep", {}),
     "sleepers": ("sleep", {"run": "run_many"}),
+    "sizing": ("sizing", {}),
     "metadata": ("metadata", {}),
     "submissions": ("submissions", {}),
     "fair_shares": ("fair_shares", {}),

@@ -38,15 +38,15 @@ def run(effort: Effort) -> Section:
         wanted = bench.run(CONTEXT, *GROUP_BY)
         for _ in range(10):
             with usual.timed():
-                _check(bench, CONTEXT, wanted)
+                check_result(bench, CONTEXT, wanted)
         for _ in range(effort.rounds_of(3)):
-            _until(lambda: bench.context(CONTEXT)["asleep"], "the context does not sleep")
+            until(lambda: bench.context(CONTEXT)["asleep"], "the context does not sleep")
             bench.wait_warm(0)
             if not effort.quick:
                 bench.wait_rehearsed()
             before = _gauge(bench, "s1", "waking-seconds")
             with first.timed():
-                _check(bench, CONTEXT, wanted)
+                check_result(bench, CONTEXT, wanted)
             waking.values.append(_gauge(bench, "s1", "waking-seconds") - before)
     about = "Latency of a group-by on a named DataFrame with a million random rows. The context wakes on a warm driver."
     return Section("Waking a context", about, [usual, first, waking])
@@ -58,20 +58,20 @@ def run_many(effort: Effort) -> Section:
     made = Series("a context with data, created asleep")
     deaths: list[Series] = []
     with cluster(3, "cold") as bench:
-        source, wanted = _kept_checkpoint(bench)
+        source, wanted = kept_checkpoint(bench)
         bench.create_context(CONTEXT, {"restore-from": source})
-        _check(bench, CONTEXT, wanted)
-        _until(lambda: _is_cached(bench), "the rows are not cached")
+        check_result(bench, CONTEXT, wanted)
+        until(lambda: _is_cached(bench), "the rows are not cached")
         for sleepers in (0, contexts // 4, contexts - 1):
             for number in range(len(made.values), sleepers):
                 with made.timed():
                     bench.create_context(f"c{number}", {"restore-from": source, "start-asleep": "true"})
             deaths += _deaths(bench, sleepers, effort.rounds_of(3), deaths[0] if deaths else None)
         for number in range(awake - 1):
-            _check(bench, f"c{number * (contexts // awake)}", wanted)
+            check_result(bench, f"c{number * (contexts // awake)}", wanted)
         if len(bench.drivers()) != awake:
             raise Refused(f"{awake} contexts were queried, but {len(bench.drivers())} drivers are running")
-        memory = _memory(bench, f"{contexts} contexts, {awake} awake")
+        memory = memory_of(bench, f"{contexts} contexts, {awake} awake")
     about = (
         "Three servers run without warm drivers, and each context has its own million random rows. The killed server owns a "
         "third of the sleeping contexts and one awake context, which receives a job that does not use Spark."
@@ -79,13 +79,13 @@ def run_many(effort: Effort) -> Section:
     return Section("Many sleeping contexts", about, [made, *deaths, *memory])
 
 
-def _kept_checkpoint(bench: BenchCluster) -> tuple[str, Any]:
+def kept_checkpoint(bench: BenchCluster) -> tuple[str, Any]:
     """Creates a context with data and deletes it, keeping its checkpoint. Returns the context's ID and the group-by's result."""
     bench.create_context("source")
     bench.run("source", "build", {})
     kept = bench.context("source")["id"], bench.run("source", *GROUP_BY)
     bench.ask("DELETE", "/contexts/source?keep-checkpoint=true")
-    _until(lambda: not bench.context("source"), "the first context does not end")
+    until(lambda: not bench.context("source"), "the first context does not end")
     return kept
 
 
@@ -114,7 +114,7 @@ def _deaths(bench: BenchCluster, sleepers: int, rounds: int, baseline: Series | 
                     raise Refused("not all sleeping contexts were taken over")
                 time.sleep(LOOK_EVERY)
         bench.local.start_server(owner)
-        _until(
+        until(
             lambda: all(one["owner"] for one in bench.ask("GET", "/cluster", server=owner)["contexts"]),
             "owners are missing",
         )
@@ -123,7 +123,7 @@ def _deaths(bench: BenchCluster, sleepers: int, rounds: int, baseline: Series | 
     return [answered, owned] if sleepers else [answered]
 
 
-def _memory(bench: BenchCluster, name: str) -> list[Series]:
+def memory_of(bench: BenchCluster, name: str) -> list[Series]:
     """Measures the memory of servers and drivers as proportional set size (PSS), which divides shared pages among processes."""
     servers = [psutil.Process(bench.pid(server)) for server in bench.server_ids]
     drivers = [psutil.Process(driver.pid) for driver in bench.drivers()]
@@ -143,7 +143,7 @@ def _memory(bench: BenchCluster, name: str) -> list[Series]:
     ]
 
 
-def _check(bench: BenchCluster, context: str, wanted: Any) -> None:
+def check_result(bench: BenchCluster, context: str, wanted: Any) -> None:
     answer = bench.run(context, *GROUP_BY)
     if answer != wanted:
         raise Refused(f"the result of {context} is {answer}; expected {wanted}")
@@ -153,6 +153,6 @@ def _gauge(bench: BenchCluster, server: str, name: str) -> float:
     return float(bench.ask("GET", "/metricz", server=server)["jobserver"][name]["value"])
 
 
-def _until(condition: Callable[[], bool], otherwise: str) -> None:
+def until(condition: Callable[[], bool], otherwise: str) -> None:
     if not wait_until(condition, QUIET_LIMIT):
         raise Refused(f"{otherwise} after {QUIET_LIMIT:g} s")

@@ -189,6 +189,40 @@ class TestWithExecutorPods:
         eventually(lambda: executors_of(installation, pod), lambda pods: not pods)
 
 
+class TestWithReplica:
+    settings = (*LOCAL.items(), ("replicas", 1))
+
+    def test_a_replica_answers_from_its_own_pod_and_sees_every_write(self, installation, client):
+        def until_on_replica(rows):
+            def ask():
+                path = f"/jobs?context={CONTEXT}&sync=true&timeout=60"
+                response = send_without_retries(url + path, password, {"sql": "select count(*) from sales"})
+                assert response["result"]["rows"] == [[rows]], response
+                return response.get("replica")
+
+            return eventually(ask, timeout=300)
+
+        url, password = installation.url, installation.password
+        replica = until_on_replica(1000)
+        assert [one["server"] for one in state(client)["standbys"] if one["mode"] == "hot"] == [replica]
+        active = name_of(driver_pod(installation, client))
+        [pod] = [one for one in installation.pods("jobserver-driver") if name_of(one) != active]
+        value(client, sql="insert into sales values (1000)")
+        assert until_on_replica(1001) == replica
+        installation.kubectl("delete", "pod", name_of(pod), "--force")
+        eventually(lambda: f"pod/{name_of(pod)}" not in leftovers(installation))
+        until_on_replica(1001)
+        assert name_of(driver_pod(installation, client)) == active
+
+    def test_each_server_has_the_zone_of_its_node(self, installation, client):
+        nodes = {name_of(node): node["metadata"]["labels"] for node in installation.objects("nodes")}
+        expected = {
+            name_of(pod): nodes[pod["spec"]["nodeName"]]["topology.kubernetes.io/zone"]
+            for pod in installation.pods("jobserver")
+        }
+        assert {server["id"]: server["zone"] for server in client.cluster()["servers"]} == expected
+
+
 class TestInLocalMode:
     settings = LOCAL
 
