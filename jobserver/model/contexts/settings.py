@@ -114,8 +114,8 @@ class ContextSettings:
         "standby", types.choice(STANDBY_MODES), "The [standby mode](high-availability.md#failover-time).",
         "`ha.standby`")] = None
     replicas: Annotated[int, Setting(
-        REPLICAS, types.count(MAX_REPLICAS, least=0), "The number of hot standbys that also answer read-only queries.", "0",
-        common=True)] = 0
+        REPLICAS, types.count(MAX_REPLICAS, least=0), "The number of hot standbys that [also answer queries](replicas.md). "
+        f"It cannot be combined with another standby mode or with `{FACTORY}`.", "0", common=True)] = 0
     restore_from: Annotated[str | None, Setting(
         RESTORE_FROM, types.TEXT, "The ID of an ended context whose checkpoint provides the initial data.")] = None
     idle_timeout: Annotated[float | None, Setting(
