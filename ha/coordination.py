@@ -72,7 +72,7 @@ class ServerInfo:
     * `supports_configure`: false up to release 0.3.0, which assumes that a context's settings never change.
     * `cores`: the cores that the server's drivers may use. Up to release 0.3.0, servers do not report them, and use two.
     * `zone`: the server's failure domain, or None if it has not been given one.
-    * `near_drivers`: ids of the active drivers on this machine, or in pods of this zone, whose owners run on other machines.
+    * `near_drivers`: ids of the active drivers on this machine, or in pods of this zone, whose owners are elsewhere.
     """
 
     id: str

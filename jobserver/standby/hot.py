@@ -148,9 +148,16 @@ class HotStandbys:
         servers, owners = self._coordination.servers, self._coordination.owners
         if (me := servers.get(self._me)) is None:
             return
-        far = {name for name, info in servers.items() if info.host != me.host}
-        drivers = [one.driver for one in living.values() if one.id in owners and owners[one.id].server in far]
-        near = tuple(sorted(driver.driver_id for driver in drivers if driver and self._is_near(driver)))
+
+        def stayed(context: ContextRecord, driver: DriverRecord) -> bool:
+            owner = servers.get(owners[context.id].server, me) if context.id in owners else me
+            return (owner.zone != me.zone if driver.in_pod else owner.host != me.host) and self._is_near(
+                driver
+            )
+
+        near = tuple(
+            sorted(one.driver.driver_id for one in living.values() if one.driver and stayed(one, one.driver))
+        )
         if near != self.near_drivers:
             self.near_drivers = near
             self.on_change()
