@@ -34,8 +34,8 @@ MAX_SECRETS = 2000
 MAX_EXEMPT_WORDS = 100
 """The maximum number of words that are exempt from masking, such as `postgresql` if the password is `postgres`."""
 _NAME = re.compile(r"\w+")
-_PRIVATE_KEY = re.compile(r"keystore\.key", re.IGNORECASE)
-"""Matches the Kafka option that holds a private key, which Spark's default rule misses."""
+_KAFKA_LOGIN = re.compile(r"keystore\.key|sasl\.jaas\.config", re.IGNORECASE)
+"""Matches the Kafka options that hold a private key or a login, which Spark's default rule misses."""
 _DESCRIPTIVE = re.compile(
     r"(?:provider|impl|class|type|file|path|dir|name|enabled|interval|endpoint|tokenizer|renewal\.credentials"
     r"|column|[._-]col|scope|user|region|model|tokens|size|length|count|url)$",
@@ -82,9 +82,14 @@ class Redaction:
             if self.regex.search(key) and not _DESCRIPTIVE.search(key):
                 found.add(str(value))
             if isinstance(value, str):
-                spans = (span for span in self._spans(value) if not _DESCRIPTIVE.search(span.key))
-                found.update(value[span.start : span.end] for span in spans)
+                outer = self._secrets_in_text(value)
+                found.update(outer, *map(self._secrets_in_text, outer))  # a login contains a password
         return found
+
+    def _secrets_in_text(self, text: str) -> list[str]:
+        return [
+            text[span.start : span.end] for span in self._spans(text) if not _DESCRIPTIVE.search(span.key)
+        ]
 
     def names_in(self, config: Any, secrets: Iterable[str]) -> set[str]:
         """Returns the words in non-secret settings of `config` that happen to contain a secret. These words stay unmasked."""
@@ -107,7 +112,7 @@ class Redaction:
         return None
 
     def _spans(self, text: str) -> list[Span]:
-        return secret_spans(text, lambda key: self.regex.search(key) or _PRIVATE_KEY.search(key))
+        return secret_spans(text, lambda key: self.regex.search(key) or _KAFKA_LOGIN.search(key))
 
 
 def _splits(name: str, secret: str) -> list[tuple[str, str]]:

@@ -205,3 +205,7 @@ def test_a_streaming_table_stores_each_message_once_and_shows_no_password(lake, 
     described = sql("DESCRIBE STREAMING TABLE orders")
     assert "kafka.sasl.jaas.config" in described
     assert "hunter22" not in json.dumps([described, stream, *map(lake.get, paths)])
+    assert b"hunter22" not in lake.ask("GET", f"/jobs/{stream['jobId']}/log").body
+    logs = list(lake.cluster.layout.root.rglob("*.log"))
+    assert any("driver" in str(file.relative_to(lake.cluster.layout.root)) for file in logs)
+    assert [file for file in logs if b"hunter22" in file.read_bytes()] == []

@@ -58,6 +58,7 @@ def test_the_default_and_the_mask_are_those_of_spark():
         "OPTIONS ('fs.s3a.secret.key' = '{}')",
         "OPTIONS (`fs.s3a.access.key` '{}')",
         "read_kafka(subscribe => 'a', `kafka.ssl.keystore.key` => '{}')",
+        "read_kafka(subscribe => 'a', `kafka.sasl.jaas.config` => '{}')",
         "OPTIONS (url 'jdbc:mysql://db/?password={}')",
         "SET spark.hadoop.fs.s3a.secret.key = {}; SELECT 1",
         "set password={}",
@@ -281,3 +282,9 @@ def test_with_the_spark_ui_a_secret_stays_masked_after_many_other_jobs():
     for config in ({"token": SECRET}, *({"n": number} for number in range(1000))):
         driver.end(driver.begin(json.dumps(config), None))
     assert SECRET not in driver.text(f"Filter (k#1 = {SECRET})")
+
+
+def test_a_kafka_login_is_masked_whole_and_its_password_also_on_its_own():
+    text = """`kafka.sasl.jaas.config` => 'Module required apiKey="key-4711" password="hunter22";'"""
+    assert Redaction().text(text) == f"`kafka.sasl.jaas.config` => '{MASK}'"
+    assert Masker(Redaction()).including(text).text("cannot parse hunter22") == f"cannot parse {MASK}"
