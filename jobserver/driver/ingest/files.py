@@ -59,8 +59,8 @@ class Files:
         """Determines the schema from the options or from the existing files. Raises StatementRefused or Spark's errors."""
         empty = cls(session, source, StructType())
         sample = empty.existing()[-SAMPLE_FILES:]
-        if "partitionColumns" in source.options:
-            partitions = re.findall(r"[^\s,]+", source.options["partitionColumns"])
+        if source.partition_columns is not None:
+            partitions = source.partition_columns
         elif known_partitions is not None:  # the files that showed them may have been removed
             partitions = list(known_partitions)
         else:

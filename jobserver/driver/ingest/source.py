@@ -61,6 +61,12 @@ class Source:
         return self.format, self.path, *map(self.options.get, TOPICS)
 
     @property
+    def partition_columns(self) -> list[str] | None:
+        """The names in the option `partitionColumns`, or None without that option."""
+        names = self.options.get("partitionColumns")
+        return None if names is None else re.findall(r"[^\s,]+", names)
+
+    @property
     def credentials(self) -> list[str]:
         """The secret values. Kafka's errors quote single words of a JAAS configuration, so these are included."""
         values = [value for name, value in self.options.items() if _CREDENTIAL.search(name)]

@@ -79,6 +79,11 @@ class StreamingTables:
             )
         if before is None or query.source.format == source.KAFKA or "schema" in query.source.options:
             query.inspect_source()
+        elif query.source.partition_columns not in (None, list(before.partitions)):
+            raise StatementRefused(
+                f"The partition columns of {name} ({', '.join(before.partitions) or 'none'}) cannot change, because "
+                "they are part of its stored schema. Drop the table, and create it again."
+            )
         empty = query.checked_empty_frame()
         schema = self._storable_schema(empty)
         retention, skipped = definition.apply(table.skipped, statement.properties, schema)

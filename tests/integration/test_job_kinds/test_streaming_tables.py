@@ -136,6 +136,12 @@ def test_an_inferred_schema_is_kept_and_new_fields_are_rescued(site):
     assert [row[:2] for row in site.sql("DESCRIBE plays")] == [
         list(pair) for pair in zip(names, types, strict=True)
     ]
+    for columns, outcome in [("zip", "partition columns of plays (day) cannot"), ("day", "streaming table")]:
+        options = f"format => 'json', partitionColumns => '{columns}'"
+        assert (
+            outcome
+            in site.ask(site.create(options, "*, _metadata.file_name", "CREATE OR REFRESH")).body.decode()
+        )
     site.put("day=c/2.json", '{"zip": "1", "new": [1], "tags": [{"k": 2, "v": 3}]}')
     site.becomes(
         "SELECT day, file_name, get_json_object(_rescued_data, '$.new'), get_json_object(_rescued_data, '$.tags') "
