@@ -20,6 +20,7 @@ import pyarrow as pa
 import pytest
 from leftovers import no_process_left
 from live_cluster import Live
+from log_summary import LogSummary
 from signals import kill_server, other_than
 from test_scala.building import EXAMPLES, JAR, compiled
 from typer.testing import CliRunner
@@ -126,9 +127,17 @@ async def connect(live: Live, survivor: str) -> spark_connect.Client | None:
 
 
 @pytest.fixture(scope="module")
+def summary(live: Live, survivor: str, tmp_path_factory: pytest.TempPathFactory) -> LogSummary:
+    summary = LogSummary(tmp_path_factory.mktemp("summary") / "logs")
+    summary.create(live, CONTEXT)
+    return summary
+
+
+@pytest.fixture(scope="module")
 def interrupted_job(
     live: Live,
     survivor: str,
+    summary: LogSummary,
     livy: str,
     jdbc_http: HiveClient,
     jdbc_binary: HiveClient,
@@ -145,6 +154,7 @@ def interrupted_job(
         TIMEOUT,
     )
     assert before["owner"] != survivor
+    summary.add_file()
     # The owner is frozen first, so that it cannot react to its driver's death.
     os.kill(live.cluster.servers[before["owner"]].id.pid, signal.SIGSTOP)
     os.killpg(before["driver"]["pid"], signal.SIGKILL)
@@ -201,6 +211,12 @@ async def test_a_spark_connect_session_reads_its_view(connect: spark_connect.Cli
 def test_an_interrupted_job_resumes_from_its_saved_progress(live: Live, interrupted_job: str) -> None:
     ended = live.ended(interrupted_job, TIMEOUT)
     assert (ended["status"], ended["result"]) == ("FINISHED", [2, "saved"])
+
+
+@pytest.mark.usefixtures("interrupted_job")
+def test_a_streaming_table_and_its_view_continue_on_the_standby(live: Live, summary: LogSummary) -> None:
+    summary.check(live, CONTEXT)
+    summary.stop_stream(live, CONTEXT)
 
 
 @pytest.fixture
@@ -262,7 +278,11 @@ async def test_logs_become_a_summary_in_sql_alone(
     await run("DROP MATERIALIZED VIEW hourly")
     await run("DROP STREAMING TABLE plays")
     streams = partial(live.get, f"/contexts/{CONTEXT}/streams", survivor)
-    live.eventually(streams, lambda found: {one["state"] for one in found} <= {"STOPPED"}, TIMEOUT)
+    live.eventually(
+        streams,
+        lambda found: {one["state"] for one in found if one["name"] == "plays"} <= {"STOPPED"},
+        TIMEOUT,
+    )
 
 
 async def test_a_schedule_clause_refreshes_its_view_until_the_view_is_replaced_or_dropped(

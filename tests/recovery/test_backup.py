@@ -14,6 +14,7 @@ from datetime import datetime
 from types import SimpleNamespace
 
 import pytest
+from log_summary import LogSummary
 
 from jobserver.local.processes import end_children
 from tests.recovery.backup_site import CODE, PASSWORD, TIMEOUT, USER, Feed, Site, repeating
@@ -69,6 +70,7 @@ def fill_shop(site, old):
     for text in CATALOG:
         site.sql(text)
     old.stream = old.feed.start(site)
+    old.summary.create(site, "shop")
     session = {"kind": "pyspark", "conf": {"spark.jobserver.context": "shop"}}
     old.session = f"/sessions/{site.send('POST', '/sessions', session)['id']}"
     cell(site, old.session, "answer = 42; frame = spark.table('sales.parts')")
@@ -108,6 +110,7 @@ def old(tmp_path_factory, access):
     """What is known about the deleted cluster. `acknowledged` counts its writes when the last backup began."""
     folder = tmp_path_factory.mktemp("old")
     old = SimpleNamespace(target=folder / "backups", feed=Feed(folder / "feed"), backups=[])
+    old.summary = LogSummary(folder / "logs")
     with Site(folder / "site", access=access) as site, ThreadPoolExecutor(1) as pool:
         site.upload(CODE, name="code")
         others = pool.submit(fill_others, site, folder)
@@ -121,8 +124,10 @@ def old(tmp_path_factory, access):
             site.until(lambda: old.appends and tables and batches)
             for _ in range(3):
                 old.acknowledged = SimpleNamespace(appends=len(old.appends), tables=len(tables))
+                old.summary.add_file()
                 old.backups.append(site.backup("create", old.target, "--keep", "2"))
         old.feed.check(site, old.stream)
+        old.summary.check(site, "shop")
         old.late_token = create_token(site, "late")
     old.secret = site.destroy()
     return old
@@ -164,6 +169,10 @@ def test_tables_and_views_are_restored_to_one_moment(site, old):
 
 def test_the_stream_continues_with_its_state(site, old):
     old.feed.check(site, old.stream)
+
+
+def test_a_streaming_table_and_its_view_continue(site, old):
+    old.summary.check(site, "shop")
 
 
 def test_unfinished_jobs_end_and_repeat_no_write(site, old):
@@ -237,6 +246,7 @@ def test_one_context_is_restored_beside_the_live_ones(site, old):
     assert {name: site.column(name, "monday") for name in UNCHANGED} == UNCHANGED
     assert site.rows("select current_timezone()", "monday") == [["Asia/Tokyo"]]
     old.feed.check(site, old.feed.start(site, "monday"), "monday")
+    old.summary.check(site, "monday", restart=True)
     site.delete("monday")
     assert site.column("events") == [-1, *events]
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from live_cluster import Live
+from log_summary import LogSummary
 
 from jobserver.local.processes import identify, session_of, wait_until
 from test_job_kinds.asking import sql
@@ -42,7 +45,9 @@ def read(spark, env, config):
 """
 
 
-def test_a_context_sleeps_once_nothing_would_be_lost_and_wakes_with_its_data(live: Live) -> None:
+def test_a_context_sleeps_once_nothing_would_be_lost_and_wakes_with_its_data(
+    live: Live, tmp_path: Path
+) -> None:
     code = live.upload(CODE, name="sleepy")
     name = live.context(**{"idle-timeout": "1s", "start-asleep": "true", "context-factory": SHARED})
 
@@ -55,6 +60,9 @@ def test_a_context_sleeps_once_nothing_would_be_lost_and_wakes_with_its_data(liv
     try:
         live.value(code, "sleepy:leave_much", name, timeout=180)
         [[total]] = sql(live, name, "select sum(amount) from rows").json["result"]["rows"]
+        summary = LogSummary(tmp_path / "logs")
+        summary.create(live, name)
+        summary.stop_stream(live, name)
         kept_awake_by(
             "named objects with strategy none: scratch",
             "views of the shared session: mine",
@@ -82,5 +90,6 @@ def test_a_context_sleeps_once_nothing_would_be_lost_and_wakes_with_its_data(liv
         assert answer == [total, "sealed before the sleep"]
         kept_awake_by("added files: test_sleep.py")
         assert live.seen(name)["last_failover"] is None
+        summary.check(live, name, restart=True)
     finally:
         live.ask("DELETE", f"/contexts/{name}")

@@ -2,6 +2,7 @@
 
 import csv
 import json
+from datetime import UTC, datetime
 
 import pyarrow.parquet
 from signals import kill_server
@@ -61,6 +62,28 @@ select '😀', id / (id - id) from early; drop schema crm cascade""")
     await shows(tab.card("Result"), "temporary views, variables and settings are gone")
     await tab.click("Run query")
     await shows(tab.card("Result"), "Done")
+
+
+async def test_logs_become_a_summary_in_sql_alone(visit, live, tmp_path):
+    now = datetime.now(UTC).isoformat()
+    lines = [json.dumps({"at": now, "site": "blog", "ms": ms}) for ms in (100, 147)]
+    (tmp_path / "plays.json").write_text("\n".join(lines))
+    query = "SELECT * FROM hourly WHERE hour > now() - INTERVAL 1 DAY;"
+    tab = await visit("ask")
+    await tab.ask(f"""CREATE STREAMING TABLE plays AS
+  SELECT * FROM STREAM read_files('{tmp_path}', format => 'json', schema => 'at timestamp, site string, ms int');
+CREATE MATERIALIZED VIEW hourly AS
+  SELECT date_trunc('hour', at) AS hour, site, count(*) AS n, avg(ms) AS mean FROM plays GROUP BY ALL;
+{query}""")
+    await shows(tab.card("Result"), "mean")
+    live.eventually(lambda: live.get("/contexts/shop/objects/plays")["rows"], bool, 120)
+    await tab.ask(query)
+    await shows(tab.card("Result"), "blog", "123.5")
+    catalog = tab.card("Catalog")
+    await catalog.get_by_text("hourly", exact=True).click()
+    await shows(catalog, "materialized view", "Sources: plays", "Mode: incremental")
+    await tab.ask("DROP MATERIALIZED VIEW hourly; DROP STREAMING TABLE plays;")
+    await there_are(0, catalog.get_by_text("plays", exact=True))
 
 
 async def test_a_query_is_saved_with_its_parameters_and_replaces_none_unasked(visit, live):
