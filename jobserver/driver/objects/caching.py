@@ -8,6 +8,7 @@ from dataclasses import replace
 from pyspark import StorageLevel
 
 from checkpoint.manifest import Kind
+from checkpoint.records import VIEW
 from jobserver.driver.objects.aside_cache import fill_aside
 from jobserver.driver.objects.exchange import JavaRdd
 from jobserver.driver.objects.frames import computed_frame
@@ -23,9 +24,14 @@ LARGE = 32 * 2**20
 
 
 def may_defer(held: LiveVersion) -> bool:
-    """Whether a version needs no cache until Spark reads it: its files fix its rows, and no job has asked for a cache."""
+    """Whether a version needs no cache until Spark reads it: its files fix its rows, and no job has asked for a cache.
+
+    A materialized view of any size qualifies, because each refresh would fill its cache again.
+    """
     is_default = held.options.storage_level == DEFAULT_LEVEL and not held.options.level_chosen
-    return is_default and sum(segment.size for segment in held.segments) > LARGE
+    definition = held.record.definition if held.record else None
+    is_view = definition is not None and definition.kind == VIEW
+    return is_default and (is_view or sum(segment.size for segment in held.segments) > LARGE)
 
 
 def persist(spark: Spark, held: LiveVersion, level: str) -> None:

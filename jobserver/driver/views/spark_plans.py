@@ -32,8 +32,12 @@ STATE_FOLDER = "_state"
 _STATE = "STATE"
 """The input name of the stored state (`ViewState.STORED`)."""
 _TASK_BYTES = 128 * 2**20
-_SLOW_FOR_ONE_TASK = ("spark.sql.adaptive.enabled", "spark.sql.codegen.aggregate.map.twolevel.enabled")
-"""Features that only add planning time and a page of memory to a small update without joins."""
+_SLOW_FOR_ONE_TASK = (
+    "spark.sql.adaptive.enabled",
+    "spark.sql.codegen.aggregate.map.twolevel.enabled",
+    "parquet.enable.dictionary",
+)
+"""Features that cost a small update without joins more time than they save. All are on by default."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +132,11 @@ class SparkViewPlan:
         is_final = self.analysis.state is None or self.row_per_group
         url = pending.url if is_final else f"{pending.url}/{STATE_FOLDER}"
         conf = self.session.conf()
-        usual = {key: conf.get(key) for key in _SLOW_FOR_ONE_TASK} if is_small and len(inputs) == 1 else {}
+        usual = (
+            {key: conf.get(key, "true") for key in _SLOW_FOR_ONE_TASK}
+            if is_small and len(inputs) == 1
+            else {}
+        )
         try:
             for key in usual:
                 conf.set(key, "false")

@@ -81,6 +81,13 @@ def numbers(spark, env, config):
 
 def get(spark, env, config):
     return env.named_objects.get(config["name"]).first()[0]
+
+def is_cached(spark, env, config):
+    return env.named_objects.get(config["name"]).storageLevel.useMemory
+
+def read_with_spark(spark, env, config):
+    spark.conf.set("spark.jobserver.accelerator", "false")
+    return [spark.sql(text).first()[0] for text in config["texts"]]
 '''
 INCREMENTAL = [
     "select k, count(*) n, count(price), sum(price), avg(price), sum(wide), avg(wide), min(x), max(x), avg(x), avg(id), "
@@ -177,6 +184,26 @@ def test_neither_the_result_cache_nor_a_repeated_shape_returns_a_stale_view(runn
         assert cached() is None
         assert rows(client(running, shape.format(next(limits)), None)) == [[count + 1]]
         assert rows(rest(running, text, None)) == [[count + 1]]
+
+
+def test_spark_caches_a_view_only_after_it_has_read_it(running):
+    def is_cached(name):
+        return running.value(JOB, "job:is_cached", name=name)
+
+    running.value(JOB, "job:numbers", name="mv_counted")
+    views = ("mv_unread", "mv_scanned")
+    run(
+        running, *(f"create materialized view {name} as select id, -id neg from mv_counted" for name in views)
+    )
+    # These scans differ only in their filters or columns, so they must not share a reader.
+    texts = [
+        f"select sum({column}) from mv_scanned where id > {least}"
+        for least in (2, 0)
+        for column in ("id", "neg")
+    ]
+    assert running.value(JOB, "job:read_with_spark", texts=texts) == [None, None, 3, -3]
+    assert eventually(lambda: is_cached("mv_scanned"), 60)
+    assert not is_cached("mv_unread")
 
 
 def test_a_view_keeps_its_time_zone_and_a_snapshot_of_files_its_rows(running, tmp_path):

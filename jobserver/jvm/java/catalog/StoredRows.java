@@ -36,6 +36,7 @@ import org.apache.spark.sql.execution.datasources.*;
 import org.apache.spark.sql.execution.datasources.parquet.ParquetFileFormat;
 import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
 import org.apache.spark.sql.execution.datasources.v2.FileScan;
+import org.apache.spark.sql.execution.datasources.v2.parquet.ParquetScan;
 import org.apache.spark.sql.execution.datasources.v2.parquet.ParquetScanBuilder;
 import org.apache.spark.sql.internal.connector.SupportsPushDownCatalystFilters;
 import org.apache.spark.sql.types.StructType;
@@ -81,7 +82,7 @@ public final class StoredRows {
         if (index.inputFiles().length == 0) { // Spark writes a file even for no rows
             throw new FileNotFoundException("there are no Parquet files at " + url);
         }
-        return relationOf(new Rows(this.session, index, schema, checksums), DataTypeUtils.toAttributes(schema));
+        return planOf(new Rows(this.session, index, schema, checksums));
     }
 
     /**
@@ -93,8 +94,16 @@ public final class StoredRows {
         String qualified = path.getFileSystem(this.session.sparkContext().hadoopConfiguration())
                 .makeQualified(path)
                 .toString();
-        Rows rows = new Rows(this.session, qualified, new ArrayList(frames), schema, taskBytes);
-        return relationOf(rows, DataTypeUtils.toAttributes(schema));
+        return planOf(new Rows(this.session, qualified, new ArrayList(frames), schema, taskBytes));
+    }
+
+    /** Spark's analyzer would take milliseconds, and changes such a plan only to pad CHAR columns. */
+    private static LogicalPlan planOf(Rows rows) throws Exception {
+        LogicalPlan plan = (LogicalPlan) relationOf(rows, DataTypeUtils.toAttributes(rows.schema()));
+        if (!rows.schema().json().contains("char(")) {
+            plan.setAnalyzed();
+        }
+        return plan;
     }
 
     /** The number of rows of a DataFrame of a plan from `relation`. Reads the files' footers, which is faster than a Spark job. */
@@ -385,6 +394,7 @@ public final class StoredRows {
     public static final class OrderedScan implements SupportsReportStatistics, Batch {
         private final Rows rows;
         private final FileScan parquet;
+        private PartitionReaderFactory readers;
 
         OrderedScan(Rows rows, FileScan parquet) {
             this.rows = rows;
@@ -434,10 +444,13 @@ public final class StoredRows {
             return tasks;
         }
 
-        public PartitionReaderFactory createReaderFactory() {
-            // An RDD refers to the factory, but not to the table.
-            Object readers = this.rows.track(((Batch) this.parquet).createReaderFactory());
-            return new Checksums.ParquetReaders((PartitionReaderFactory) readers, this.rows.checksums());
+        public synchronized PartitionReaderFactory createReaderFactory() {
+            if (this.readers == null) {
+                PartitionReaderFactory shared = ReaderFactories.of((ParquetScan) this.parquet);
+                this.readers = new Checksums.ParquetReaders(shared, this.rows.checksums());
+                this.rows.track(this.readers); // an RDD refers to the factory, but not to the table
+            }
+            return this.readers;
         }
 
         public StructType readSchema() {
