@@ -36,6 +36,8 @@ log = logging.getLogger(__name__)
 INTERVAL = 1.0
 """The longest pause between two updates, in seconds. An update also follows each change of the cluster."""
 CONNECT_TIMEOUT = 1.0
+FIND_INTERVAL = 5.0
+"""How often a server is asked again for its replica, in seconds. If it has lost one, our connection would keep that one alive."""
 LINGER = 5.0
 """How long a connection stays open after its driver is no longer listed, in seconds. A takeover lists its replica nowhere."""
 
@@ -140,7 +142,9 @@ class ReplicaDirectory:
         links = drivers.links.values()
         if known := [link for link in links if link.server == server and not link.silent]:
             await self._ping(known[-1])
-            return
+            if now() - known[-1].found_at < FIND_INTERVAL:
+                return
+            known[-1].found_at = now()
         with contextlib.suppress(JobServerError, TimeoutError):
             async with asyncio.timeout(2 * CONNECT_TIMEOUT):
                 record = await self._servers.call_server(server, FindReplica(drivers.context_id))

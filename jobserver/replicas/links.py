@@ -31,7 +31,7 @@ class QueryLink:
         self.server = server
         self.profiles = profiles
         self.assigned = 0
-        self.listed_at = now()
+        self.listed_at = self.found_at = now()
         self.report: Offer | None = None
         self.lag = Lag()
         self._missed_at = 0.0

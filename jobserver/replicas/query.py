@@ -18,7 +18,7 @@ from typing import Protocol
 from ha.clock import now
 from jobserver.launch.link import LinkBroken, RefusedByDriver
 from jobserver.model import AttemptOutcome, ErrorInfo, JobRecord, JobState, OutcomeKind
-from jobserver.model.errors import OutcomeUnknown, StoreUnavailable, TooLarge
+from jobserver.model.errors import JobServerError, OutcomeUnknown, StoreUnavailable, TooLarge
 from jobserver.model.messages.requests import OfferQuery, RunOnReplica
 from jobserver.owner.jobs.delivery import run_request
 from jobserver.owner.jobs.suspects import SUSPECT_AFTER
@@ -119,9 +119,14 @@ class Query:
     async def _ask_owner(self) -> None:
         owner, done = self._parts.owner, False
         if self.job is None:
-            accepted = await owner.submit_to_owner(self._new, self._until, self._deadline)
-            self.note(accepted.job)
-            done = accepted.done
+            try:
+                accepted = await owner.submit_to_owner(self._new, self._until, self._deadline)
+            except JobServerError:
+                if self.job is None:  # otherwise, a try on a replica has found the job's record meanwhile
+                    raise
+            else:
+                self.note(accepted.job)
+                done = accepted.done
         assert self.job is not None
         if self._until is Until.ACCEPTED and not (done or self.reached[Until.ACCEPTED].done()):
             self.note(await owner.follow_stored(self.job, Until.ACCEPTED, self._deadline))

@@ -18,6 +18,7 @@ from ha.clock import now
 from jobserver.launch.link import DriverLink
 from jobserver.model import AttemptRef, ContextRecord, ErrorInfo, JobRecord, JobState
 from jobserver.model.cells import is_cell
+from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.errors import JobServerError, OutcomeUnknown, OwnerUnavailable, Superseded
 from jobserver.model.job_events import EventId
 from jobserver.model.lifecycle import WAITING_JOB_STATES
@@ -30,7 +31,7 @@ from jobserver.model.messages.events import (
 )
 from jobserver.model.messages.requests import Kill
 from jobserver.model.messages.values import StreamingAttempt
-from jobserver.model.replicas import ABANDONED, is_abandoned
+from jobserver.model.replicas import ABANDONED, is_abandoned, query_of
 from jobserver.model.waiting import FOR_MOVE
 from jobserver.owner.jobs.cache_lookup import CacheLookup
 from jobserver.owner.jobs.delivery import BinaryPath, Delivery
@@ -245,7 +246,17 @@ class ContextJobs:
                 await self._take_up(job.id)
         self._start_next()  # waiting jobs may be able to start if their team's limit was raised
         await self._tell_missed_ends()
+        if self.table.rows and ContextSettings.stored(self.context.settings).replicas:
+            await self._stop_moved_queries()
         return len(unfinished)
+
+    async def _stop_moved_queries(self) -> None:
+        """Stops the attempts of queries that moved to a replica while this server or its driver did not respond."""
+        for job in list(self.table.rows.values()):
+            if job.state is JobState.RUNNING and query_of(job.spec):
+                stored = await self._store.job(job.id)
+                if stored is not None and stored.attempt > job.attempt:
+                    self._link.tell(Kill(AttemptRef(job.id, job.attempt)))
 
     def _is_unnoticed(self, job: JobRecord) -> bool:
         """Whether the database has a running attempt that this owner is not tracking."""

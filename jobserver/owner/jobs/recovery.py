@@ -9,6 +9,7 @@ from jobserver.model import AttemptRef, ErrorInfo, JobRecord, JobState
 from jobserver.model.cells import SAVED
 from jobserver.model.derived import UPKEEP
 from jobserver.model.messages.requests import Kill
+from jobserver.model.replicas import query_of
 from jobserver.owner.jobs.outcomes import Outcomes
 from jobserver.owner.jobs.recovery_plan import Accept, Attached, Deliver, Fail, Held, Plan, Queue, Rerun, plan
 from jobserver.owner.jobs.restart_policy import backoff_of
@@ -126,6 +127,8 @@ class JobRecovery:
         """Ends the attempt and queues the job for a retry. Set `died` if the driver has died. Raises Superseded."""
         if waiting := await self._outcomes.interrupt(job, died=died, error=error):
             self._table.wait(waiting, backoff_of(waiting))
+        elif query_of(job.spec) and self._table.is_current(AttemptRef(job.id, job.attempt)):
+            await self._outcomes.not_ours(job)  # another server has moved the query to a replica
 
     def _end_others(self, others: Held, known: set[str]) -> None:
         """Cleans up leftover attempts in the driver, whose jobs have since ended or been requeued.
