@@ -157,6 +157,7 @@ SEEDS ?= 500
 FIRST ?= 1
 sim: setup
 	$(BIN)/python -m tests.sim --first $(FIRST) --seeds $(SEEDS) --keep build/broken-seeds
+	$(BIN)/python -m tests.sim --replicas --first $(FIRST) --seeds $$(($(SEEDS) / 5 + 1)) --keep build/broken-seeds
 	stride=$$((500 / $(SEEDS) > 1 ? 500 / $(SEEDS) : 1)); \
 	  BACKUP_STRIDE=$$stride VIEW_STRIDE=$$stride $(LONG_PYTEST) tests/sim/test_backups.py tests/sim/test_views.py
 

@@ -124,7 +124,10 @@ class Play:
         """The previous fault may have used up the replica, and this fault should meet one that answers queries."""
         if self._log is not None:
             self._cluster.until(
-                "a replica to answer", lambda: any(one.replica for one in answered(list(self._load.history)))
+                "a replica to answer",
+                lambda: (
+                    sum(bool(one.replica) for one in answered(list(self._load.history))) >= REQUIRED_RESPONSES
+                ),
             )
 
     def _responded(self, since: float) -> None:

@@ -56,6 +56,10 @@ class FakeStore:
         row = self.fences.get(fence.context_id)
         return row is not None and (row.epoch, row.token) == (fence.epoch, fence.token)
 
+    def confirms(self, job: JobRecord, fence: Fence | None) -> bool:
+        """Whether a replica may start the job. `fence` is None if the checkpoint store has confirmed its manifest."""
+        return fence is None or (fence.context_id == job.context_id and self.holds(fence))
+
     def living(self) -> list[ContextRecord]:
         alive = [record for record in self.contexts.values() if not record.state.final]
         return sorted(alive, key=lambda record: (record.started_at, record.id))

@@ -50,6 +50,9 @@ class FakeJobs(Access):
     async def job_of_key(self, principal: str, key: str) -> JobRecord | None:
         return await self._call("job_of_key", lambda: self._store.job_of_key(principal, key))
 
+    async def submitted_before(self, record: JobRecord) -> JobRecord | None:
+        return await self._call("submitted_before", lambda: self._store.submitted_before(record))
+
     async def insert_started_job(
         self,
         fence: Fence,

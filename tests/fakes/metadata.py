@@ -33,6 +33,7 @@ from jobserver.store.schedules import ScheduleRows
 from jobserver.store.sessions import SessionRows
 from tests.fakes.database import FakeStore, Link
 from tests.fakes.jobs import FakeJobs
+from tests.fakes.replica_jobs import FakeReplicaJobs
 from tests.fakes.saved import FakeAuditLog, FakeCallbacks, FakeSavedItems
 from tests.fakes.sessions import SessionDatabase
 
@@ -48,6 +49,7 @@ class FakeMetadata(FakeJobs):
         self.profiles = ProfileRows(SessionDatabase(store, self._call))
         self.schedules = ScheduleRows(SessionDatabase(store, self._call))
         self.callbacks = FakeCallbacks(store.saved, store.jobs, self._call)
+        self.replica_jobs = FakeReplicaJobs(self, store, server)
         self.audit = FakeAuditLog(store.saved, server, self._call)
 
     def now(self) -> datetime:

@@ -6,12 +6,15 @@ import argparse
 import os
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from tests.sim.aims import AIMS, ENOUGH, SEEDS
-from tests.sim.scenario import from_json, scenario_of, to_json
+from tests.sim.replica_scenarios import replica_scenario_of
+from tests.sim.scenario import Scenario, from_json, scenario_of, to_json
 from tests.sim.simulation import run
 
 CHUNK = 25
@@ -46,15 +49,19 @@ def main() -> int:
         "--keep", type=Path, metavar="FOLDER", help="write scenarios that broke something there"
     )
     parser.add_argument("--fences", action="store_true", help="switch each fence off: which seeds notice it")
+    parser.add_argument(
+        "--replicas", action="store_true", help="use the scenarios for contexts with replicas"
+    )
     options = parser.parse_args()
+    generate = replica_scenario_of if options.replicas else scenario_of
     if options.fences:
         return _fences()
     if options.story is not None or options.file is not None:
-        scenario = from_json(options.file.read_text()) if options.file else scenario_of(options.story)
+        scenario = from_json(options.file.read_text()) if options.file else generate(options.story)
         report = run(scenario, tell=True)
         sys.stdout.write(report.text + "\n")
         return bool(report.broken)
-    return _many(options.first, options.seeds, options.jobs, options.keep)
+    return _many(generate, options.first, options.seeds, options.jobs, options.keep)
 
 
 def _fences() -> int:
@@ -66,13 +73,13 @@ def _fences() -> int:
     return bool(missed)
 
 
-def _many(first: int, seeds: int, jobs: int, keep: Path | None) -> int:
+def _many(generate: Callable[[int], Scenario], first: int, seeds: int, jobs: int, keep: Path | None) -> int:
     began, shown = time.perf_counter(), []
     with ProcessPoolExecutor(jobs) as processes:
-        for one in processes.map(_one, range(first, first + seeds), chunksize=CHUNK):
+        for one in processes.map(partial(_one, generate), range(first, first + seeds), chunksize=CHUNK):
             shown.append(one)
             if one.story:
-                _tell(one, keep)
+                _tell(one, generate(one.seed), keep)
             if len(shown) % TOLD_EVERY == 0 and len(shown) < seeds:
                 sys.stderr.write(f"{len(shown)} of {seeds} after {time.perf_counter() - began:.0f} s\n")
     took, worked = time.perf_counter() - began, sum(one.worked for one in shown)
@@ -92,9 +99,9 @@ def _many(first: int, seeds: int, jobs: int, keep: Path | None) -> int:
     return bool(failed)
 
 
-def _one(seed: int) -> Shown:
+def _one(generate: Callable[[int], Scenario], seed: int) -> Shown:
     began = time.process_time()
-    report = run(scenario_of(seed))
+    report = run(generate(seed))
     story = run(report.scenario, tell=True).text if report.broken else ""
     return Shown(
         seed,
@@ -107,12 +114,12 @@ def _one(seed: int) -> Shown:
     )
 
 
-def _tell(shown: Shown, keep: Path | None) -> None:
+def _tell(shown: Shown, scenario: Scenario, keep: Path | None) -> None:
     sys.stdout.write(f"{shown.story}\n")
     if keep is not None:
         keep.mkdir(parents=True, exist_ok=True)
-        file = keep / f"seed_{shown.seed}.json"
-        file.write_text(to_json(scenario_of(shown.seed)))
+        file = keep / f"{'replicas' if scenario.replicas else 'seed'}_{shown.seed}.json"
+        file.write_text(to_json(scenario))
         sys.stdout.write(f"kept: python -m tests.sim --file {file}\n")
     sys.stdout.flush()
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from tests.sim import fences_off
+from tests.sim.replica_scenarios import APPEND, QUERY
 from tests.sim.scenario import SERVERS, Fault, Request, Scenario, What
 from tests.sim.simulation import run
 from tests.sim.world import Fences
@@ -104,6 +105,32 @@ def starts_that_meet_a_move(random: Random, seed: int) -> Scenario:
     return _scenario(seed, faults, _asked(random, 0.5, 2.6, 12, "work a", "work b", "late l"))
 
 
+def _with_replicas(seed: int, faults: tuple[Fault, ...], requests: list[Request]) -> Scenario:
+    first = Request(0.0, SERVERS[0], "c1", APPEND, True, 10.0)
+    return replace(_scenario(seed, faults, [first, *requests]), hot=True, replicas=2)
+
+
+def queries_beside_appends(random: Random, seed: int) -> Scenario:
+    """No fault is needed, because a replica polls only every two seconds."""
+    return _with_replicas(seed, (), _asked(random, 1.0, 4.0, 30, APPEND, QUERY, QUERY))
+
+
+def superseded_driver_that_confirms(random: Random, seed: int) -> Scenario:
+    """A server still reaches the old driver and a replica, while the new driver acknowledges appends."""
+    split = Fault(1.0, What.SPLIT_DRIVERS, "c1", 12.0)
+    return _with_replicas(seed, (split,), _asked(random, 3.0, 10.0, 120, APPEND, QUERY, QUERY))
+
+
+def commit_that_only_replicas_see(random: Random, seed: int) -> Scenario:
+    """A manifest is stored, but its driver loses the store before it can acknowledge the commit.
+
+    The queries overlap, because the active driver is busy with the append and gets a query only if the replicas are busy too.
+    """
+    cut = Fault(1.0, What.CUT_AFTER_MANIFEST, "c1", 10.0)
+    appends = [*_asked(random, 1.1, 1.5, 1, APPEND), *_asked(random, 11.0, 12.0, 1, APPEND)]
+    return _with_replicas(seed, (cut,), appends + _asked(random, 4.0, 9.0, 40, f"{QUERY} 0.5"))
+
+
 AIMS = {
     "SQL compares no epoch": Aim(
         Fences(store=fences_off.NoEpochInSql), superseded_owner_that_has_sql, "still RUNNING"
@@ -130,6 +157,24 @@ AIMS = {
         Fences(driver=fences_off.NoAttemptCompared),
         starts_that_meet_a_move,
         "ran 2 times|holds .* 2 times|was given the result",
+    ),
+    "freshness is not checked": Aim(
+        Fences(replica_driver=fences_off.NoFreshnessCheck), queries_beside_appends, r"on replica \S+ is stale"
+    ),
+    "SQL compares no epoch for a confirmation": Aim(
+        Fences(store=fences_off.NoFenceOnConfirmation),
+        superseded_driver_that_confirms,
+        r"on replica \S+ is stale",
+    ),
+    "failed commits are discarded": Aim(
+        Fences(replica_driver=fences_off.DiscardsFailedCommits),
+        commit_that_only_replicas_see,
+        "had seen before it began",
+    ),
+    "readers do not wait for commits": Aim(
+        Fences(replica_driver=fences_off.ReadersDoNotWait),
+        commit_that_only_replicas_see,
+        "had seen before it began",
     ),
 }
 """By what is switched off."""

@@ -20,7 +20,7 @@ from jobserver.model.errors import (
 from jobserver.model.sessions import Dialect
 from jobserver.service.jobs import Submission
 from jobserver.service.sessions import OpenSessionRequest
-from tests.sim.scenario import LOOK, SERVERS, SESSION, TEAM, TEAMS, Request
+from tests.sim.scenario import LOOK, SERVERS, SESSION, TABLE, TEAM, TEAMS, Request
 from tests.sim.server import SimServer
 from tests.sim.world import CLIENT, World
 
@@ -81,6 +81,7 @@ class Clients:
             await self._use_session(number, request)
             return
         submission = _submission(number, request)
+        self._world.oracle.submitting(submission.idempotency_key)
         job_id = await self._submit(number, request, submission)
         if job_id is not None and request.kill_after:
             await asyncio.sleep(request.kill_after)
@@ -169,7 +170,7 @@ class Clients:
 def _submission(number: int, request: Request) -> Submission:
     return Submission(
         request.main,
-        ("bin",),
+        () if request.main.startswith(f"select {TABLE}") else ("bin",),
         {},
         request.context,
         request.sync,

@@ -68,6 +68,8 @@ class Call(NamedTuple):
 class SimDriver:
     """One driver process. `died` is told of its end, whatever ended it."""
 
+    values_kind, programs_kind = NamedValues, Programs
+
     def __init__(
         self,
         number: int,
@@ -84,7 +86,7 @@ class SimDriver:
         self.binding = Binding()
         self.spec: LaunchSpec | None = None
         self.attempts = Attempts()
-        self.named = NamedValues(files, oracle, self._superseded)
+        self.named = self.values_kind(files, oracle, self._superseded)
         self.lose_reply_to: set[type[Request]] = set()
         self.delay_adopt = 0.0
         self._loop = loop
@@ -97,7 +99,7 @@ class SimDriver:
         self._nonce = ""
         self._nonces = 0
         self._streams = SimStreams(self._tell, self.die)
-        self._programs = Programs(self.named, random, oracle, self.die, self._streams)
+        self._programs = self.programs_kind(self.named, random, oracle, self.die, self._streams)
         self._running: dict[AttemptRef, asyncio.Task[None]] = {}
         self._lifetime = Lifetime(ORPHAN_TIMEOUT, UNBOUND_TIMEOUT, loop.now, loop.now)
 
@@ -149,13 +151,17 @@ class SimDriver:
             self._loop.call_later(delay, self.received, end, message)
             return
         call = Call(end, message.get("n"), from_json(kind, message))
-        if (kind.owner_only or kind is Acknowledge) and end is not self._owner:
+        owner_only = kind is Acknowledge or (kind.owner_only and not self._is_for_replica(kind, message))
+        if owner_only and end is not self._owner:
             self._refuse(call, Refused.NOT_OWNER, "another connection is the owner's")
             return
         try:
             getattr(self, f"_on_{kind.kind}")(call)
         except (BindingRefused, AttemptRefused) as refused:
             self._refuse(call, refused.code, str(refused))
+
+    def _is_for_replica(self, kind: type[Request], message: Message) -> bool:
+        return False
 
     def _reply(self, call: Call, reply: Reply) -> None:
         if type(call.request) in self.lose_reply_to:

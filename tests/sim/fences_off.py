@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
+from checkpoint.base import Base
 from checkpoint.fence import Marker
 from checkpoint.writer import CheckpointWriter
 from ha.coordination import ServerInfo
 from ha.peerlinks import LinkReport
 from jobserver.driver.binding import Binding
 from jobserver.driver.jobs.attempts import AttemptRefused
-from jobserver.model import AttemptOutcome, AttemptRef, Fence
+from jobserver.driver.standby.replica import Replica
+from jobserver.model import AttemptOutcome, AttemptRef, Fence, JobRecord
 from tests.sim.driver import SimDriver
 from tests.sim.links import SimLinks
 from tests.sim.metadata import SimStore
 from tests.sim.named_values import FULL_EVERY, SECRET
+from tests.sim.replicas import ReplicaDriver, ReplicatedValues
 
 
 class NoEpochInSql(SimStore):
@@ -89,6 +93,47 @@ class NoAttemptCompared(SimDriver):
     @property
     def _newest(self) -> dict[str, int]:
         return self.__dict__.setdefault("_newest_attempts", {})
+
+
+class _StaleReplica(Replica):
+    def _at_least(self, manifest: str, known: Base) -> Base:
+        return known
+
+
+class NoFreshnessCheck(ReplicaDriver):
+    """A replica answers from the manifest of its last poll."""
+
+    replica_kind = _StaleReplica
+
+
+class NoFenceOnConfirmation(SimStore):
+    """A replica's query may start with a manifest that a superseded driver has confirmed."""
+
+    def confirms(self, job: JobRecord, fence: Fence | None) -> bool:
+        return True
+
+
+class _ImpatientValues(ReplicatedValues):
+    def commits_of(self, words: Collection[str]) -> bool:
+        return False
+
+
+class ReadersDoNotWait(ReplicaDriver):
+    """The active driver answers queries during a commit whose manifest a replica may already have read."""
+
+    values_kind = _ImpatientValues
+
+
+class _DiscardingWriter(CheckpointWriter):
+    def commit(self, changes: Any, *, full: bool = False, pause: Any = None) -> str:
+        return super().commit(changes, full=full)
+
+
+class DiscardsFailedCommits(ReplicaDriver):
+    """A commit fails although its manifest may exist, and the next manifest omits it."""
+
+    def _make_writer(self, context_id: str, epoch: int, token: str, base: Any) -> CheckpointWriter:
+        return _DiscardingWriter(self._files, context_id, epoch, token, base, SECRET, FULL_EVERY)
 
 
 class NoWitnessAsked(SimLinks):

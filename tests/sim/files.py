@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from random import Random
 from typing import IO
@@ -24,6 +24,7 @@ class Shelf:
     content: MemoryFiles = field(default_factory=MemoryFiles)
     faults: float = 0.0
     slow: float = 0.002
+    written: Callable[[Process, str], None] = lambda process, path: None
 
 
 class SimFiles:
@@ -51,6 +52,7 @@ class SimFiles:
         if self._random.random() < self._storage.faults:
             self._go_wrong(path, data)
         self._storage.content.write_new(path, data)
+        self._storage.written(self._process, path)
         if self._network.blocked(self._process.place, PLACE):
             raise StoreUnavailable(f"{path}: the reply was lost")
 

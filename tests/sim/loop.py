@@ -22,6 +22,8 @@ from itertools import repeat
 from typing import Any
 from unittest.mock import patch
 
+UNIX_TIME = 1.7e9
+"""The Unix time at which the virtual clock shows zero."""
 START = 1000.0
 """The clock's first reading, seconds; not 0, which code may use for "never"."""
 

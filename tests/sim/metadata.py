@@ -18,7 +18,7 @@ from jobserver.model.lifecycle import CONTEXT_TRANSITIONS, JOB_TRANSITIONS
 from jobserver.store.tables import sessions
 from tests.fakes.database import FakeStore
 from tests.fakes.metadata import FakeMetadata
-from tests.sim.loop import NOBODY, Process
+from tests.sim.loop import NOBODY, UNIX_TIME, Process
 from tests.sim.network import Network
 
 T = TypeVar("T")
@@ -41,6 +41,7 @@ _READS = frozenset(
         "fence",
         "fences",
         "job",
+        "submitted_before",
         "find_jobs",
         "unfinished_jobs",
         "job_history",
@@ -101,7 +102,9 @@ class JobTable(dict[str, JobRecord]):
         self._changed(job)
 
     def _check(self, before: JobRecord, job: JobRecord) -> None:
-        if before.state is not job.state and job.state not in JOB_TRANSITIONS[before.state]:
+        if before.state.final:
+            self._broken(f"job {job.id} was changed after its end, from {_move(before, job)}")
+        elif before.state is not job.state and job.state not in JOB_TRANSITIONS[before.state]:
             self._broken(f"job {job.id} went from {_move(before, job)}")
         if job.attempt not in (before.attempt, before.attempt + 1):
             self._broken(f"the attempts of job {job.id} went from {_move(before, job)}")
@@ -178,7 +181,7 @@ class SimMetadata(FakeMetadata):
 
     def now(self) -> datetime:
         """The database's clock runs in virtual time, too."""
-        return datetime.fromtimestamp(1.7e9 + self._network.loop.time(), UTC)
+        return datetime.fromtimestamp(UNIX_TIME + self._network.loop.time(), UTC)
 
     async def _call(self, operation: str, action: Callable[[], T]) -> T:
         network = self._network

@@ -25,9 +25,10 @@ from jobserver.model import AttemptRef
 from tests.sim import blocking
 from tests.sim.files import SimFiles
 from tests.sim.oracle import Oracle
+from tests.sim.scenario import TABLE
 
 SECRET = b"secret"
-IN_FILES = "b"
+IN_FILES = ("b", TABLE)
 CHECKPOINT_INTERVAL = 1.0
 FULL_EVERY = 3
 SWEEP_EVERY = 4
@@ -172,7 +173,7 @@ class NamedValues:
                 )
 
     async def _written(self, name: str, version: str, values: Values) -> NamedObject:
-        if name != IN_FILES:
+        if name not in IN_FILES:
             return _object(name, version, values)
         path = layout.object_path(name, version)
         folder = layout.in_context(self._context_id, path)
@@ -237,21 +238,23 @@ class NamedValues:
         return [item.version for item in self._writer.objects().values()]
 
     async def commit(self, changes: Changes) -> str:
+        sealed = await self._commit(changes)
+        self._commits += 1
+        if self._commits % SWEEP_EVERY == 0:
+            asyncio.create_task(self._sweep())  # noqa: RUF006  the loop keeps it
+        return sealed
+
+    async def _commit(self, changes: Changes) -> str:
         """Holds while superseded, until the driver is adopted or ends (as `jobserver/driver/objects/journal.py` does)."""
         while True:
             adoptions, adopted = self._adoptions, self._adopted
             try:
                 async with self._sealing:
-                    sealed = await blocking.run(self._writer.commit, changes)
+                    return await blocking.run(self._writer.commit, changes)
             except Superseded as higher:
                 self._superseded(higher.epoch)
                 if adoptions == self._adoptions:
                     await adopted.wait()
-            else:
-                self._commits += 1
-                if self._commits % SWEEP_EVERY == 0:
-                    asyncio.create_task(self._sweep())  # noqa: RUF006  the loop keeps it
-                return sealed
 
     @property
     def _writer(self) -> CheckpointWriter:

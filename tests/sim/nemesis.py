@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from checkpoint import layout
 from jobserver.driver.binding import Role
 from jobserver.model.access.users import Caller
 from jobserver.model.errors import ContextInitFailed, JobServerError, MoveRefused
@@ -72,6 +73,9 @@ class Nemesis:
             What.SWITCHOVER_KEEPING: lambda fault: self._move(fault, keep_driver=True),
             What.CONFIGURE: lambda fault: self._configure(fault, "spark.sim.change"),
             What.CONFIGURE_KEEPING: lambda fault: self._configure(fault, "max-jobs"),
+            What.SET_REPLICAS: lambda fault: self._configure(fault, "replicas"),
+            What.SPLIT_DRIVERS: lambda fault: self._split_drivers(fault.target),
+            What.CUT_AFTER_MANIFEST: lambda fault: self._cut_after_manifest(fault.target),
             What.DRAIN: self._drain,
             What.EXPIRE: self._expire,
             What.LOSE_ADOPT: lambda fault: self._lose_reply(fault.target, Adopt),
@@ -103,6 +107,7 @@ class Nemesis:
         world.full_queues.clear()
         world.trouble.lost = world.trouble.late = 0.0
         world.storage.faults, world.storage.slow = 0.0, 0.002
+        world.storage.written = lambda process, path: None
         world.ensemble.lose_replies = 0
         for process in [one.process for one in (*world.lives.values(), *world.drivers.values())]:
             world.loop.thaw(process)
@@ -281,13 +286,7 @@ class Nemesis:
             return nothing
         here, others = owner.me.id, [one for one in SERVERS if one != owner.me.id]
         pairs = [(here, other) for other in others] + [(f"d-{here}", other) for other in others]
-        accept, mend = self._reset(*pairs), self._cut((here, coordination.PLACE))
-
-        def end() -> None:
-            accept()
-            mend()
-
-        return end
+        return _both(self._reset(*pairs), self._cut((here, coordination.PLACE)))
 
     def _fill_queue(self, server: str) -> Undo:
         queues = self._world.full_queues
@@ -326,6 +325,33 @@ class Nemesis:
         pairs += [(driver.process.place, other) for other in others]
         return self._cut(*pairs)
 
+    def _split_drivers(self, context: str) -> Undo:
+        """One server takes over with a new driver. The other one does not learn of it, and still reaches the old driver."""
+        owner, driver = self._world.owner_of(context), self._world.driver_of(context)
+        if owner is None or driver is None:
+            return nothing
+        heir, other = _next(owner.me.id), _next(_next(owner.me.id))
+        hidden = [(other, place) for place in (coordination.PLACE, heir, f"d-{heir}")]
+        return _both(self._cut((heir, driver.process.place), *hidden), self._kill_owner(context))
+
+    def _cut_after_manifest(self, context: str) -> Undo:
+        """The manifest is stored and replicas can read it, but its commit cannot be acknowledged."""
+        driver, world = self._world.driver_of(context), self._world
+        if driver is None or driver.binding.context is None:
+            return nothing
+        folder, place = layout.manifest_folder(driver.binding.context.id), driver.process.place
+
+        def written(process: Process, path: str) -> None:
+            if process is driver.process and path.startswith(folder):
+                world.network.cut(place, files.PLACE)
+
+        def mend() -> None:
+            world.storage.written = lambda process, path: None
+            world.network.mend(place, files.PLACE)
+
+        world.storage.written = written
+        return mend
+
     # Services
 
     def _expire(self, fault: Fault) -> Undo:
@@ -363,9 +389,11 @@ class Nemesis:
         return nothing
 
     async def _configure_by_some_server(self, fault: Fault, key: str) -> None:
-        """Sets `key` to a value that no other fault uses, and checks that the response is true."""
+        """Sets `key` to a value that no other fault uses, or the replicas to 0, 1 or 2, and checks that the response is true."""
         world, name = self._world, fault.target
         value = 20 + [id(one) for one in world.scenario.faults].index(id(fault))
+        if fault.what is What.SET_REPLICAS:
+            value %= 3
         try:
             await world.call(
                 None,
@@ -380,6 +408,7 @@ class Nemesis:
             await asyncio.sleep(10.0)
             if (
                 isinstance(error, MoveRefused | ContextInitFailed)
+                and fault.what is not What.SET_REPLICAS
                 and (key, str(value)) in world.stored_settings
             ):
                 world.breach(f"a refused change of {name} was stored")
@@ -448,6 +477,14 @@ class Nemesis:
             await self._world.call(None, url, 12.0, lambda server: server.contexts.delete(name, force=False))
         except JobServerError as error:
             self._world.say(CLIENT, f"stopping {name}: {error.message}")
+
+
+def _both(first: Undo, second: Undo) -> Undo:
+    def undo() -> None:
+        first()
+        second()
+
+    return undo
 
 
 def _next(server: str) -> str:

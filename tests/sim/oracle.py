@@ -5,16 +5,20 @@ Knows no server or driver.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+from ha.clock import now
+from jobserver.drills.linearizability import Append, Read, violations
 from jobserver.driver.binding import Binding
 from jobserver.model import AttemptRef, ContextRecord, JobRecord, JobState, OnFailover
 from jobserver.model.history import JobMove
-from tests.sim.scenario import TEAM, TEAMS
+from tests.sim.loop import UNIX_TIME
+from tests.sim.scenario import TABLE, TEAM, TEAMS
 
 Values = tuple[str, ...]
 
@@ -36,6 +40,9 @@ class Oracle:
         self._epochs: Counter[str] = Counter()
         self._told: dict[tuple[str, int], str] = {}
         self._keys: dict[str, set[str]] = defaultdict(set)
+        self._appends: dict[str, dict[str, Append]] = defaultdict(dict)
+        self._reads: dict[str, list[Read]] = defaultdict(list)
+        self._submitted: dict[str, float] = {}
 
     def breach(self, sentence: str) -> None:
         """A promise is broken. Said once, however often it is seen."""
@@ -79,6 +86,11 @@ class Oracle:
         result = json.loads(job.result or "null")
         if not isinstance(result, dict):
             return
+        if "rows" in result:
+            began = self._submitted.get(job.idempotency_key or "", job.submitted_at.timestamp() - UNIX_TIME)
+            name = f"job {job.id} on {f'replica {job.replica}' if job.replica else 'the owner'}"
+            self._reads[job.context_id].append(Read(name, began, now(), result["rows"]))
+            return
         name = result["name"]
         if "entry" in result:
             known = self._newest(job.context_id, name)
@@ -93,6 +105,8 @@ class Oracle:
 
     def last_value(self, context_id: str, name: str, values: Values) -> None:
         """What is there after healing."""
+        if name == TABLE:
+            self._reads[context_id].append(Read("the final read", now(), now(), values))
         self._contains(values, self._newest(context_id, name), f"{name} has lost an update")
         counts = Counter(entry for entry in values)
         for entry, count in counts.items():
@@ -103,6 +117,27 @@ class Oracle:
         if values[: len(known)] != known:
             missing = [entry for entry in known if entry not in values] or ["(the order)"]
             self.breach(f"{what}: {', '.join(missing)}")
+
+    # The table. An append ends when its driver acknowledges it, and a query when its result is committed. Clients learn of
+    # both later, so this history is stricter than theirs.
+
+    @contextlib.contextmanager
+    def appending(self, context_id: str, row: str) -> Iterator[None]:
+        """The row is acknowledged unless the block raises an error."""
+        began = now()
+        self._appends[context_id][row] = Append(began)
+        yield
+        self._appends[context_id][row] = Append(began, now())
+
+    def submitting(self, key: str | None) -> None:
+        """A client sends a request for the first time."""
+        if key is not None:
+            self._submitted[key] = now()
+
+    def check_linearizable(self) -> None:
+        for context_id, reads in self._reads.items():
+            for violation in violations(self._appends[context_id], reads):
+                self.breach(violation)
 
     # Attempts and epochs
 
@@ -193,11 +228,16 @@ class Oracle:
                 self.breach(f"job {job.id} was KILLED, and nobody asked for it")
 
     def check_returns(self, jobs: Iterable[JobRecord], history: Mapping[str, Sequence[JobMove]]) -> None:
-        """An attempt is returned only to a job that may be retried, and only if another job shared the driver with it."""
+        """An attempt is returned only to a job that may be retried, and only if another job shared the driver with it.
+
+        Any server may also pass a query on to another driver. That write has no epoch.
+        """
         jobs = list(jobs)
         for job in jobs:
             for attempt in job.spec.returned_attempts:
                 began, ended = _epochs(history[job.id], attempt)
+                if job.spec.sql is not None and not job.spec.binaries and ended == math.inf:
+                    continue
                 spans = [
                     _epochs(history[other.id], number)
                     for other in jobs

@@ -14,6 +14,8 @@ from jobserver.owner.fail_points import Point
 
 SERVERS = ("s1", "s2", "s3")
 CONTEXTS = ("c1", "c2")
+TABLE = "t"
+"""The named value that replicas can read; see `replicas.py`."""
 TEAM = "sales"
 TEAMS = {"ann": TEAM, "amy": TEAM, "bob": "risk"}
 """The team of each user."""
@@ -66,6 +68,9 @@ class What(StrEnum):
     STOP_CONTEXT = "stop context"
     CONFIGURE = "change settings"
     CONFIGURE_KEEPING = "change settings, driver kept"
+    SET_REPLICAS = "change the number of replicas"
+    SPLIT_DRIVERS = "kill owner, and let each other server reach only one active driver"
+    CUT_AFTER_MANIFEST = "cut driver from the checkpoint store after its next manifest"
 
 
 class Harm(StrEnum):
@@ -99,6 +104,8 @@ OF_CONTEXTS = (
     What.DELAY_ADOPT,
     What.LOSE_ADOPT,
     What.LOSE_ACTIVATE,
+    What.SPLIT_DRIVERS,
+    What.CUT_AFTER_MANIFEST,
 )
 """Faults whose target is a context: whoever owns or runs it at that moment."""
 
@@ -164,7 +171,7 @@ class Scenario:
     `one_host`: all servers are on one machine; `sharing` are those that share one otherwise. `idle_timeout`: seconds after
     which contexts sleep; 0: never. `own_configuration`: contexts have packages, so default warm drivers do not fit them.
     `memory`: bytes of each machine; 0: there is no budget.
-    `limits`: those of the team `TEAM`, as in the users file.
+    `limits`: those of the team `TEAM`, as in the users file. `replicas`: the context setting of that name.
     """
 
     seed: int
@@ -183,13 +190,18 @@ class Scenario:
     own_configuration: bool = False
     memory: int = 0
     limits: dict[str, int] = field(default_factory=dict)
+    replicas: int = 0
 
     @property
     def context_settings(self) -> dict[str, Any]:
         """With which its contexts are created."""
         sleepy = {"idle-timeout": f"{self.idle_timeout:g}s", "start-asleep": self.start_asleep}
         own = {"spark.jars.packages": "org.example:format:1.0"} if self.own_configuration else {}
-        return (sleepy if self.idle_timeout else {}) | own
+        return (
+            (sleepy if self.idle_timeout else {})
+            | own
+            | ({"replicas": self.replicas} if self.replicas else {})
+        )
 
     @property
     def standby(self) -> str:
@@ -208,8 +220,8 @@ LOOK = "look"
 SESSION = "session"
 """In place of a request's main class: no job, but a session that stays open for the request's `wait`."""
 FALLING_ASLEEP = (Point.IDLE, Point.ASLEEP)
-_FAULTS = tuple(what for what in What if what not in (What.CONFIGURE, What.CONFIGURE_KEEPING))
-"""`test_settings_changes.py` adds those two to generated scenarios, so that known seeds keep their meaning."""
+_FAULTS = tuple(What)[: tuple(What).index(What.CONFIGURE)]
+"""Other modules add the later ones to generated scenarios, so that known seeds keep their meaning."""
 _HARMS = (Harm.END_SERVER, *Harm)
 _POINTS = tuple(point for point in Point if point not in FALLING_ASLEEP)
 

@@ -28,12 +28,12 @@ from tests.sim.driver import ORPHAN_TIMEOUT, TICK, SimDriver
 from tests.sim.loop import PROCESS, START, Livelock, Process, SimLoop
 from tests.sim.named_values import SECRET, values_of
 from tests.sim.nemesis import Nemesis
-from tests.sim.scenario import SERVERS, Scenario
+from tests.sim.scenario import SERVERS, TABLE, Scenario
 from tests.sim.server import SWEEP_INTERVAL, SimServer
 from tests.sim.world import Fences, World
 
 LATE = "l"
-NAMES = ("a", "b", LATE)
+NAMES = ("a", "b", LATE, TABLE)
 """Of the values that jobs update; `LATE` is updated with `durability: async`."""
 OWNED_WITHIN = 30.0
 """Seconds after healing within which every context has one owner with an open gate."""
@@ -175,7 +175,9 @@ class _Run:
         if world.scenario.hot:
             await self._hot_standbys()
         await self._until(self._not_asleep, ASLEEP_WITHIN)
+        self._check_nothing_runs()
         await self._check_values()
+        world.oracle.check_linearizable()
         await self._until(self._not_asleep, ASLEEP_WITHIN)
         await self._until(self._stray_driver, STRAYS_END_WITHIN)
         self.moves = sum(max(row.epoch - 1, 0) for row in world.store.fences.values())
@@ -250,6 +252,13 @@ class _Run:
             if driver.binding.context is not None:
                 return f"all contexts sleep, and {driver.process.name} is {driver.binding.role} for one"
         return None
+
+    def _check_nothing_runs(self) -> None:
+        """All jobs have ended, so no driver may still work on a query that another driver has taken from it."""
+        for driver in self._world.living_drivers() if self._world.scenario.replicas else ():
+            for held in driver.attempts.listing():
+                if held.outcome is None:
+                    self._world.breach(f"all jobs have ended, and {driver.process.name} still runs {held}")
 
     async def _check_values(self) -> None:
         """Acknowledged data is in the driver and in the store."""

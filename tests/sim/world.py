@@ -31,6 +31,7 @@ from tests.sim.memory import SimMemory
 from tests.sim.metadata import SimStore, Trouble
 from tests.sim.network import Network
 from tests.sim.oracle import Oracle
+from tests.sim.replicas import ReplicaDriver
 from tests.sim.scenario import TEAM, Crash, Scenario
 from tests.sim.server import SimDeaths, SimServer, settings_of
 
@@ -44,6 +45,7 @@ class Fences:
 
     store: type[SimStore] = SimStore
     driver: type[SimDriver] = SimDriver
+    replica_driver: type[ReplicaDriver] = ReplicaDriver
     links: type[SimLinks] = SimLinks
 
 
@@ -86,7 +88,7 @@ class World:
         self.full_queues: set[str] = set()
         self.harm: Callable[[SimServer, str, Crash], None] | None = None
         self.supervised = False
-        self._driver_kind = fences.driver
+        self._driver_kind = fences.replica_driver if scenario.replicas else fences.driver
         self.links_kind = fences.links
         self._deaths: list[tuple[ServerInfo, SimDeaths]] = []
         self._ids = 0

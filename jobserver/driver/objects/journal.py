@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
-import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -165,7 +164,8 @@ class Journal:
             if isinstance(error, Superseded):
                 self._hold(error.epoch, seen)
             else:
-                time.sleep(RETRY_DELAY)
+                with self._changed:
+                    self._changed.wait(RETRY_DELAY)
             seen = self._adoptions
 
         while True:

@@ -1,0 +1,275 @@
+"""A simulated driver for contexts with replicas. `Offers`, `Replica`, `Standby` and `Journal` are the real ones.
+
+The named value `TABLE` is stored as a DataFrame, so replicas can read it. "add t" appends a row, and "select t [<seconds>]"
+returns all rows after so many seconds. The oracle records both, and checks that they are linearizable.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import threading
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import replace
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+from checkpoint.base import Base
+from checkpoint.contents import Changes
+from checkpoint.errors import CheckpointError
+from checkpoint.follow import confirm
+from checkpoint.manifest import Kind, NamedObject
+from checkpoint.writer import CheckpointWriter
+from jobserver.driver.binding import Role
+from jobserver.driver.jobs.orders import JobFailed, RunOrder
+from jobserver.driver.objects.held import LiveVersion
+from jobserver.driver.objects.journal import ContextFolder, Journal
+from jobserver.driver.objects.options import ObjectOptions
+from jobserver.driver.standby.following import FOLLOW_EVERY, Standby
+from jobserver.driver.standby.offers import Offers
+from jobserver.driver.standby.replica import Replica
+from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind
+from jobserver.model.contexts.settings import ContextSettings
+from jobserver.model.messages.events import AttemptAccepted, AttemptFinished
+from jobserver.model.messages.replies import Done
+from jobserver.model.messages.requests import Kill
+from jobserver.model.protocol import Message
+from sparkjobserver.api import ObjectDamaged
+from tests.sim import blocking
+from tests.sim.driver import Call, SimDriver
+from tests.sim.files import SimFiles
+from tests.sim.named_values import SECRET, NamedValues, Values
+from tests.sim.network import DriverEnd
+from tests.sim.programs import Programs
+from tests.sim.scenario import TABLE
+
+POLL = 0.02
+"""Seconds between the checks of a function that waits for another one."""
+
+
+class SimCondition(threading.Condition):
+    """For code in `blocking.run`. A wait without a timeout ends spuriously, which callers must tolerate anyway."""
+
+    def wait(self, timeout: float | None = None) -> bool:
+        blocking.pause(timeout or POLL)
+        return True
+
+
+class ReplicatedValues(NamedValues):
+    """Commits through a `Journal`. Also stands for the registry, whose readers wait for a commit that replicas may have seen."""
+
+    journal: Journal | None = None
+    has_replicas = False
+    _committing = False
+
+    def restore(self, context_id: str, writer: CheckpointWriter, base: Base) -> None:
+        super().restore(context_id, writer, base)
+        self.journal = Journal(
+            self._files, context_id, writer, self._superseded, SECRET, has_replicas=self.has_replicas
+        )
+        self.journal.exposing = lambda names: setattr(self, "_committing", True)
+        self.journal._changed, writer._changed = SimCondition(), SimCondition(writer._lock)
+
+    def commits_of(self, words: Collection[str]) -> bool:
+        return self._committing and TABLE in words
+
+    def await_commits(self, words: Collection[str]) -> None:
+        while self.commits_of(words):
+            blocking.pause(POLL)
+
+    async def update(self, name: str, entry: str, progress_of: AttemptRef | None = None) -> Any:
+        if name != TABLE:
+            return await super().update(name, entry, progress_of)
+        with self._oracle.appending(self._context_id, entry):
+            try:
+                return await super().update(name, entry, progress_of)
+            finally:
+                self._committing = False
+
+    async def _written(self, name: str, version: str, values: Values) -> NamedObject:
+        record = await super()._written(name, version, values)
+        return replace(record, kind=Kind.DATAFRAME) if name == TABLE else record
+
+    async def _commit(self, changes: Changes) -> str:
+        assert self.journal is not None
+        return await blocking.run(self.journal.commit, changes)
+
+
+class TablePrograms(Programs):
+    """Adds the active driver's queries of the table."""
+
+    _named: ReplicatedValues
+
+    def start(self, ref: AttemptRef, main: str) -> Awaitable[Any]:
+        return self._query(main) if TABLE in _words(main) else super().start(ref, main)
+
+    def cached_result(self, query: str) -> str | None:
+        if TABLE not in _words(query):
+            return super().cached_result(query)
+        rows = self._named.values.get(TABLE, ())
+        is_cached = self._kept.get(query) == len(rows) and not self._named.commits_of([TABLE])
+        return json.dumps({"rows": rows}) if is_cached else None
+
+    async def _query(self, text: str) -> Any:
+        await blocking.run(self._named.await_commits, [TABLE])
+        rows = self._named.values.get(TABLE, ())
+        await asyncio.sleep(_seconds(text))
+        self._kept[text] = len(rows)
+        return {"rows": rows}
+
+
+class TableStorage:
+    """A standby's `ObjectStorage`. A discarded version has no rows, so a query must not read it."""
+
+    def __init__(self, files: SimFiles) -> None:
+        self._files = files
+
+    def restore(self, record: NamedObject) -> LiveVersion:
+        if (data := self._files.peek(f"{record.schema}/part")) is None:
+            raise ObjectDamaged(f"the files of {record.name} have been deleted")
+        return LiveVersion(
+            record.name, record.kind, record.version, json.loads(data), ObjectOptions(), record
+        )
+
+    def try_out(self, held: LiveVersion) -> None:
+        """There is no code to warm up."""
+
+    def discard(self, held: LiveVersion) -> None:
+        held.value = None
+
+
+class ReplicaDriver(SimDriver):
+    """Its properties stand for the parts of the real driver that `Offers` uses."""
+
+    values_kind, programs_kind, replica_kind = ReplicatedValues, TablePrograms, Replica
+    named: ReplicatedValues
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.replica: Replica | None = None
+        self.changing = contextlib.nullcontext()
+        self.requesters: dict[AttemptRef, DriverEnd] = {}
+        runner = SimpleNamespace(running=[], start=self._start_query, kill=self._kill_query)
+        profiler = SimpleNamespace(has_news=lambda: None)
+        self.services = SimpleNamespace(
+            runner=runner,
+            requesters=self.requesters,
+            profiler=profiler,
+            answered=SimpleNamespace(count=lambda: None),
+        )
+        spark = SimpleNamespace(executors=SimpleNamespace(there=True))
+        parts = SimpleNamespace(ownership=self, jobs=self, services=self.services, spark=spark)
+        self._offers = Offers(parts, lambda: 0.0)
+
+    @property
+    def journal(self) -> Journal | None:
+        return self.named.journal
+
+    @property
+    def registry(self) -> ReplicatedValues:
+        return self.named
+
+    # As the active driver
+
+    async def _activate(self, call: Call) -> None:
+        if self.binding.role is not Role.ACTIVE:
+            self.named.has_replicas = _has_replicas(call)
+        await super()._activate(call)
+        if self.replica is not None and self.binding.role is Role.ACTIVE:
+            self.replica.standby.end()
+
+    def _readopt(self, epoch: int, token: str) -> None:
+        if self.journal is not None:
+            self.journal.readopt(epoch, token)
+
+    # As a replica
+
+    def _on_bind(self, call: Call) -> None:
+        super()._on_bind(call)
+        if self.replica is None and _has_replicas(call):
+            context_id, storage = call.request.context.id, TableStorage(self._files)
+            read = partial(confirm, self._files, context_id, secret=SECRET)
+            standby = Standby(read, storage, lambda held: None)
+            self.replica = self.replica_kind(standby, ContextFolder(self._files, context_id), lambda: SECRET)
+            asyncio.create_task(self._poll(standby))  # noqa: RUF006  the loop keeps it
+
+    async def _poll(self, standby: Standby) -> None:
+        while self.binding.role is Role.STANDBY:
+            await blocking.run(standby.poll)
+            await asyncio.sleep(FOLLOW_EVERY)
+
+    def _is_for_replica(self, kind: type, message: Message) -> bool:
+        return kind is Kill and AttemptRef(message["job_id"], message["attempt"]) in self.requesters
+
+    def _on_offer(self, call: Call) -> None:
+        async def offer_later() -> None:
+            self._reply(call, await blocking.run(self._offers.offer, call.request, may_block=True))
+
+        self._count_running()
+        if (offer := self._offers.offer(call.request, may_block=False)) is not None:
+            self._reply(call, offer)
+        else:
+            asyncio.create_task(offer_later())  # noqa: RUF006  the loop keeps it
+
+    def _on_run_on_replica(self, call: Call) -> None:
+        self._count_running()
+        self._offers.run(call.end, call.request)
+        self._reply(call, Done())
+
+    def _count_running(self) -> None:
+        self.services.runner.running = [SimpleNamespace(streams=SimpleNamespace(has_queries=False))] * len(
+            self._running
+        )
+
+    def _start_query(self, order: RunOrder) -> None:
+        self.attempts.begin(order.ref)
+        self._oracle.begun(order.ref, self.record.driver_id)
+        self._running[order.ref] = task = asyncio.create_task(self._query(order))
+        task.add_done_callback(partial(self._query_ended, order.ref))
+
+    def _kill_query(self, ref: AttemptRef) -> None:
+        self._running[ref].cancel()
+
+    async def _query(self, order: RunOrder) -> str:
+        assert self.replica is not None
+        text, leaving = order.sql.text, list[Callable[[], None]]()
+        attempt = SimpleNamespace(
+            ref=order.ref, leaving=leaving, query=SimpleNamespace(confine=lambda found: None)
+        )
+        try:
+            found = await blocking.run(self.replica.pin, attempt, order.manifest, _words(text))
+            self.requesters[order.ref].send(AttemptAccepted(order.ref).message())
+            await asyncio.sleep(self._random.uniform(0.0, 0.1) + _seconds(text))
+            if found[TABLE].value is None:
+                self._oracle.breach(f"job {order.ref.job_id} read a version that its replica had discarded")
+            return json.dumps({"rows": found[TABLE].value or []})
+        finally:
+            for leave in leaving:
+                leave()
+
+    def _query_ended(self, ref: AttemptRef, task: asyncio.Task[str]) -> None:
+        ended = partial(AttemptOutcome, ref.job_id, ref.attempt)
+        if task.cancelled():
+            outcome = ended(OutcomeKind.KILLED, error=ErrorInfo("killed"))
+        elif isinstance(error := task.exception(), CheckpointError | JobFailed | ObjectDamaged):
+            outcome = ended(OutcomeKind.FAILED, error=ErrorInfo(str(error)))
+        else:
+            outcome = ended(OutcomeKind.FINISHED, task.result())
+        del self._running[ref]
+        self.attempts.end(outcome)
+        self.attempts.ack(ref)
+        self.requesters.pop(ref).send(AttemptFinished(outcome).message())
+
+
+def _has_replicas(call: Call) -> bool:
+    return ContextSettings.stored(call.request.context.settings).replicas > 0
+
+
+def _words(text: str) -> list[str]:
+    return text.split() if text.startswith("select ") else []
+
+
+def _seconds(query: str) -> float:
+    return float([*query.split(), 0][2])

@@ -1,0 +1,44 @@
+"""Contexts with replicas under random faults. In every run, the oracle checks that appends and queries are linearizable.
+
+`python -m tests.sim --replicas` runs more seeds. `aims.py` disables each rule that linearizability depends on.
+"""
+
+from __future__ import annotations
+
+from jobserver.model import JobState
+from tests.sim.replica_scenarios import APPEND, QUERY, replica_scenario_of
+from tests.sim.scenario import SERVERS, Fault, Request, Scenario, What
+from tests.sim.simulation import run
+from tests.sim.test_simulation import FIRST, SEEDS, told
+
+
+def test_queries_are_linearizable_and_every_job_ends_once():
+    jobs = []
+    for seed in range(FIRST, FIRST + max(SEEDS // 20, 20)):
+        report = run(replica_scenario_of(seed))
+        assert not report.broken, told(report)
+        jobs += report.jobs
+    answered = [job for job in jobs if job.replica and job.state is JobState.FINISHED]
+    assert len(answered) > 100
+    assert sum(job.attempt > 1 for job in answered) > 3
+    assert any(job.replica and job.state is JobState.KILLED for job in jobs)
+
+
+def test_the_owner_stops_its_attempt_of_a_query_that_has_moved_to_a_replica():
+    requests = [Request(0.0, SERVERS[0], "c1", APPEND, True, 10.0)]
+    requests += [
+        Request(1.0 + n / 10, SERVERS[n % 3], "c1", f"{QUERY} 1000", False, 10.0, kill_after=15.0)
+        for n in range(4)
+    ]
+    freeze = Fault(2.0, What.FREEZE_DRIVER, "c1", 1.0)
+    report = run(
+        Scenario(1, ("c1",), False, 1, 8, 0.0, (freeze,), tuple(requests), hot=True, replicas=1), tell=True
+    )
+    assert not report.broken, report.text
+    assert {job.state for job in report.jobs[1:]} == {JobState.KILLED}
+    assert any(job.replica and job.attempt == 2 for job in report.jobs)
+
+
+def test_the_same_seed_gives_the_same_run():
+    first, second = (run(replica_scenario_of(3), tell=True) for _ in range(2))
+    assert first.story == second.story
