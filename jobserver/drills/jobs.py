@@ -18,6 +18,8 @@ VIEW_DEFINITION = (
 VIEW_QUERY = "select part, n, total from drill_summary order by part"
 COMMIT_PAUSE = 1000
 """Milliseconds between storing a batch and Spark's commit of that batch. The pause is long, so that most faults hit it."""
+LOG_ATTEMPTS = 99
+"""More attempts than any job of a drill has."""
 
 
 def amounts_of(part: int) -> list[int]:
@@ -119,6 +121,17 @@ def create_log(spark: Any, env: Any, config: Any) -> None:
     env.named_objects.update("drill_log", lambda: spark.range(0, numPartitions=1), durability="sync")
     definition = "select id, count(*) as n from drill_log group by id"
     spark.sql(f"create or replace materialized view drill_log_counts as {definition}")
+
+
+def log_row(number: int, attempt: int) -> int:
+    """The row that one attempt of a request appends."""
+    return number * (LOG_ATTEMPTS + 1) + attempt
+
+
+def append(spark: Any, env: Any, config: Any) -> dict[str, int]:
+    """Appends a row that is unique to this attempt, because an earlier attempt may have stored its row before it was lost."""
+    spark.sql(f"insert into drill_log values ({log_row(config.get('number'), env.attempt)})")
+    return {"number": config.get("number"), "attempt": env.attempt}
 
 
 def read_log(spark: Any, env: Any, config: Any) -> list[int]:

@@ -8,12 +8,13 @@ The checks of a scorecard fail in these cases:
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Hashable, Sequence
+from dataclasses import replace
 
 from jobserver.drills.checker import Operation, judged
 from jobserver.drills.context import ATTEMPTS, Context
+from jobserver.drills.jobs import LOG_ATTEMPTS, log_row
 from jobserver.drills.linearizability import Append, Read, violations
 from jobserver.drills.workload import Task
 from jobserver.model.drills import Check
@@ -30,7 +31,7 @@ _CLIENTS = (APPEND, APPEND, TABLE_QUERY, TABLE_QUERY, VIEW_QUERY)
 
 
 class AppendLog:
-    """The table `drill_log` of one context, whose rows are request numbers. Methods raise the errors of `Cluster`."""
+    """The table `drill_log` of one context. Methods raise the errors of `Cluster`."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -45,27 +46,20 @@ class AppendLog:
 
     def tasks(self) -> list[Task]:
         """The clients of one drill. Queries skip the rows of earlier drills, so that their results stay small."""
-        query, args = (
-            {"context": self._context.name, "maxAttempts": ATTEMPTS},
-            {"after": next(self._context.numbers)},
-        )
+        query = {"context": self._context.name, "maxAttempts": ATTEMPTS}
+        args = {"after": log_row(next(self._context.numbers), 0)}
 
         def task(kind: str) -> Task:
             if kind == APPEND:
-                return Task(
-                    kind, query, lambda n: {"sql": f"insert into drill_log values ({n})"}, lambda _: {}
-                )
+                return replace(self._context.task(APPEND), expected=lambda number: {"number": number})
             return Task(kind, query, lambda _: {"sql": _QUERIES[kind], "args": args}, lambda _: {})
 
         return [task(kind) for kind in _CLIENTS]
 
     def check(self, history: Sequence[Operation]) -> list[Check]:
         """Checks the history of one drill, and a final read of the whole table on the active driver."""
-        appends: dict[Hashable, Append] = {
-            one.number: Append(one.begun, one.ended if one.acknowledged else math.inf)
-            for one in history
-            if one.kind == APPEND
-        }
+        requests = [one for one in history if one.kind == APPEND]
+        appends = {row: append for one in requests for row, append in _appends_of(one).items()}
         self._appends |= appends
         began, job = time.monotonic(), self._context.run("read_log")
         if job.status != "FINISHED":
@@ -81,7 +75,7 @@ class AppendLog:
             for one in queries
             if one.result["truncated"]
         ]
-        good = f"{len(appends)} appends and {len(queries)} queries are linearizable"
+        good = f"{len(requests)} appends and {len(queries)} queries are linearizable"
         return [judged("linearizable", good, list(dict.fromkeys(failed)), unknown), replicas(history)]
 
 
@@ -96,6 +90,17 @@ def replicas(history: Sequence[Operation]) -> Check:
     kinds = [one.kind for one in queries if one.replica]
     good = f"replicas answered {len(kinds)} of {len(queries)} queries, including {kinds.count(VIEW_QUERY)} on the view"
     return judged("replicas", good, [] if kinds else [f"no replica answered any of {len(queries)} queries"])
+
+
+def _appends_of(request: Operation) -> dict[Hashable, Append]:
+    """Each attempt of the request's job appends its own row. Only the last attempt's row is acknowledged."""
+    last = request.result["attempt"] if request.acknowledged else LOG_ATTEMPTS
+    return {
+        log_row(request.number, attempt): Append(request.begun, request.ended)
+        if request.acknowledged and attempt == last
+        else Append(request.begun)
+        for attempt in range(1, last + 1)
+    }
 
 
 def _read_of(query: Operation) -> Read:

@@ -70,8 +70,10 @@ def log_with(*final_reads):
     return AppendLog(SimpleNamespace(run=lambda function: JobSeen("j", "FINISHED", next(results))))
 
 
-def append(number, error=None):
-    return Operation(number, APPEND, True, {}, -100 + number, -99.5 + number, "job", {}, error)
+def append(number, error=None, attempt=1):
+    return Operation(
+        number, APPEND, True, {}, -100 + number, -99.5 + number, "job", {"attempt": attempt}, error
+    )
 
 
 def query(number, rows, kind=TABLE_QUERY, replica="s2", truncated=False):
@@ -80,9 +82,9 @@ def query(number, rows, kind=TABLE_QUERY, replica="s2", truncated=False):
 
 
 def test_the_scorecard_counts_the_queries_that_replicas_answered():
-    history = [append(1), append(2, "500 unavailable"), query(3, [[1, 1]], replica=None)]
-    history += [query(4, [[1, 1]]), query(5, [[1, 1], [2, 1]], VIEW_QUERY)]
-    assert [(check.verdict, check.evidence) for check in log_with([1, 2]).check(history)] == [
+    history = [append(1), append(2, "500 unavailable"), query(3, [[101, 1]], replica=None)]
+    history += [query(4, [[101, 1]]), query(5, [[101, 1], [201, 1]], VIEW_QUERY)]
+    assert [(check.verdict, check.evidence) for check in log_with([101, 201]).check(history)] == [
         (Verdict.OK, "2 appends and 3 queries are linearizable"),
         (Verdict.OK, "replicas answered 2 of 3 queries, including 1 on the view"),
     ]
@@ -94,25 +96,31 @@ def test_the_drill_fails_if_no_replica_answered():
 
 
 def test_a_row_that_the_view_counts_twice_fails_the_drill():
-    check, _ = log_with([1]).check([append(1), query(2, [[1, 2]], VIEW_QUERY)])
-    assert check.evidence == "view query 2 on replica s2 saw row 1 more than once"
+    check, _ = log_with([101]).check([append(1), query(2, [[101, 2]], VIEW_QUERY)])
+    assert check.evidence == "view query 2 on replica s2 saw row 101 more than once"
 
 
 def test_a_row_that_only_a_replica_saw_fails_the_drill():
-    check, _ = log_with([]).check([append(1, "500 unavailable"), query(2, [[1, 1]])])
+    check, _ = log_with([]).check([append(1, "500 unavailable"), query(2, [[101, 1]])])
     assert (
         check.evidence
-        == "the final read j lacks row 1, which table query 2 on replica s2 had seen before it began"
+        == "the final read j lacks row 101, which table query 2 on replica s2 had seen before it began"
     )
 
 
 def test_a_truncated_result_is_inconclusive():
-    check, _ = log_with([1]).check([append(1), query(2, [], truncated=True)])
+    check, _ = log_with([101]).check([append(1), query(2, [], truncated=True)])
     assert check.verdict is Verdict.UNKNOWN
 
 
 def test_the_loss_of_a_row_from_an_earlier_drill_fails_the_drill():
-    log = log_with([1], [3])
-    assert log.check([append(1), query(2, [[1, 1]])])[0].verdict is Verdict.OK
-    check, _ = log.check([append(3), query(4, [[3, 1]])])
-    assert (check.verdict, "lacks row 1" in check.evidence) == (Verdict.FAILED, True)
+    log = log_with([101], [301])
+    assert log.check([append(1), query(2, [[101, 1]])])[0].verdict is Verdict.OK
+    check, _ = log.check([append(3), query(4, [[301, 1]])])
+    assert (check.verdict, "lacks row 101" in check.evidence) == (Verdict.FAILED, True)
+
+
+def test_an_earlier_attempt_may_have_stored_its_row_but_the_last_one_must():
+    history = [append(1, attempt=2)]
+    verdicts = [log_with(rows).check(history)[0].verdict for rows in ([102], [101, 102], [101], [102, 103])]
+    assert verdicts == [Verdict.OK, Verdict.OK, Verdict.FAILED, Verdict.FAILED]
