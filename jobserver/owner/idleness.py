@@ -99,7 +99,7 @@ class Idleness:
                 async with asyncio.timeout_at(due):
                     await self._requested.wait()
             early = self._requested.is_set()
-            if jobs.table.rows:
+            if jobs.table.rows or await jobs.any_on_replicas():
                 self.used()
             if not self._requested.is_set() and (timeout is None or self._used_at != since):
                 continue

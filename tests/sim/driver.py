@@ -308,11 +308,14 @@ class SimDriver:
         if self.binding.role is Role.ACTIVE and self.has_owner and call.end is not self._owner:
             self._refuse(call, Refused.NOT_OWNER, "another connection is the owner's")
             return
-        lost = [*self._running, *self.named.unsealed, *self._programs.unsaved]
+        lost = [*self._own_attempts(), *self.named.unsealed, *self._programs.unsaved]
         if call.request.reason == ASLEEP and lost:
             self._oracle.breach(f"{self.process.name} is ended for a sleep, and holds {lost}")
         self._reply(call, Done())
         self._loop.call_later(0.05, self.die, "asked to shut down")
+
+    def _own_attempts(self) -> list[AttemptRef]:
+        return list(self._running)
 
     def _on_flush(self, call: Call) -> None:
         async def flush() -> None:

@@ -203,6 +203,10 @@ class ReplicaDriver(SimDriver):
     def _is_for_replica(self, kind: type, message: Message) -> bool:
         return kind is Kill and AttemptRef(message["job_id"], message["attempt"]) in self.requesters
 
+    def _own_attempts(self) -> list[AttemptRef]:
+        """A query that starts just as its context falls asleep loses nothing, because it runs again."""
+        return [ref for ref in self._running if ref not in self.requesters]
+
     def _on_offer(self, call: Call) -> None:
         async def offer_later() -> None:
             self._reply(call, await blocking.run(self._offers.offer, call.request, may_block=True))

@@ -39,6 +39,29 @@ def test_the_owner_stops_its_attempt_of_a_query_that_has_moved_to_a_replica():
     assert any(job.replica and job.attempt == 2 for job in report.jobs)
 
 
+def test_a_query_on_a_replica_keeps_its_context_awake():
+    requests = [
+        Request(0.0, SERVERS[0], "c1", APPEND, True, 10.0),
+        Request(0.5, SERVERS[0], "c1", "sleep 2", True, 10.0),
+    ]
+    requests.append(Request(2.0, SERVERS[0], "c1", f"{QUERY} 30", True, 60.0))
+    report = run(
+        Scenario(1, ("c1",), False, 1, 8, 0.0, (), tuple(requests), hot=True, replicas=1, idle_timeout=8.0)
+    )
+    assert not report.broken, told(report)
+    assert (report.jobs[-1].replica is not None, report.jobs[-1].attempt) == (True, 1)
+
+
+def test_short_queries_on_replicas_keep_their_context_awake():
+    requests = [Request(0.0, SERVERS[0], "c1", APPEND, True, 10.0)]
+    requests += [Request(6.0 * n, SERVERS[0], "c1", QUERY, True, 10.0) for n in range(1, 10)]
+    report = run(
+        Scenario(1, ("c1",), False, 1, 8, 0.0, (), tuple(requests), hot=True, replicas=2, idle_timeout=8.0)
+    )
+    assert not report.broken, told(report)
+    assert (report.wakings, sum(job.replica is not None for job in report.jobs) > 3) == (0, True)
+
+
 def test_the_same_seed_gives_the_same_run():
     first, second = (run(replica_scenario_of(3), tell=True) for _ in range(2))
     assert first.story == second.story

@@ -11,7 +11,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 from ha.clock import now
@@ -128,6 +128,15 @@ class ContextJobs:
             elif is_abandoned(job, self._writes.now()):
                 own += filter(None, [await self._store.replica_jobs.pass_on(job, ABANDONED)])
         return own
+
+    @cached_property
+    def _has_replicas(self) -> bool:
+        return ContextSettings.stored(self.context.settings).replicas > 0
+
+    async def any_on_replicas(self) -> bool:
+        """Whether a replica is running a query. Waits while the database is unavailable."""
+        read = partial(self._store.unfinished_jobs, self.context.id)
+        return self._has_replicas and any(job.on_replica for job in await self._writes.retried(read))
 
     @property
     def death(self) -> Death:
@@ -246,7 +255,7 @@ class ContextJobs:
                 await self._take_up(job.id)
         self._start_next()  # waiting jobs may be able to start if their team's limit was raised
         await self._tell_missed_ends()
-        if self.table.rows and ContextSettings.stored(self.context.settings).replicas:
+        if self._has_replicas:
             await self._stop_moved_queries()
         return len(unfinished)
 
