@@ -22,6 +22,8 @@ ATTEMPT = 5.0
 """Seconds that a client waits for one server before it tries the next."""
 REQUIRED_RESPONSES = 2
 """The number of responses that each client must receive before the fault, and again after recovery."""
+REPLICA_RESPONSES = 10
+"""The number of queries that replicas must answer before the fault, in the replica workload."""
 RECOVERY_CHECK = "healing"
 """The name of the check that is added if the cluster does not recover."""
 _OF_DATA = ("updates", "rdd", "rewrites", "progress", "reads", "stream", "view", "linearizable")
@@ -124,9 +126,9 @@ class Play:
         """The previous fault may have used up the replica, and this fault should meet one that answers queries."""
         if self._log is not None:
             self._cluster.until(
-                "a replica to answer",
+                "replicas to answer queries",
                 lambda: (
-                    sum(bool(one.replica) for one in answered(list(self._load.history))) >= REQUIRED_RESPONSES
+                    sum(bool(one.replica) for one in answered(list(self._load.history))) >= REPLICA_RESPONSES
                 ),
             )
 
