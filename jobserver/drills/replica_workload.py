@@ -22,6 +22,8 @@ from jobserver.model.errors import ContextInitFailed
 
 SETTINGS = {"replicas": "1"}
 """The default settings of the workload's contexts."""
+BURST = 5.0
+"""Appends come in bursts of this many seconds, because a replica can answer from the view only while no refresh is due."""
 APPEND, TABLE_QUERY, VIEW_QUERY = "append", "table query", "view query"
 _QUERIES = {
     TABLE_QUERY: "select id, 1 as n from drill_log where id > :after",
@@ -51,7 +53,9 @@ class AppendLog:
 
         def task(kind: str) -> Task:
             if kind == APPEND:
-                return replace(self._context.task(APPEND), expected=lambda number: {"number": number})
+                return replace(
+                    self._context.task(APPEND), expected=lambda number: {"number": number}, burst=BURST
+                )
             return Task(kind, query, lambda _: {"sql": _QUERIES[kind], "args": args}, lambda _: {})
 
         return [task(kind) for kind in _CLIENTS]

@@ -43,6 +43,7 @@ class Task:
     """The kind of job that one client submits repeatedly. `query` holds the URL parameters of POST /jobs.
 
     `config` and `expected` are functions of the request number. They return the job's configuration and its correct result.
+    If `burst` is not zero, the client alternates between that many seconds of requests and that many seconds of silence.
     """
 
     kind: str
@@ -50,6 +51,7 @@ class Task:
     config: Callable[[int], Mapping[str, Any]]
     expected: Callable[[int], Any]
     sync: bool = True
+    burst: float = 0.0
 
 
 def sql_task(query: Mapping[str, str]) -> Task:
@@ -142,6 +144,8 @@ class Workload:
         while not self._ends.is_set():
             self._submit(task, turns)
             self._ends.wait(self.pause)
+            if task.burst and (phase := time.monotonic() % (2 * task.burst)) > task.burst:
+                self._ends.wait(2 * task.burst - phase)
 
     def _turns(self, first: int) -> Iterator[tuple[str | None, float]]:
         """Yields the URL of the next server to try (None if no server is available) and the request timeout in seconds."""
