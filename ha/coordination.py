@@ -72,6 +72,7 @@ class ServerInfo:
     * `supports_configure`: false up to release 0.3.0, which assumes that a context's settings never change.
     * `cores`: the cores that the server's drivers may use. Up to release 0.3.0, servers do not report them, and use two.
     * `zone`: the server's failure domain, or None if it has not been given one.
+    * `replicas`: the ids in `hot` whose hot driver is a replica.
     * `near_drivers`: ids of the active drivers on this machine, or in pods of this zone, whose owners are elsewhere.
     """
 
@@ -100,6 +101,7 @@ class ServerInfo:
     cores: int = 2
     zone: str | None = None
     near_drivers: tuple[str, ...] = ()
+    replicas: tuple[str, ...] = ()
 
     def lets_sleep(self, context_id: str) -> bool:
         """Whether this server reports the context, which it must own, as asleep. Only a hint: the database is authoritative."""

@@ -35,7 +35,7 @@ def server_of(data: bytes) -> ServerInfo:
         values[key] = tuple(kind(**_known(kind, one)) for one in values.get(key, ()))
     lists = {
         key: tuple(values.get(key, ()))
-        for key in ("hot", "readying", "leaving", "kept", "warm_for", "near_drivers")
+        for key in ("hot", "readying", "leaving", "kept", "warm_for", "near_drivers", "replicas")
     }
     if values.get("awake") is not None:
         lists["awake"] = tuple(values["awake"])

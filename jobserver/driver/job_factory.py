@@ -12,6 +12,7 @@ from typing import Any
 
 from checkpoint.errors import Missing
 from checkpoint.manifest import Kind
+from jobserver.driver import query_check
 from jobserver.driver.accelerator.accelerator import Accelerator
 from jobserver.driver.accelerator.shapes import ShapedQuery
 from jobserver.driver.catalog.names import Names
@@ -195,6 +196,8 @@ class JobFactory:
         self.sessions.catalog.table_access = self.names.java.tableAccess()
         served.registry.integrity.on_reports = self.sessions.catalog.notice
         self.names.serve(served.registry, self.sessions.catalog, writes)
+        if self.replica is not None:
+            self.names.forget_tables()
         self.kinds |= {CELL: self.sessions.cell, CLOSING: self.sessions.closing}
         self.accelerator.on_spark_read = served.registry.fill_deferred_cache
         if cleanup := served.registry.cleanup:
@@ -207,6 +210,8 @@ class JobFactory:
         """Lets this hot standby run queries. Its result cache stays valid after an activation."""
         self._start_caching(settings, replica.folder)
         self.replica = replica
+        self._sealers.submit(partial(query_check.load, self._spark.context))
+        self._sealers.submit(self._judge.load)
 
     def _start_caching(self, settings: Mapping[str, Any], folder: ContextFolder | None) -> None:
         if self._caching is None and (memory := result_cache_memory(settings)):

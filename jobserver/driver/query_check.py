@@ -48,7 +48,7 @@ def restricted_sql(
         values = {name: handles.java_column(lit(value)) for name, value in args.items()}
     elif args:
         values = [handles.java_column(lit(value)) for value in args]
-    return _java_check(context).sql(session, text, values or None, ",".join(tables), own_session)
+    return load(context).sql(session, text, values or None, ",".join(tables), own_session)
 
 
 def check_session(state: Mapping[str, Any], settings: Mapping[str, str]) -> None:
@@ -75,6 +75,7 @@ def _refusal(what: str) -> AnalysisException:
 
 
 @cache
-def _java_check(context: Any) -> Any:
+def load(context: Any) -> Any:
+    """Returns the JVM's `QueryCheck`, which is created on first use."""
     lists = " ".join(FUNCTIONS), plan_nodes.ALLOWED + _CLASSES, " ".join(HARMLESS_SETTINGS)
     return java_classes.new(context, "QueryCheck", *lists, _ARGUMENT_LIMITS)

@@ -28,6 +28,8 @@ MAX_QUERY_LENGTH = 2**16
 LEASE = 3.0
 """A query goes to the owner if the server that runs it on a replica has not renewed its record for this many seconds."""
 ABANDONED = "The server that had sent the query to a replica stopped responding"
+BEHIND = "jobserver.ReplicaBehind"
+"""The error class of an attempt for which a replica lacked the data. Another replica, or a later attempt, may have it."""
 _FIRST_WORDS = frozenset({"select", "with", "from", "table", "("})
 
 
@@ -62,12 +64,17 @@ def least_loaded(
 ) -> K | None:
     """The replica that should run a query, or None if the owner should. `owner` is None if its driver has not responded.
 
-    `wins_tie` says whether the owner gets the query if it has the same load as the best replica.
+    `wins_tie` says whether the owner gets the query if it has the same load as the best replica. A replica that is still warming
+    up gets only the queries that would otherwise wait.
     """
+    is_needed = owner is None or avoid_owner
     loads = {
         key: offer.running
         for key, offer in replicas.items()
-        if offer.able and offer.running < max_jobs and (owner is None or owner.settings == offer.settings)
+        if offer.able
+        and (offer.warm or is_needed)
+        and offer.running < max_jobs
+        and (owner is None or owner.settings == offer.settings)
     }
     if not loads or (owner is not None and not owner.able):
         return None

@@ -166,7 +166,7 @@ class PeerHandlers:
         news = controller.waiters.add(new.id, request.until)
         try:
             job = await jobs.accept(request.job)
-            if job.id != new.id or job.state.final:
+            if job.id != new.id or job.state.final or job.on_replica:
                 return Accepted(job, done=job.state.final)
             return Accepted(await within(news, max(0.0, request.seconds)), done=True)
         except TimeoutError:
@@ -181,7 +181,11 @@ class PeerHandlers:
         news = controller.waiters.add(request.job_id, request.until)
         try:
             job = await self._job(controller, request.job_id)
-            if job is None or job.state.final:
+            if job is None or job.on_replica:  # the caller then reads the job from the database
+                return None
+            if job.state.final:
+                if controller.jobs is not None and controller.jobs.has_replicas:
+                    controller.waiters.ended(job)
                 return job
             controller.need(_A_JOB)
             if controller.jobs is not None:
@@ -221,7 +225,14 @@ class PeerHandlers:
         return list(reply.tails)
 
     async def _job(self, controller: ContextController, job_id: str) -> JobRecord | None:
-        """Returns the job from memory, or from the database if another server accepted the job."""
+        """Returns the job from memory, or from the database if another server accepted the job, or can move it."""
+        if (
+            (jobs := controller.jobs) is not None
+            and jobs.has_replicas
+            and (stored := await self._store.job(job_id))
+        ):
+            jobs.notice_move(stored)
+            return stored
         known = None if controller.jobs is None else controller.jobs.known(job_id)
         return known or await self._store.job(job_id)
 

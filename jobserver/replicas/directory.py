@@ -110,7 +110,7 @@ class ReplicaDirectory:
         return next((link for link in links if link.server == job.replica and not link.link.closed), None)
 
     async def _update(self) -> None:
-        hot = {context_id for server in self._coordination.servers.values() for context_id in server.hot}
+        hot = {context_id for server in self._coordination.servers.values() for context_id in server.replicas}
         if not (hot or self.contexts):
             return
         replicated = {

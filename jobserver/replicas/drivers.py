@@ -20,6 +20,8 @@ from jobserver.store.metadata import Metadata
 
 OFFER_TIMEOUT = 0.05
 """How long a query waits for the drivers' offers, in seconds."""
+PATIENCE = 0.1
+"""How long the owner or a driver may take to respond to a check while it has a new query, in seconds."""
 STORE_TIMEOUT = 2.0
 """How long a replica may take to confirm a manifest in the checkpoint store, in seconds."""
 CANDIDATES = 2
@@ -60,6 +62,7 @@ class ContextDrivers:
         self._chance = Random(context_id)
         self._owner_available = True
         self._owner_checked_at = now()
+        self._failed_at: float | None = None
         self._checking: asyncio.Task[bool] | None = None
 
     async def route(self, words: tuple[str, ...], *, avoid_owner: bool = False) -> Route | None:
@@ -120,7 +123,11 @@ class ContextDrivers:
             await asyncio.wait([check], timeout=max(end - now(), 0.0))
         if not check.done():
             self._owner_available = False
-        return check.done() and not check.cancelled() and check.result()
+            return False
+        # The owner has failed. If its driver is alive, the next owner adopts it, so an older query can wait for that.
+        waited = 0.0 if self._failed_at is None else now() - self._failed_at
+        can_wait = active is not None and not active.silent and waited < patience - PATIENCE
+        return not check.cancelled() and (check.result() or can_wait)
 
     def _check_owner(self) -> asyncio.Task[bool]:
         if self._checking is None or self._checking.done():
@@ -133,8 +140,9 @@ class ContextDrivers:
         try:
             self._owner_available = await self._is_steady()
         except JobServerError:
-            self._owner_available = False
+            self._owner_available, self._failed_at = False, self._failed_at or now()
             return False
+        self._failed_at = None
         return True
 
     def measure(self) -> None:

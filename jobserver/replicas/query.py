@@ -20,20 +20,20 @@ from jobserver.launch.link import LinkBroken, RefusedByDriver
 from jobserver.model import AttemptOutcome, ErrorInfo, JobRecord, JobState, OutcomeKind
 from jobserver.model.errors import JobServerError, OutcomeUnknown, StoreUnavailable, TooLarge
 from jobserver.model.messages.requests import OfferQuery, RunOnReplica
+from jobserver.model.replicas import BEHIND
 from jobserver.owner.jobs.delivery import run_request
 from jobserver.owner.jobs.suspects import SUSPECT_AFTER
 from jobserver.owner.writes import retried
 from jobserver.peers.requests import Accepted, NewJob, Until
-from jobserver.replicas.drivers import ContextDrivers, Route
+from jobserver.replicas.drivers import PATIENCE, ContextDrivers, Route
 from jobserver.replicas.links import QueryLink
 from jobserver.store.acceptance import check_same_request
 from jobserver.store.metadata import Metadata
 
 CHECK_DELAY = 0.05
 """A query's driver is first checked after this many seconds."""
-PATIENCE = 0.1
-"""How long that driver may take to respond, in seconds. Both times grow with the query's age, as more work would be lost."""
 AGE_SHARE = 0.1
+"""That delay and `PATIENCE` grow to this share of the attempt's age, because more work would be lost."""
 RENEW_INTERVAL = 0.5
 """Seconds between renewals of the lease. A renewal also finds out whether another server has killed the query."""
 FOLLOW_TIMEOUT = 30.0
@@ -47,6 +47,8 @@ class OwnerRoute(Protocol):
     async def submit_to_owner(self, new: NewJob, until: Until, deadline: float) -> Accepted: ...
 
     async def follow_stored(self, job: JobRecord, until: Until, deadline: float) -> JobRecord: ...
+
+    async def tell_owner(self, job: JobRecord) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +93,10 @@ class Query:
                     await self._wait_for_owner()
         finally:
             self._leave_owner()
+        if (
+            self.job.replica is not None and self._owner_since
+        ):  # the owner may still have an attempt, or waiting clients
+            await self._parts.owner.tell_owner(self.job)
 
     def note(self, job: JobRecord) -> None:
         """Takes a record that has been committed, and notifies those who wait for it."""
@@ -215,12 +221,15 @@ class Query:
         except RefusedByDriver as refusal:
             return refusal.sentence
         except LinkBroken as broken:
+            self._attempts_left = min(self._attempts_left, 1)  # the query may have crashed the replica
             return broken.message
         finally:
             attempt.cancel()
             lease.end()
         if outcome.kind is OutcomeKind.FINISHED:
             return outcome
+        if outcome.error is not None and outcome.error.error_class == BEHIND:
+            return outcome.error.message
         self._attempts_left = 0
         return "it could not run the query"  # its error may mislead, because a replica has only some of the tables
 

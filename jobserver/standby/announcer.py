@@ -71,6 +71,7 @@ class Announcer:
                 warm_for=self._pool.warm_for,
                 hot=self._standbys.hot,
                 readying=self._standbys.readying,
+                replicas=self._standbys.replicas,
                 near_drivers=self._standbys.near_drivers,
                 awake=self._awake,
                 memory=self._pool.budget.report,

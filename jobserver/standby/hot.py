@@ -110,6 +110,11 @@ class HotStandbys:
         return tuple(sorted(self._bound))
 
     @property
+    def replicas(self) -> tuple[str, ...]:
+        """Those of `hot` whose standby is a replica."""
+        return tuple(one for one in self.hot if ContextSettings.stored(self._bound[one].settings).replicas)
+
+    @property
     def drivers(self) -> dict[str, StartedDriver]:
         """The ready hot standbys, by context ID."""
         return dict(self._bound)

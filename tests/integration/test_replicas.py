@@ -156,6 +156,19 @@ def test_a_replica_passes_on_a_query_that_needs_the_catalog(live):
     assert live.eventually(ask, lambda job: "returnedAttempts" in job)["returnedAttempts"] == [1]
 
 
+def test_a_table_with_the_name_of_a_dataframe_keeps_its_rows(live):
+    sql(live, "create table twin using parquet as select 1L as id")
+    load(live, "twin", 5)
+
+    def ask():
+        reply = sql(live, "select count(*), (select count(*) from twin) from default.twin")
+        assert rows(reply) == [[1, 5]]
+        return live.job(reply["jobId"])
+
+    live.eventually(ask, lambda job: "returnedAttempts" in job)
+    until_on_replica(live, "select count(*) from default.sales", [[1000]])
+
+
 def test_a_query_on_a_replica_is_recorded_idempotent_and_profiled(live, other):
     def ask():
         key, text = uuid.uuid4().hex, f"select max(id) from sales where id > -{next(_numbers)}"

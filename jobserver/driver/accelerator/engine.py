@@ -74,6 +74,7 @@ def open_database(memory: int, threads: int, spill: int) -> duckdb.DuckDBPyConne
             "autoinstall_known_extensions": False,
             "autoload_known_extensions": False,
             "python_enable_replacements": False,
+            "enable_external_file_cache": False,  # the files are local, and the cache would take memory from the query
         }
     )
     database.execute("SET allowed_directories = [?]", [f"{folder}/"])

@@ -87,6 +87,10 @@ class Names:
         self._registry, self._catalog, self._writes = registry, catalog, writes
         self._serving = True
 
+    def forget_tables(self) -> None:
+        """Discards what a replica has learned about the catalog's tables."""
+        self.java.forgetTables()
+
     def attach(self, java_session: Any, session: str) -> None:
         """Link a JVM SparkSession to the client session with the ID `session`. Idempotent. Raises CheckpointError."""
         if self._serving:
@@ -191,7 +195,9 @@ class Names:
             words = {name.lower() for name in self._registry.names()} if self._serving else ()
             return json.dumps([word for word in words if self._registry.frame_columns(word)])
         if what in ("schema", "plan", "columns") and (confined := self._confined(requester)):
-            held = next((frames[word] for frames in reversed(confined) if word in frames), None)
+            # A session may run several queries. The version that was restored last is new enough for all of them.
+            pinned = (frames[word] for frames in confined if word in frames)
+            held = max(pinned, key=lambda version: version.serial, default=None)
             return held and (held.schema if what == "schema" else plan_of(held.value))
         if not self._serving:
             return None
@@ -218,7 +224,7 @@ class Names:
         return None if requester == NO_JOB else self._note_use(what, attempts)
 
     def _confined(self, requester: str) -> list[dict[str, LiveVersion]]:
-        """The DataFrames of the replica's queries that `requester` may stand for, oldest query first."""
+        """The DataFrames of the replica's queries that `requester` may stand for."""
         return [one.query.frames or {} for one in self._readers(requester)[0] if one.query.on_replica]
 
     def _before_access(self, requester: str, what: str, table: str) -> None:

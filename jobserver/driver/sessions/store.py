@@ -12,6 +12,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import hashlib
+import io
 import json
 import re
 from collections.abc import Mapping
@@ -22,7 +23,7 @@ from checkpoint.contents import Changes
 from checkpoint.errors import CheckpointError, Corrupt, Damaged, Missing
 from checkpoint.sealing import persist, seal
 from jobserver.driver.jobs.orders import JobFailed
-from jobserver.driver.objects.journal import Journal
+from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.job_process.livy.saved import ALL, Loss, Saved, saved_of
 from jobserver.model import ErrorInfo
 from jobserver.model.cells import OLDER_RELEASE, SAVED
@@ -33,6 +34,17 @@ IN_INDEX = 1024
 """A binary part of at most this many bytes is embedded in the JSON index instead of being stored as a separate file."""
 _SEALED = "sealed"
 _VERSION = re.compile(r"/objects/[^/]+/(\d{12}-\d{12})")
+
+
+def saved_names(folder: ContextFolder, key: str, entry: bytes) -> set[tuple[str, str]]:
+    """The kind and name of each item that the manifest's `entry` for `key` has saved. Raises CheckpointError."""
+    told, index = json.loads(entry), io.BytesIO()
+    folder.read_checked(f"{layout.cells_path(key)}/{told['file']}", told["digest"], index)
+    return {
+        (item.kind, name)
+        for item in saved_of(json.loads(index.getvalue())["saved"]).items
+        for name in item.names
+    }
 
 
 class StateStore:

@@ -57,6 +57,7 @@ class Offers:
             running=sum(not attempt.streams.has_queries for attempt in self._services.runner.running),
             settings=self._settings(binding.context),
             able=able,
+            warm=not self._driver.warm_up.going_on,
             manifest=manifest,
             epoch=binding.epoch,
             token=binding.token,

@@ -8,42 +8,58 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 
 from checkpoint.base import Base
+from checkpoint.errors import CheckpointError
 from checkpoint.follow import confirm, resume
 from checkpoint.keys import Secret
 from checkpoint.replicated import replicated_frames
+from jobserver.driver.catalog.saved import KEY as CATALOG
 from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.journal import ContextFolder
+from jobserver.driver.sessions.store import saved_names
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import ErrorInfo
+from jobserver.model.cells import SAVED
+from jobserver.model.replicas import BEHIND
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Replica:
-    """Thread-safe. Methods raise CheckpointError. `keys` returns the cluster's current keys."""
+    """Thread-safe. `keys` returns the cluster's current keys."""
 
     standby: Standby
     folder: ContextFolder
     keys: Callable[[], Secret]
 
     def confirm_in_store(self, words: Collection[str]) -> str | None:
-        """Returns the newest manifest, which has every acknowledged write. None if the query cannot be answered from it."""
+        """Returns the newest manifest, which has every acknowledged write. Raises CheckpointError.
+
+        Returns None if the query cannot be answered from that manifest.
+        """
         base = self.standby.advance(
             lambda known: confirm(self.folder.files, self.folder.context_id, known, self.keys())
         )
         return base.name if replicated_frames(base.objects, words) else None
 
     def pin(self, attempt: RunningAttempt, manifest: str, words: Collection[str]) -> dict[str, LiveVersion]:
-        """Gives the attempt its DataFrames, as of `manifest` or later. Also raises JobFailed and ObjectDamaged."""
-        self.standby.advance(partial(self._at_least, manifest))
-        found = self.standby.pin(words, attempt.ref)
-        if not found:
-            raise JobFailed(ErrorInfo("it does not have the current version of the query's DataFrames"))
+        """Gives the attempt its DataFrames, as of `manifest` or later. Raises JobFailed or ObjectDamaged."""
+        try:
+            catalog = self.standby.advance(partial(self._at_least, manifest)).progress.get(SAVED + CATALOG)
+            tables = _default_tables(self, catalog.inline) if catalog and catalog.inline else frozenset()
+            found = self.standby.pin(words, attempt.ref)
+        except CheckpointError as error:
+            raise JobFailed(ErrorInfo("it could not read the checkpoint store", BEHIND)) from error
         attempt.leaving.append(partial(self.standby.unpin, found.values(), attempt.ref))
+        if not found:
+            raise JobFailed(
+                ErrorInfo("it does not have the current version of the query's DataFrames", BEHIND)
+            )
+        if not tables.isdisjoint(found):  # on the owner, `default.NAME` would be that table
+            raise JobFailed(ErrorInfo("a table of the catalog has the name of a DataFrame"))
         attempt.query.confine(found)
         return found
 
@@ -51,3 +67,10 @@ class Replica:
         if known.name is not None and known.name >= manifest:
             return known
         return resume(self.folder.files, self.folder.context_id, known, manifest, self.keys())
+
+
+@lru_cache(maxsize=1)
+def _default_tables(replica: Replica, entry: bytes) -> frozenset[str]:
+    """The lower-case names of the tables and views in the schema `default` of a saved catalog."""
+    names = (name.lower().partition(".") for _, name in saved_names(replica.folder, CATALOG, entry))
+    return frozenset(table for schema, _, table in names if schema == "default")

@@ -108,6 +108,8 @@ class Offer(Reply):
     """The `driver_digest` of the driver's settings."""
     able: bool
     """From the active driver: whether a replica can read the query's DataFrames. From a replica: whether it can run the query."""
+    warm: bool = True
+    """False while a replica is running its warm-up queries."""
     manifest: str | None = None
     """The newest manifest that the active driver has acknowledged, or that a replica has confirmed."""
     epoch: int = 0

@@ -123,6 +123,7 @@ class ContextJobs:
         """The unfinished jobs, except those that replicas are running. Takes back the ones whose lease has expired."""
         own = []
         for job in await self._store.unfinished_jobs(self.context.id):
+            self.notice_move(job)
             if not job.on_replica:
                 own.append(job)
             elif is_abandoned(job, self._writes.now()):
@@ -130,13 +131,28 @@ class ContextJobs:
         return own
 
     @cached_property
-    def _has_replicas(self) -> bool:
+    def has_replicas(self) -> bool:
         return ContextSettings.stored(self.context.settings).replicas > 0
 
     async def any_on_replicas(self) -> bool:
         """Whether a replica is running a query. Waits while the database is unavailable."""
         read = partial(self._store.unfinished_jobs, self.context.id)
-        return self._has_replicas and any(job.on_replica for job in await self._writes.retried(read))
+        return self.has_replicas and any(job.on_replica for job in await self._writes.retried(read))
+
+    def notice_move(self, stored: JobRecord) -> None:
+        """Gives up this owner's attempt if the job's stored row shows that a replica has taken the query from it."""
+        known = self.table.rows.get(stored.id)
+        if (
+            not self.has_replicas
+            or known is None
+            or stored.attempt <= known.attempt
+            or stored.id in self._starting
+        ):
+            return
+        if known.state is JobState.RUNNING:  # the attempt's outcome frees the slot
+            self._link.tell(Kill(AttemptRef(known.id, known.attempt)))
+        elif known.state in WAITING_JOB_STATES:
+            self.table.release(stored.id)
 
     @property
     def death(self) -> Death:
@@ -255,7 +271,7 @@ class ContextJobs:
                 await self._take_up(job.id)
         self._start_next()  # waiting jobs may be able to start if their team's limit was raised
         await self._tell_missed_ends()
-        if self._has_replicas:
+        if self.has_replicas:
             await self._stop_moved_queries()
         return len(unfinished)
 

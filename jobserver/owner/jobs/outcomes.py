@@ -123,6 +123,8 @@ class Outcomes:
             self._waiters.ended(row)
             self.tell_ended(job.id, job.attempt)
         self._table.release(job.id)
+        if row is not None and row.state is JobState.RESTARTING and row.attempt in row.spec.returned_attempts:
+            self._table.wait_again(row, 0.0)  # the query was taken for a replica, and is waiting again
 
     def tell_ended(self, job_id: str, attempt: int) -> None:
         """Notifies the driver that the job's end is committed, so that the driver discards the outcome and the saved progress."""

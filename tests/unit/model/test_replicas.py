@@ -84,5 +84,9 @@ def test_a_replica_that_is_full_or_unable_or_outdated_gets_none(replica):
     assert chosen(offer(4), replica, avoid_owner=True) is None
 
 
+def test_a_replica_that_is_warming_up_gets_only_queries_that_would_wait():
+    assert [chosen(offer(3), offer(0, warm=False), avoid_owner=avoid) for avoid in (False, True)] == [None, 0]
+
+
 def test_no_replica_gets_a_query_whose_dataframes_only_the_owner_has():
     assert chosen(offer(4, able=False), offer(0), avoid_owner=True) is None

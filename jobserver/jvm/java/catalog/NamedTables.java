@@ -91,6 +91,11 @@ public final class NamedTables {
         this.tableAccess = new TableAccess(this, extensions);
     }
 
+    /** A replica has looked for tables in a catalog that lacked those of the context. */
+    public void forgetTables() {
+        this.taken.clear();
+    }
+
     public TableAccess tableAccess() {
         return this.tableAccess;
     }
