@@ -161,6 +161,7 @@ class ReplicaDriver(SimDriver):
         )
         spark = SimpleNamespace(executors=SimpleNamespace(there=True))
         parts = SimpleNamespace(ownership=self, jobs=self, services=self.services, spark=spark)
+        parts.warm_up = SimpleNamespace(going_on=False)
         self._offers = Offers(parts, lambda: 0.0)
 
     @property

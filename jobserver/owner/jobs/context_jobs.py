@@ -123,7 +123,6 @@ class ContextJobs:
         """The unfinished jobs, except those that replicas are running. Takes back the ones whose lease has expired."""
         own = []
         for job in await self._store.unfinished_jobs(self.context.id):
-            self.notice_move(job)
             if not job.on_replica:
                 own.append(job)
             elif is_abandoned(job, self._writes.now()):
@@ -271,17 +270,14 @@ class ContextJobs:
                 await self._take_up(job.id)
         self._start_next()  # waiting jobs may be able to start if their team's limit was raised
         await self._tell_missed_ends()
-        if self.has_replicas:
-            await self._stop_moved_queries()
+        for job in list(self.table.rows.values()) if self.has_replicas else ():
+            if (
+                job.state is JobState.RUNNING
+                and query_of(job.spec)
+                and (stored := await self._store.job(job.id))
+            ):
+                self.notice_move(stored)
         return len(unfinished)
-
-    async def _stop_moved_queries(self) -> None:
-        """Stops the attempts of queries that moved to a replica while this server or its driver did not respond."""
-        for job in list(self.table.rows.values()):
-            if job.state is JobState.RUNNING and query_of(job.spec):
-                stored = await self._store.job(job.id)
-                if stored is not None and stored.attempt > job.attempt:
-                    self._link.tell(Kill(AttemptRef(job.id, job.attempt)))
 
     def _is_unnoticed(self, job: JobRecord) -> bool:
         """Whether the database has a running attempt that this owner is not tracking."""

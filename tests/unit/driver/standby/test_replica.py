@@ -92,17 +92,17 @@ def test_the_owners_readers_wait_for_a_version_that_a_replica_has_shown(owner, r
 
 
 def test_another_commit_carries_the_write_whose_outcome_was_unknown(owner, replica, files, monkeypatch):
-    paused, resume = threading.Event(), threading.Event()
-    monkeypatch.setattr(
-        journal, "time", type("Time", (), {"sleep": lambda _: (paused.set(), resume.wait(LIMIT))})
-    )
+    paused, delay = threading.Event(), owner.journal._changed
+    wait = delay.wait
+    monkeypatch.setattr(delay, "wait", lambda _: (paused.set(), wait(LIMIT)))
     files.inject(Fault.DOWN, "names", "marker", times=3)
     updated = in_thread(lambda: update(owner, "second"))
     assert paused.wait(LIMIT)
     assert query(replica, replica.confirm_in_store(WORDS))[0] == "second"
     update(owner, "changed", name="other")
     assert query(replica, owner.journal.last_commit)[0] == "second"
-    resume.set()
+    with delay:
+        delay.notify_all()
     updated()
     assert owner.registry.get("Sales", LIMIT) == "second"
 
