@@ -39,7 +39,8 @@ server:
   # other's processes.
   machine: null
   # Name of the server's failure domain, such as a rack or an availability zone. Standbys, replicas and new
-  # owners prefer other zones. It has the form of a Kubernetes label value.
+  # owners prefer other zones. It has the form of a Kubernetes label value. The default is the environment
+  # variable `JOBSERVER_ZONE`.
   zone: null
   # Minimum log level: debug, info, warning or error.
   log_level: info

@@ -48,7 +48,7 @@ spec:
       labels: {app.kubernetes.io/name: jobserver}
       annotations:
         # Servers read their configuration only at startup, so a change must replace the pods.
-        checksum/settings: "9cb90bc6997149ba"
+        checksum/settings: "093cfcb625855456"
         prometheus.io/scrape: "true"
         prometheus.io/port: "8090"
         prometheus.io/scheme: http
@@ -89,7 +89,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_UID                     # for drills
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
-            - name: ZONE                        # Kubernetes 1.35 and later copy this label from the node
+            - name: JOBSERVER_ZONE              # Kubernetes 1.35 and later copy this label from the node
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: SERVER_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -47,7 +47,6 @@ data:
       on_stop: drain
       port: 8090
       thrift_port: 10000
-      zone: ${ZONE:-}
     zookeeper:
       hosts: zk1:2181,zk2:2181,zk3:2181
   executor.yaml: |

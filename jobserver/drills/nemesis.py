@@ -126,7 +126,7 @@ class Nemesis:
         after = self.places[-1]
         seen = f"{after.owner} in zone {zones[after.owner]} took over ({after.how})"
         expected = after.owner not in lost and after.how == "restored-hot"
-        self.checks.append(judged("zone", seen, unknown=[] if expected else [seen]))
+        self.checks.append(judged("zone", seen, [] if expected else [seen]))
 
     # Freezes and partitions
 

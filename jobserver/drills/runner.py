@@ -92,7 +92,9 @@ class Runner:
             return self._cluster.disaster is not None
         if drill.needs_zones:
             zones = set(self._cluster.zones.values())
-            return len(zones) > 1 and None not in zones and self._cluster.kubernetes is None
+            # It kills the drivers of other contexts too, so `all` and `--random` leave it out.
+            is_possible = len(zones) > 1 and None not in zones and self._cluster.kubernetes is None
+            return is_possible and drill in self._programme.drills
         return all(drill.needs in (None, *said["faults"]) for said in self._said)
 
     def _check_pods(self) -> None:
@@ -240,8 +242,8 @@ def _why_skipped(drill: Drill) -> str:
         return "it rolls back the whole cluster, so it requires the temporary cluster of --local"
     if drill.needs_zones:
         return (
-            "it requires server.zone on all servers, at least two zones, and drivers without their own pods, as in "
-            "`jobserver drill lose-zone --local`"
+            "it runs only if it is named, and requires server.zone on all servers, at least two zones, and drivers "
+            "without their own pods, as in `jobserver drill lose-zone --local`"
         )
     if drill.needs is Fault.FILL_STORE:
         return "it requires --local, and root or unprivileged user namespaces to mount a small file system"

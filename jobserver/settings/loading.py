@@ -42,7 +42,12 @@ def load(path: Path) -> Settings:
 
 def read_sections(path: Path) -> dict[str, Any]:
     """Reads a YAML file's sections without validating them, and substitutes environment variables. Raises SettingsRefused."""
-    return filled(_read(path), os.environ)
+    sections = filled(_read(path), os.environ)
+    server = sections.get("server") or {}
+    # Unlike a key in the file, the variable does not stop an earlier release from starting.
+    if (zone := server.get("zone", os.environ.get("JOBSERVER_ZONE"))) is not None:
+        sections["server"] = {**server, "zone": None if zone == "" else zone}
+    return sections
 
 
 def unset_secret_variables(path: Path) -> None:

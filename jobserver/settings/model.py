@@ -123,7 +123,7 @@ class ServerSettings(Section):
     processes."""
     zone: Zone | None = None
     """Name of the server's failure domain, such as a rack or an availability zone. Standbys, replicas and new owners prefer
-    other zones. It has the form of a Kubernetes label value."""
+    other zones. It has the form of a Kubernetes label value. The default is the environment variable `JOBSERVER_ZONE`."""
     log_level: LogLevel = "info"
     """Minimum log level: debug, info, warning or error."""
     log_format: Literal["text", "json"] = "text"

@@ -12,7 +12,6 @@ migrateSchema: true
 
 # The server configuration (docs/settings.md). zookeeper.hosts, database.url and checkpoint.root are required.
 settings:
-  server: {zone: "${ZONE:-}"}           # the zone of the pod's node; null if the cluster has only one zone
   database: {user: jobserver}
   ha: {standby: hot, takeover_timeout: 3m}
   memory: {job_limit: 2GiB}             # Kubernetes kills the whole container if it runs out of memory

@@ -133,9 +133,7 @@ class SparkViewPlan:
         url = pending.url if is_final else f"{pending.url}/{STATE_FOLDER}"
         conf = self.session.conf()
         usual = (
-            {key: conf.get(key, "true") for key in _SLOW_FOR_ONE_TASK}
-            if is_small and len(inputs) == 1
-            else {}
+            {key: conf.get(key, None) for key in _SLOW_FOR_ONE_TASK} if is_small and len(inputs) == 1 else {}
         )
         try:
             for key in usual:
@@ -143,7 +141,7 @@ class SparkViewPlan:
             self._write(url, update)
         finally:
             for key, value in usual.items():
-                conf.set(key, value)
+                conf.unset(key) if value is None else conf.set(key, value)
         if is_final:
             return
         rows = {word: held.value for word, held in inputs.items()} | {_STATE: self._state(url)}

@@ -29,7 +29,7 @@ CASES = {
         "--set=drivers.teams.sales.pods.env[0].name=TEAM,drivers.teams.sales.pods.env[0].value=sales",
         "--set=pods.env[0].name=AWS_REGION,pods.env[0].value=eu-west-1,pods.nodeSelector.pool=spark",
         f"--set=pods.affinity.podAntiAffinity.{REQUIRED}[0].topologyKey=rack",
-        "--set=settings.server.host=::,settings.server.zone=null",
+        "--set=settings.server.host=::",
         "--set=settings.memory.enabled=false,settings.retention.jobs_count=5000000",
     ),
 }
@@ -110,10 +110,10 @@ def test_each_server_needs_its_own_node_except_in_a_trial() -> None:
 
 def test_servers_take_their_zone_from_the_node_and_are_spread_over_zones() -> None:
     pod = pod_of(objects("production")["StatefulSet", "jobserver"])
-    [source] = [one["valueFrom"] for one in pod["containers"][0]["env"] if one["name"] == "ZONE"]
+    [source] = [one["valueFrom"] for one in pod["containers"][0]["env"] if one["name"] == "JOBSERVER_ZONE"]
     assert source == {"fieldRef": {"fieldPath": "metadata.labels['topology.kubernetes.io/zone']"}}
     assert [one["topologyKey"] for one in pod["topologySpreadConstraints"]] == ["topology.kubernetes.io/zone"]
-    assert (settings("production").server.zone, settings("everything").server.zone) == ("from-pod", None)
+    assert "zone" not in str(objects("production")["ConfigMap", "jobserver"]["data"])  # 0.3.0 refuses it
 
 
 def test_servers_can_listen_on_ipv6() -> None:

@@ -442,3 +442,10 @@ def test_a_mark_at_the_start_of_a_file_is_no_part_of_it(tmp_path):
 
 def test_a_zone_may_be_named_by_a_number():
     assert settings_of({"server": {"zone": 1}}).server.zone == "1"
+
+
+@pytest.mark.parametrize(("own", "zone"), [("", "west"), ("zone: east", "east"), ("zone: ''", None)])
+def test_the_zone_comes_from_the_environment_unless_the_file_has_one(own, zone, tmp_path, monkeypatch):
+    monkeypatch.setenv("JOBSERVER_ZONE", "west")
+    (tmp_path / "settings.yaml").write_text(f"server: {{{own}}}")
+    assert load(tmp_path / "settings.yaml").server.zone == zone

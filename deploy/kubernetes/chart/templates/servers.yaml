@@ -92,7 +92,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_UID                     # for drills
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
-            - name: ZONE                        # Kubernetes 1.35 and later copy this label from the node
+            - name: JOBSERVER_ZONE              # Kubernetes 1.35 and later copy this label from the node
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: SERVER_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
