@@ -12,7 +12,7 @@ from jobserver.drills import checker, evidence, restore
 from jobserver.drills.catalog import Drill
 from jobserver.drills.context import Context
 from jobserver.drills.nemesis import Nemesis
-from jobserver.drills.replica_workload import AppendLog, answered
+from jobserver.drills.replica_workload import REPLICA_START, AppendLog, answered
 from jobserver.drills.stream_workload import READER, VIEW_READER, Stream
 from jobserver.drills.workload import Workload
 from jobserver.model.drills import Check, Score, Verdict, worst
@@ -130,6 +130,7 @@ class Play:
                 lambda: (
                     sum(bool(one.replica) for one in answered(list(self._load.history))) >= REPLICA_RESPONSES
                 ),
+                REPLICA_START,
             )
 
     def _responded(self, since: float) -> None:

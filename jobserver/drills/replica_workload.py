@@ -22,6 +22,8 @@ from jobserver.model.errors import ContextInitFailed
 
 SETTINGS = {"replicas": "1"}
 """The default settings of the workload's contexts."""
+REPLICA_START = 120.0
+"""Additional seconds to wait for a new replica. It starts at a low CPU priority, so the drill's clients delay it."""
 BURST = 5.0
 """Appends come in bursts of this many seconds, because a replica can answer from the view only while no refresh is due."""
 APPEND, TABLE_QUERY, VIEW_QUERY = "append", "table query", "view query"
@@ -41,10 +43,14 @@ class AppendLog:
         self._last_read: list[Read] = []
 
     def create(self) -> None:
-        """Creates the table and its materialized view. Raises ContextInitFailed."""
+        """Creates the table and its materialized view, and waits for a replica. Raises ContextInitFailed."""
         created = self._context.run("create_log")
         if created.status != "FINISHED":
             raise ContextInitFailed(f"the drill's table and view could not be created: {created.result}")
+        traces = self._context.traces
+        self._context.cluster.until(
+            "a replica", lambda: any(one["standby"] for one in traces().values()), REPLICA_START
+        )
 
     def tasks(self) -> list[Task]:
         """The clients of one drill. Queries skip the rows of earlier drills, so that their results stay small."""
