@@ -37,7 +37,7 @@ def run(effort: Effort) -> Section:
     """Runs the measurements on two servers. Raises Refused if the machine has only one core."""
     if len(os.sched_getaffinity(0)) < 2:
         raise Refused("this benchmark needs two cores, one for each driver")
-    rows = effort.times(2_000_000, 100_000)
+    rows = effort.times(4_000_000, 100_000)
     notes: list[str] = []
     with cluster(2, "cold", drills=True) as bench:
         for name, settings in ((SINGLE, {}), (CONTEXT, {"replicas": "1"})):

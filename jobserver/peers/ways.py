@@ -23,6 +23,7 @@ from jobserver.peers.requests import (
     GiveHotDriver,
     GiveWarmDriver,
     Incarnation,
+    IsSteady,
     LookAt,
     PeerRequest,
     Peers,
@@ -40,7 +41,7 @@ UNREACHABLE_AFTER = 3.0
 """A server is unreachable once its probes (at least two) have kept failing for this many seconds. Shorter outages are ignored."""
 TIMEOUT_REASON = "the request timed out"
 
-_REPEATABLE = (Submit, Follow, LookAt)
+_REPEATABLE = (Submit, Follow, LookAt, IsSteady)
 """The request types that can safely be aborted early. After an abort, the caller rereads the database and retries."""
 _FOR_DRIVERS = (GiveHotDriver, GiveWarmDriver)
 """Request types that are never relayed, because they return a driver on a machine that the caller cannot reach directly."""

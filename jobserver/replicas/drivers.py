@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from random import Random
@@ -15,7 +16,7 @@ from jobserver.model.messages.replies import Offer
 from jobserver.model.messages.requests import OfferQuery
 from jobserver.model.replica_status import ReplicaStatus
 from jobserver.model.replicas import least_loaded
-from jobserver.replicas.links import QueryLink
+from jobserver.replicas.links import CHECK_INTERVAL, QueryLink
 from jobserver.store.metadata import Metadata
 
 OFFER_TIMEOUT = 0.05
@@ -28,8 +29,6 @@ CANDIDATES = 2
 """How many replicas are compared for one query. They are drawn at random, so that the cost does not grow with their number."""
 OWNER_CHECK_INTERVAL = 5.0
 """While queries arrive, the owner is contacted at least this often, in seconds. That also keeps the context awake."""
-OWNER_RECHECK_INTERVAL = 0.05
-"""The same, while the owner is unavailable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +61,7 @@ class ContextDrivers:
         self._chance = Random(context_id)
         self._owner_available = True
         self._owner_checked_at = now()
+        self._responded_at = -math.inf
         self._failed_at: float | None = None
         self._checking: asyncio.Task[bool] | None = None
 
@@ -71,7 +71,7 @@ class ContextDrivers:
         replicas = [link for link in responsive if link.server is not None]
         if not replicas:
             return None
-        interval = OWNER_CHECK_INTERVAL if self._owner_available else OWNER_RECHECK_INTERVAL
+        interval = OWNER_CHECK_INTERVAL if self._owner_available else CHECK_INTERVAL
         if now() - self._owner_checked_at >= interval:
             self._check_owner()
         asked = self._chance.sample(replicas, min(len(replicas), CANDIDATES))
@@ -112,13 +112,12 @@ class ContextDrivers:
 
     async def owner_responds(self, patience: float) -> bool:
         """Whether the owner and its driver respond within `patience` seconds. If not, new queries avoid them."""
-        check, active, end = self._check_owner(), self.active, now() + patience
-        if (
-            active is not None
-            and not active.link.closed
-            and await active.offer(OfferQuery(), patience) is None
-        ):
+        active, end = self.active, now() + patience
+        check = None if now() - self._responded_at < CHECK_INTERVAL else self._check_owner()
+        if active is not None and not active.link.closed and not await active.responds(patience):
             return False
+        if check is None:
+            return True
         if not check.done():
             await asyncio.wait([check], timeout=max(end - now(), 0.0))
         if not check.done():
@@ -128,6 +127,9 @@ class ContextDrivers:
         waited = 0.0 if self._failed_at is None else now() - self._failed_at
         can_wait = active is not None and not active.silent and waited < patience - PATIENCE
         return not check.cancelled() and (check.result() or can_wait)
+
+    def owner_responded(self) -> None:
+        self._responded_at, self._failed_at = now(), None
 
     def _check_owner(self) -> asyncio.Task[bool]:
         if self._checking is None or self._checking.done():
@@ -142,7 +144,7 @@ class ContextDrivers:
         except JobServerError:
             self._owner_available, self._failed_at = False, self._failed_at or now()
             return False
-        self._failed_at = None
+        self.owner_responded()
         return True
 
     def measure(self) -> None:

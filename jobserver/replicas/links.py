@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 from ha.clock import now
@@ -15,6 +16,8 @@ from jobserver.model.replica_status import Lag
 from jobserver.owner.jobs.delivery import RUN_TIMEOUT
 from jobserver.owner.profiles import ProfileCollector
 
+CHECK_INTERVAL = 0.05
+"""While queries wait for a driver or the owner, it must show this often that it is alive, in seconds."""
 MAX_JVM_SILENCE = 2.0
 """A driver whose JVM has not responded for this many seconds counts as silent."""
 
@@ -35,6 +38,7 @@ class QueryLink:
         self.report: Offer | None = None
         self.lag = Lag()
         self._missed_at = 0.0
+        self._responded_at = -math.inf
         self._running: dict[AttemptRef, tuple[asyncio.Future[AttemptOutcome], Callable[[], None]]] = {}
         link.listen(self._on_event)
         link.on_closed = self._on_closed
@@ -59,7 +63,16 @@ class QueryLink:
             self.server = None
         elif not request.words:
             self.profiles.pinged(self.link, offer.profiles)
-        return offer if offer.jvm_silence < MAX_JVM_SILENCE else None
+        if offer.jvm_silence >= MAX_JVM_SILENCE:
+            return None
+        self._responded_at = now()
+        return offer
+
+    async def responds(self, timeout: float) -> bool:
+        """Whether the driver has just responded, or does so in time."""
+        return (
+            now() - self._responded_at < CHECK_INTERVAL or await self.offer(OfferQuery(), timeout) is not None
+        )
 
     async def run(self, request: RunOnReplica, validated: Callable[[], None]) -> AttemptOutcome:
         """Runs a query, and kills it if this call is canceled. Raises DriverFailed."""

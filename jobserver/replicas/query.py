@@ -19,21 +19,19 @@ from ha.clock import now
 from jobserver.launch.link import LinkBroken, RefusedByDriver
 from jobserver.model import AttemptOutcome, ErrorInfo, JobRecord, JobState, OutcomeKind
 from jobserver.model.errors import JobServerError, OutcomeUnknown, StoreUnavailable, TooLarge
-from jobserver.model.messages.requests import OfferQuery, RunOnReplica
+from jobserver.model.messages.requests import RunOnReplica
 from jobserver.model.replicas import BEHIND
 from jobserver.owner.jobs.delivery import run_request
 from jobserver.owner.jobs.suspects import SUSPECT_AFTER
 from jobserver.owner.writes import retried
 from jobserver.peers.requests import Accepted, NewJob, Until
 from jobserver.replicas.drivers import PATIENCE, ContextDrivers, Route
-from jobserver.replicas.links import QueryLink
+from jobserver.replicas.links import CHECK_INTERVAL, QueryLink
 from jobserver.store.acceptance import check_same_request
 from jobserver.store.metadata import Metadata
 
-CHECK_DELAY = 0.05
-"""A query's driver is first checked after this many seconds."""
 AGE_SHARE = 0.1
-"""That delay and `PATIENCE` grow to this share of the attempt's age, because more work would be lost."""
+"""`CHECK_INTERVAL` and `PATIENCE` grow to this share of the attempt's age, because more work would be lost."""
 RENEW_INTERVAL = 0.5
 """Seconds between renewals of the lease. A renewal also finds out whether another server has killed the query."""
 FOLLOW_TIMEOUT = 30.0
@@ -132,7 +130,8 @@ class Query:
                     raise
             else:
                 self.note(accepted.job)
-                done = accepted.done
+                if done := accepted.done:
+                    self._drivers.owner_responded()
         assert self.job is not None
         if self._until is Until.ACCEPTED and not (done or self.reached[Until.ACCEPTED].done()):
             self.note(await owner.follow_stored(self.job, Until.ACCEPTED, self._deadline))
@@ -210,7 +209,7 @@ class Query:
         attempt = asyncio.create_task(route.replica.run(request, partial(_set, self.reached[Until.ACCEPTED])))
         lease = _Lease(self._store, job, attempt)
         try:
-            await _watch(attempt, began, partial(_responds, route.replica), self.reached[Until.ENDED])
+            await _watch(attempt, began, route.replica.responds, self.reached[Until.ENDED])
             if lease.timed_out:
                 text = f"Job {job.id} exceeded its time limit of {job.spec.time_limit:g} s"
                 error = ErrorInfo(text, "jobserver.TimeLimitExceeded")
@@ -265,7 +264,7 @@ async def _watch(
 
     async def check() -> None:
         while True:
-            await asyncio.sleep(min(max(CHECK_DELAY, (now() - began) * AGE_SHARE), 1.0))
+            await asyncio.sleep(min(max(CHECK_INTERVAL, (now() - began) * AGE_SHARE), 1.0))
             if not await responds(max(PATIENCE, (now() - began) * AGE_SHARE)):
                 return
 
@@ -274,10 +273,6 @@ async def _watch(
         await asyncio.wait([work, checking, *others], return_when=asyncio.FIRST_COMPLETED)
     finally:
         checking.cancel()
-
-
-async def _responds(replica: QueryLink, seconds: float) -> bool:
-    return await replica.offer(OfferQuery(), seconds) is not None
 
 
 @contextlib.contextmanager

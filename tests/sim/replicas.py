@@ -241,7 +241,7 @@ class ReplicaDriver(SimDriver):
         assert self.replica is not None
         text, leaving = order.sql.text, list[Callable[[], None]]()
         attempt = SimpleNamespace(
-            ref=order.ref, leaving=leaving, query=SimpleNamespace(confine=lambda found: None)
+            ref=order.ref, leaving=leaving, query=SimpleNamespace(confine=lambda found: None, engine=None)
         )
         try:
             found = await blocking.run(self.replica.pin, attempt, order.manifest, _words(text))

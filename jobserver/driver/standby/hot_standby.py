@@ -103,15 +103,14 @@ class HotStandby:
                 self.follower = standby
                 if is_replica:
                     self._jobs.replicate(Replica(standby, folder, lambda: self._store.keys), context.settings)
-                standby.follow(fills=lambda: is_replica and self._needs_caches())
+                standby.follow(fills=self._needs_caches)
         if self.follower is not None:
             self.follower.wait_for_first_poll(deadline - time.monotonic())
 
     def _needs_caches(self) -> bool:
-        """Whether this replica runs queries on Spark, and so needs Spark's cache like the active driver."""
-        return self._spark.executors.there and (
-            not self._accelerator.is_on or bool(self._accelerator.read_by_spark)
-        )
+        """Whether this is a replica that runs queries on Spark, and so needs Spark's cache like the active driver."""
+        replica = self._jobs.replica
+        return replica is not None and replica.uses_spark and self._spark.executors.there
 
     def fill(self) -> None:
         """Load the objects that this hot standby has restored into Spark's cache. Called shortly before the standby is activated.

@@ -27,13 +27,14 @@ from jobserver.model.cells import SAVED
 from jobserver.model.replicas import BEHIND
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(slots=True, eq=False)
 class Replica:
-    """Thread-safe. `keys` returns the cluster's current keys."""
+    """Thread-safe. `keys` returns the cluster's current keys. `uses_spark` is true once Spark has executed a query."""
 
     standby: Standby
     folder: ContextFolder
     keys: Callable[[], Secret]
+    uses_spark: bool = False
 
     def confirm_in_store(self, words: Collection[str]) -> str | None:
         """Returns the newest manifest, which has every acknowledged write. Raises CheckpointError.
@@ -53,7 +54,7 @@ class Replica:
             found = self.standby.pin(words, attempt.ref)
         except CheckpointError as error:
             raise JobFailed(ErrorInfo("it could not read the checkpoint store", BEHIND)) from error
-        attempt.leaving.append(partial(self.standby.unpin, found.values(), attempt.ref))
+        attempt.leaving.append(partial(self._ended, attempt, found))
         if not found:
             raise JobFailed(
                 ErrorInfo("it does not have the current version of the query's DataFrames", BEHIND)
@@ -62,6 +63,11 @@ class Replica:
             raise JobFailed(ErrorInfo("a table of the catalog has the name of a DataFrame"))
         attempt.query.confine(found)
         return found
+
+    def _ended(self, attempt: RunningAttempt, pinned: dict[str, LiveVersion]) -> None:
+        self.standby.unpin(pinned.values(), attempt.ref)
+        if attempt.query.engine is not None and attempt.query.engine.spark:
+            self.uses_spark = True
 
     def _at_least(self, manifest: str, known: Base) -> Base:
         if known.name is not None and known.name >= manifest:
