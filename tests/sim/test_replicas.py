@@ -14,7 +14,7 @@ from tests.sim.test_simulation import FIRST, SEEDS, told
 
 def test_queries_are_linearizable_and_every_job_ends_once():
     jobs = []
-    for seed in range(FIRST, FIRST + max(SEEDS // 20, 20)):
+    for seed in range(FIRST, FIRST + max(SEEDS // 20, 50)):
         report = run(replica_scenario_of(seed))
         assert not report.broken, told(report)
         jobs += report.jobs

@@ -50,6 +50,7 @@ async def test_the_sweep_goes_on_while_a_context_is_being_moved() -> None:
         registry=registry,
         contexts=SimpleNamespace(start_predefined=nothing, claim_unowned=nothing),
         rebalancer=rebalancer,
+        service=SimpleNamespace(jobs=SimpleNamespace(replicas=None)),
         standbys=None,
         pool=SimpleNamespace(budget=SimpleNamespace(run=nothing)),
         announcer=SimpleNamespace(run=nothing),

@@ -19,7 +19,9 @@ def test_a_seed_that_breaks_a_promise_is_told_with_its_story_and_kept(
     scenarios = aim.scenarios()
     monkeypatch.setattr(command, "scenario_of", lambda seed: scenarios[seed - 1])
     monkeypatch.setattr(command, "run", partial(command.run, fences=aim.fences))
-    broken = next(one for one in map(command._one, range(1, SEEDS + 1)) if one.story)
+    broken = next(
+        one for one in map(partial(command._one, command.scenario_of), range(1, SEEDS + 1)) if one.story
+    )
     command._tell(broken, tmp_path)
     told = capsys.readouterr().out
     for part in ("NEMESIS", f"seed {broken.seed} broke", "went from epoch"):
