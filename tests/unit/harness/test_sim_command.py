@@ -22,7 +22,7 @@ def test_a_seed_that_breaks_a_promise_is_told_with_its_story_and_kept(
     broken = next(
         one for one in map(partial(command._one, command.scenario_of), range(1, SEEDS + 1)) if one.story
     )
-    command._tell(broken, tmp_path)
+    command._tell(broken, scenarios[broken.seed - 1], tmp_path)
     told = capsys.readouterr().out
     for part in ("NEMESIS", f"seed {broken.seed} broke", "went from epoch"):
         assert part in told
