@@ -120,7 +120,7 @@ quick: setup
 
 # Runs every suite with a new seed, and resumes an earlier run on the same commit; see scripts/release_check.py. It takes many hours,
 # and `hosts` and `kubernetes` need root. To select suites: SUITES="sim soak". RELEASED is the commit of the previous release.
-RELEASED := 171e5a0
+RELEASED := 69033abb
 release-check: setup
 	@$(BIN)/python -m scripts.release_check $(SUITES)
 
@@ -270,7 +270,7 @@ setup-jre: setup
 
 # Builds the container image with Docker, Podman or Buildah. ENGINE selects one, and BASE replaces python:3.11-slim.
 # SAVE=FILE also writes the image to a file for `docker load`.
-IMAGE ?= jobserver:0.3.0
+IMAGE ?= jobserver:0.4.0
 image: setup-jre
 	scripts/image.sh $(BIN)/python $(IMAGE)
 

@@ -3,8 +3,8 @@
 The bundled packages come from the current environment, which `make setup` creates from requirements.lock. The build is
 reproducible for the same commit, requirements and Python, because files are sorted, owned by root and dated to the commit.
 
-A build of an unmodified checkout of the tag v<version> is a release, such as 0.3.0. Other builds have a suffix that identifies
-their commit, such as 0.3.0+g1a2b3c4d.
+A build of an unmodified checkout of the tag v<version> is a release, such as 0.4.0. Other builds have a suffix that identifies
+their commit, such as 0.4.0+g1a2b3c4d.
 """
 
 from __future__ import annotations
