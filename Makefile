@@ -1,4 +1,4 @@
-# docs/contributing.md lists the targets. Each runs `make setup` first, which does nothing if nothing has changed.
+# `make help` lists the targets. Each runs `make setup` first, which does nothing if nothing has changed.
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -15,13 +15,39 @@ COMPILE := $(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver
 MARKED := tests/integration tests/accelerator
 OTHER_SUITES := spark or scala or parity or smoke
 
-.PHONY: setup setup-debian setup-jre setup-spark35 demo drill fences recovery gate smoke sample quick test spark extended release-check scala parity differential accelerator views spark35 matrix lake bench-lake sources sim reuse soak deployment hosts hadoop s3 postgres login spark-ui monitoring clients check docs format bench wheel package image chart kubernetes lock settings pictures clean
+.PHONY: help setup setup-debian setup-jre setup-spark35 demo drill fences recovery gate smoke sample quick test spark extended release-check scala parity differential accelerator views spark35 matrix lake bench-lake sources sim reuse soak deployment hosts hadoop s3 postgres login spark-ui monitoring clients check docs format bench wheel package image chart kubernetes lock settings pictures clean
 
 setup: $(STAMP)
 
 $(STAMP): requirements.lock pyproject.toml setup.py scripts/setup.sh
 	@scripts/setup.sh $(VENV) $(SPARK)
 	@touch $(STAMP)
+
+define HELP
+Everyday targets:
+  make setup          Create the virtual environment.
+  make format         Format the code, and apply automatic lint fixes.
+  make check          Check formatting, lint rules, types, imports, the chart and the manual.
+  make quick          Run the unit tests, without a JVM.
+  make gate           Run the checks and the most effective tests. Do this before you submit a change.
+  make test           Run the unit, contract, simulation and failover tests.
+  make spark          Run the other tests on real Spark that CI runs.
+  make demo           Watch failovers on a local cluster.
+  make bench          Measure the performance figures.
+  make release-check  Run every suite, which takes hours.
+
+Other targets, which docs/contributing.md describes:
+  More tests on Spark:  smoke sample scala extended spark35 matrix
+  Comparisons:          parity differential accelerator views reuse
+  Failures:             sim drill fences recovery soak
+  Clients and services: clients lake sources s3 postgres hadoop login spark-ui monitoring bench-lake
+  Deployments:          deployment hosts kubernetes
+  Builds:               wheel package image chart docs settings pictures
+  Environment:          setup-debian setup-jre setup-spark35 lock clean help
+endef
+
+help:
+	@: $(info $(HELP))
 
 # Installs the programs that the checks and the suites need, except micromamba. It needs root.
 # Debian's npm conflicts with other Node.js packages, so an existing npm is kept.
@@ -35,7 +61,8 @@ demo: setup
 	@$(BIN)/python -m jobserver.cli.main demo $(if $(TLS),--tls)
 
 # Runs all drills twice on a local cluster of three servers, except DRILL=lose-zone. For other drills: DRILL="--random --seconds 3600"
-DRILL ?= all --rounds 2 --interval 0.5
+ROUNDS ?= 2
+DRILL ?= all --rounds $(ROUNDS) --interval 0.5 --seed $(SEED)
 drill: setup
 	@mkdir -p build
 	@$(BIN)/python -m jobserver.cli.main drill --local --json build/scorecard.json $(DRILL)
@@ -72,10 +99,9 @@ recovery: setup
 scala: setup
 	$(PYTEST) -m 'scala and not extended' $(MARKED) $(PART)
 
-# Comparisons with plain Spark: the tests, and a fixed sample of the differential suite.
+# The tests that compare results with plain Spark.
 parity: setup
-	$(PYTEST) -m parity $(MARKED) $(PART)
-	@$(MAKE) --no-print-directory differential SEED=1 ONLY="functions sequences" FUNCTIONS=40 SEQUENCES=1
+	$(PYTEST) -m 'parity and not (smoke or extended)' $(MARKED) $(PART)
 
 # Compares programs on plain Spark and through each client interface; see docs/differences.md. FUNCTIONS, DOCTESTS, EXAMPLES,
 # APPENDS and SEQUENCES set the size of each part. To select parts: ONLY="doctests examples"
@@ -102,7 +128,8 @@ spark: setup
 	$(PARALLEL_PYTEST) $(TESTS) $(PART)
 
 # All other tests, including failovers and the manual's examples on real Spark. Many mostly wait, so three processes fit two cores.
-test: TESTS ?= -m 'not ($(OTHER_SUITES)) and not extended' tests/unit tests/contract tests/sim $(MARKED)
+test: UNIT ?= tests/unit
+test: TESTS ?= -m 'not ($(OTHER_SUITES)) and not extended' $(UNIT) tests/contract tests/sim $(MARKED)
 test: PROCESSES = 3
 test: setup
 	@$(COMPILE)
@@ -118,11 +145,11 @@ quick: setup
 	@$(COMPILE)
 	$(PYTEST) --verbosity=0 --numprocesses $(PROCESSES) --dist loadfile --random-order tests/unit $(PART)
 
-# Runs every suite with a new seed, and resumes an earlier run on the same commit; see scripts/release_check.py. It takes many hours,
-# and `hosts` and `kubernetes` need root. To select suites: SUITES="sim soak". RELEASED is the commit of the previous release.
+# Runs every suite with a new seed, or resumes an earlier run; see scripts/release_check.py. `hosts` and `kubernetes` need root.
+# To select suites: SUITES="sim soak". FULL=1 uses the large samples. RELEASED is the commit of the previous release.
 RELEASED := 69033abb
 release-check: setup
-	@$(BIN)/python -m scripts.release_check $(SUITES)
+	@$(BIN)/python -m scripts.release_check $(if $(FULL),--full) $(SUITES)
 
 # Spark tests on Spark 3.5, in a separate environment. Java 17 is required. ALL=1 adds the slower ones.
 SPARK35 := VENV=.venv-spark35 SPARK=3.5.9

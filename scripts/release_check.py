@@ -1,8 +1,8 @@
-"""`make release-check`: runs every suite, continues after a failure, and prints a table of results and durations.
+"""`make release-check`: runs every suite, two at a time, continues after a failure, and prints a table of results and durations.
 
-The seed, the logs and the results are kept in a folder of `build/release-check` that is named after the commit. Another run on
-that commit skips the suites that have passed. It repeats the others with the same seed, so that a new seed cannot hide a failure.
-Delete the folder to start again.
+The seed, the logs and the results are kept in `build/release-check/<version>`. Another run skips the suites that have passed on
+the same source; changes to tests and documents do not count. It repeats the others with the same seed, so that a new seed cannot
+hide a failure. Suites that are named as arguments always run. Delete the folder to start again.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import hashlib
+import itertools
 import json
 import os
 import random
@@ -19,55 +20,86 @@ import sys
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+from jobserver import __version__
+
+
+@dataclass(frozen=True, slots=True)
+class Suite:
+    """How to run a make target: with its `variables`, and with those of `sample` or, in a full run, those of `full`.
+
+    A suite runs `alone` if its own processes occupy both cores.
+    """
+
+    variables: tuple[str, ...] = ()
+    sample: tuple[str, ...] = ()
+    full: tuple[str, ...] = ()
+    alone: bool = False
+
+
+_SEED, _FIRST = ("SEED={seed}",), ("FIRST={seed}",)
+_ONE_PROCESS = "PROCESSES=0"
 SUITES = {
-    "check": (),
-    "docs": (),
-    "quick": ("PART=--random-order-seed={seed}",),
-    "smoke": (),
-    "test": (),
-    "spark": (),
-    "scala": (),
-    "parity": (),
-    "clients": (),
-    "spark35": ("ALL=1",),
-    "extended": (),
-    "matrix": (),
-    "sim": ("FIRST={seed}",),
-    "reuse": ("FIRST={seed}",),
-    "accelerator": ("SEED={seed}",),
-    "views": ("SEED={seed}",),
-    "differential": ("SEED={seed}",),
-    "deployment": ("FROM=$(RELEASED)",),
-    "demo": (),
-    "drill": ("DRILL=all --rounds 2 --interval 0.5 --seed {seed}",),
-    "fences": (),
-    "recovery": (),
-    "lake": (),
-    "sources": (),
-    "s3": (),
-    "postgres": (),
-    "login": (),
-    "spark-ui": (),
-    "monitoring": (),
-    "hadoop": (),
-    "hosts": (),
-    "kubernetes": (),
-    "soak": ("SEED={seed}",),
+    "check": Suite(alone=True),
+    "quick": Suite(("PART=--random-order-seed={seed}",), alone=True),
+    "smoke": Suite(alone=True),
+    "test": Suite(("UNIT=",), alone=True),  # `quick` has run the unit tests
+    "spark": Suite(alone=True),
+    "recovery": Suite(),
+    "hadoop": Suite(),
+    "deployment": Suite(("FROM=$(RELEASED)",)),
+    "matrix": Suite((_ONE_PROCESS,)),
+    "kubernetes": Suite(),
+    "parity": Suite(),
+    "postgres": Suite(),
+    "clients": Suite(),
+    "fences": Suite(),
+    "spark35": Suite((_ONE_PROCESS,), full=("ALL=1",)),
+    "extended": Suite((_ONE_PROCESS,)),
+    "lake": Suite(),
+    "differential": Suite(_SEED, ("FUNCTIONS=100", "DOCTESTS=20", "EXAMPLES=3", "APPENDS=1", "SEQUENCES=1")),
+    "views": Suite(_SEED, ("SEQUENCES=2",)),  # one with ANSI mode, and one without
+    "accelerator": Suite(_SEED, ("COMPARISONS=2000",)),
+    "drill": Suite(_SEED, ("ROUNDS=1",)),  # `postgres` and `s3` repeat the drills
+    "sources": Suite(),
+    "scala": Suite(),
+    "hosts": Suite(),
+    "sim": Suite(_FIRST, ("SEEDS=250",)),
+    "reuse": Suite(_FIRST, ("QUERIES=50",)),
+    "monitoring": Suite(),
+    "login": Suite(),
+    "spark-ui": Suite(),
+    "demo": Suite(),
+    "s3": Suite(),
+    # The soak test judges latencies after its warm-up. It is last, so that it has the machine to itself by then.
+    "soak": Suite(_SEED, ("MINUTES=46",)),
 }
-"""The make targets in the order in which they run, each with its variables."""
+"""The make targets in the order in which they start."""
+AT_ONCE = 2
 PASSED = "passed"
+OLDER = "passed on older source"
+_NOT_SOURCE = (":!tests", ":!docs", ":!benchmarks", ":!*.md")
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The outcome of one suite, with the number of tests that pytest skipped."""
+    """The outcome of one suite, the number of skipped tests, and the `revision` and `source_digest` that it ran on."""
 
     outcome: str
     seconds: float
     skipped: int
+    revision: str
+    source: str
+
+
+def source_digest() -> str:
+    """A digest of the tracked files as they are on disk, except tests, benchmarks and documents."""
+    state = subprocess.check_output(["git", "ls-files", "--stage", "--", *_NOT_SOURCE])
+    changes = subprocess.check_output(["git", "diff", "--binary", "--", *_NOT_SOURCE])
+    return hashlib.sha256(state + changes).hexdigest()
 
 
 def revision() -> str:
@@ -91,12 +123,18 @@ def without_make_variables(environ: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in environ.items() if name not in inherited}
 
 
-def run(suite: str, folder: Path) -> None:
+def command_of(name: str, seed: int, full: bool) -> list[str]:
+    """The command that runs a suite."""
+    suite = SUITES[name]
+    variables = (*suite.variables, *(suite.full if full else suite.sample))
+    return ["make", name, *(each.format(seed=seed) for each in variables)]
+
+
+def run(name: str, folder: Path, full: bool) -> None:
     """Runs a suite, and saves its log and its result in `folder`."""
-    command = ["make", suite, *(each.format(seed=seed_of(folder)) for each in SUITES[suite])]
-    log, began = folder / f"{suite}.log", time.monotonic()
+    command, log, began = command_of(name, seed_of(folder), full), folder / f"{name}.log", time.monotonic()
     print(" ".join(command), flush=True)
-    before = revision()
+    commit, source = revision(), source_digest()
     with log.open("wb") as output:
         code = subprocess.call(
             command,
@@ -105,57 +143,80 @@ def run(suite: str, folder: Path) -> None:
             stdout=output,
             stderr=subprocess.STDOUT,
         )
-    unchanged = before == revision() == folder.name
-    outcome = "failed" if code else PASSED if unchanged else "sources changed"
+    outcome = "failed" if code else PASSED if source == source_digest() else "source changed"
     skipped = re.findall(r"(?m)^SKIPPED \[(\d+)\]", log.read_text(errors="replace"))
-    result = Result(outcome, time.monotonic() - began, sum(map(int, skipped)))
-    (folder / f"{suite}.json").write_text(json.dumps(asdict(result)))
-    print(f"  {outcome} after {_duration(result.seconds)}; see {log}", flush=True)
+    result = Result(outcome, time.monotonic() - began, sum(map(int, skipped)), commit, source)
+    (folder / f"{name}.json").write_text(json.dumps(asdict(result)))
+    print(f"  {name} {outcome} after {_duration(result.seconds)}; see {log}", flush=True)
 
 
-def saved_result(suite: str, folder: Path) -> Result | None:
-    """The result of the suite's last run, or None if it has not run."""
-    file = folder / f"{suite}.json"
-    return Result(**json.loads(file.read_text())) if file.exists() else None
+def run_all(names: Sequence[str], folder: Path, full: bool) -> None:
+    """Starts the suites in order. After Ctrl-C, which also reaches the running suites, no further one starts."""
+    for alone, group in itertools.groupby(names, lambda name: SUITES[name].alone):
+        pool = ThreadPoolExecutor(1 if alone else AT_ONCE)
+        try:
+            list(pool.map(lambda name: run(name, folder, full), list(group)))
+        finally:
+            pool.shutdown(cancel_futures=True)
 
 
-def table(results: Mapping[str, Result | None]) -> str:
-    """Formats the results as a Markdown table."""
-    rows = [("Suite", "Result", "Duration", "Skipped tests"), ("---",) * 4]
-    for suite, result in results.items():
-        if result is None:
-            rows.append((suite, "not run", "", ""))
+def saved_results(folder: Path) -> dict[str, Result]:
+    """The last result of each suite that has run. One that passed before the source changed has the outcome `OLDER`."""
+    source, results = source_digest(), {}
+    for name in SUITES:
+        if (file := folder / f"{name}.json").exists():
+            result = Result(**json.loads(file.read_text()))
+            older = result.outcome == PASSED and result.source != source
+            results[name] = replace(result, outcome=OLDER) if older else result
+    return results
+
+
+def table(results: Mapping[str, Result]) -> str:
+    """Formats the results of all suites as a Markdown table."""
+    rows = [("Suite", "Result", "Duration", "Skipped tests", "Commit"), ("---",) * 5]
+    for name in SUITES:
+        if one := results.get(name):
+            rows.append((name, one.outcome, _duration(one.seconds), str(one.skipped or ""), one.revision))
         else:
-            rows.append((suite, result.outcome, _duration(result.seconds), str(result.skipped or "")))
-    return "\n".join("| {:12} | {:15} | {:>11} | {:>13} |".format(*row) for row in rows)
+            rows.append((name, "not run", "", "", ""))
+    return "\n".join("| {:12} | {:22} | {:>11} | {:>13} | {:12} |".format(*row) for row in rows)
 
 
 def _duration(seconds: float) -> str:
     return "{} min {:02} s".format(*divmod(round(seconds), 60))
 
 
-def _has_passed(result: Result | None) -> bool:
-    return result is not None and result.outcome == PASSED
+def _with_outcome(results: Mapping[str, Result], *outcomes: str) -> set[str]:
+    return {name for name, result in results.items() if result.outcome in outcomes}
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs the selected suites that have not passed yet. Returns 1 unless all selected suites have passed."""
+    """Runs the named suites, or all that have not passed on this source. Returns 1 unless they pass."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("suites", nargs="*", help="the suites to run; by default, all")
-    selected = parser.parse_args(arguments).suites or list(SUITES)
-    if unknown := [suite for suite in selected if suite not in SUITES]:
+    parser.add_argument("--full", action="store_true", help="use the large samples of the nightly workflow")
+    given = parser.parse_args(arguments)
+    if unknown := [name for name in given.suites if name not in SUITES]:
         parser.error(f"unknown suite {unknown[0]}; expected one of {', '.join(SUITES)}")
-    folder = Path("build", "release-check", revision())
+    folder = Path("build", "release-check", __version__ + "-full" * given.full)
     folder.mkdir(parents=True, exist_ok=True)
-    heading = f"Release check of {folder.name} with seed {seed_of(folder)}"
+    heading, began = f"Release check of {folder.name} with seed {seed_of(folder)}", time.monotonic()
     print(heading, flush=True)
-    for suite in selected:
-        if not _has_passed(saved_result(suite, folder)):
-            run(suite, folder)
-    results = {suite: saved_result(suite, folder) for suite in SUITES}
-    passed = sum(map(_has_passed, results.values()))
-    print(f"\n{heading}: {passed} of {len(SUITES)} suites have passed.\n\n{table(results)}")
-    return int(not all(_has_passed(results[suite]) for suite in selected))
+    selected = set(given.suites) or SUITES.keys() - _with_outcome(saved_results(folder), PASSED)
+    run_all([name for name in SUITES if name in selected], folder, given.full)
+    results = saved_results(folder)
+    passed, older = _with_outcome(results, PASSED), _with_outcome(results, OLDER)
+    print(
+        f"\n{table(results)}\n\n{heading}: {len(passed)} of {len(SUITES)} suites have passed on this source."
+    )
+    print(f"This run took {_duration(time.monotonic() - began)}.")
+    if older:
+        print(
+            f"{len(older)} more passed on older source. Repeat those that the changes since then can affect."
+        )
+    if missing := [name for name in SUITES if name not in passed | older]:
+        print(f'To run those that have not passed: SUITES="{" ".join(missing)}"')
+    return int(not selected <= passed)
 
 
 if __name__ == "__main__":

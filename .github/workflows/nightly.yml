@@ -15,14 +15,14 @@ env:
   GIT_CONFIG_VALUE_0: "*"
 
 jobs:
-  # A job may run for six hours, which is too short for all suites together.
+  # A job may run for six hours, which is too short for all suites with their large samples.
   # `kubernetes` is left out: it needs cgroup v1, which hosted runners do not have.
   suites:
     strategy:
       fail-fast: false
       matrix:
         suites:
-          - check docs quick smoke test
+          - check quick smoke test
           - spark extended
           - scala parity clients
           - spark35
@@ -47,7 +47,7 @@ jobs:
         with:
           fetch-depth: 0 # `deployment` builds the previous release
       - uses: ./.github/actions/prepare
-      - run: make release-check SUITES="${{ matrix.suites }}"
+      - run: make release-check FULL=1 SUITES="${{ matrix.suites }}"
       - uses: actions/upload-artifact@v4
         if: always()
         with:

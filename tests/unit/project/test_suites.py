@@ -28,7 +28,8 @@ NOT_SUITES = {
         "pictures",
         "clean",
     ),
-    *("wheel", "package", "image", "chart", "bench", "bench-lake"),
+    *("wheel", "package", "image", "chart", "bench", "bench-lake", "help"),
+    "docs",  # a part of `check`
     *("gate", "sample", "release-check"),  # these only combine other suites
 }
 
@@ -42,6 +43,20 @@ def rule(target: str) -> str:
 def test_the_release_check_runs_every_suite_of_the_makefile() -> None:
     targets = set(re.findall(r"^([a-z][\w-]*):", MAKEFILE, re.MULTILINE))
     assert targets - NOT_SUITES == SUITES.keys()
+
+
+def test_make_help_shows_ten_targets_first_and_then_each_other_target_once() -> None:
+    output = subprocess.check_output(["make", "--no-print-directory", "help"], cwd=ROOT, text=True)
+    first = re.findall(r"(?m)^  make (\S+) ", output)
+    others = " ".join(re.findall(r"(?m)^  [A-Z][\w ]+: (.+)$", output)).split()
+    assert len(first) == 10
+    assert sorted(first + others) == sorted(SUITES.keys() | NOT_SUITES)
+
+
+def test_the_makefile_reads_every_variable_that_the_release_check_sets() -> None:
+    for suite in SUITES.values():
+        for variable in (*suite.variables, *suite.sample, *suite.full):
+            assert re.search(rf"\$\({variable.partition('=')[0]}[):]", MAKEFILE), variable
 
 
 def test_a_suite_of_the_release_check_runs_every_folder_of_tests() -> None:
