@@ -235,9 +235,10 @@ kubernetes: setup-jre
 
 # A KDC, Kerberized HDFS and YARN on the loopback address, with two-minute tickets and tokens. It needs a JDK, a C compiler, curl
 # and the Debian packages krb5-kdc, krb5-admin-server, krb5-user and libkrb5-dev. One part: PART="-k webhdfs"
+# Each file has its own Hadoop cluster and mostly waits for credentials to expire, so the files run in parallel.
 hadoop: setup
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock 'hdfs[kerberos]'
-	$(LONG_PYTEST) tests/hadoop $(PART)
+	$(PARALLEL_PYTEST) --timeout=3600 tests/hadoop $(PART)
 
 # Airflow, notebooks, dbt, SQLMesh, Ibis, JDBC and Spark Connect clients on one cluster. Each is installed on first use, which
 # needs Maven for hive-jdbc 4. One part: PART="-k dbt"
