@@ -46,7 +46,7 @@ FLAGS = {
 DESCRIPTIONS = {
     "format": "File format: csv, tsv, json, jsonl, parquet or xlsx.",
     "encoding": "Character encoding, such as `windows-1250`.",
-    "separator": "Column separator: one character, `tab`, or `none` for a single column.",
+    "separator": "Column separator: one character, `tab`, `space`, or `none` for a single column.",
     "quote": "Quote character, or `none`.",
     "decimal": "Decimal separator: point or comma.",
     "dates": "Order of day, month and year in dates such as 03/04/2026: dmy, mdy or ymd.",

@@ -217,7 +217,7 @@ class HealthMonitor:
         ]
         return Gauge(
             "accelerator_memory_bytes",
-            "Size of the data in the query accelerators of this server's contexts, in bytes.",
+            "Size of the tables that the accelerators of this server's contexts hold in memory, in bytes.",
             sum(summary["bytes"] for summary in summaries if summary),
         )
 

@@ -89,7 +89,7 @@ FOR_USER = StringParameter(
     PROXY_USER,
     "User to impersonate in the job's temporary context, if the `access.proxy_users` setting allows it.",
 )
-REUSE = Flag("reuse", "Set to `false` to bypass the result cache and have Spark run the query.", default=True)
+REUSE = Flag("reuse", "Set to `false` to bypass the result cache and run the query again.", default=True)
 ACCELERATE = Flag(
     "accelerate",
     "Set to `false` to have Spark run all of the job's queries, without the accelerator or the result cache.",

@@ -128,7 +128,7 @@ class ContextSettings:
         common=True)] = False
     accelerator_memory: Annotated[int | None, Setting(
         "accelerator-memory", types.size_or_zero(64 * 2**20), "The memory of the [query accelerator](accelerator.md"
-        "#configuration).", "512MiB", fallback="0", common=True)] = None
+        "#configuration).", "512MiB, or more with over four cores", fallback="0", common=True)] = None
     accelerator_disk: Annotated[int, Setting(
         "accelerator-disk", types.size_or_zero(), "The local disk space of the [query accelerator](accelerator.md"
         "#configuration).", "32GiB", fallback="0")] = 32 * 2**30
