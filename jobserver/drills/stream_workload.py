@@ -21,11 +21,11 @@ VIEW_READER = "read-summary"
 
 
 class Stream:
-    """Starts and checks the streaming job of one context. Methods raise the errors of `Cluster`."""
+    """Starts and checks the streaming job of one context, or checks the job `job_id`. Methods raise the errors of `Cluster`."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, job_id: str = "") -> None:
         self._context = context
-        self._job_id = ""
+        self.job_id = job_id
         self._rows = 0
         self._view_reads: list[ViewSeen] = []
 
@@ -34,7 +34,7 @@ class Stream:
         created = self._context.run("create_events")
         if created.status != "FINISHED":
             raise ContextInitFailed(f"the stream's DataFrame and view could not be created: {created.result}")
-        self._job_id = self._context.start("feed_events", maxAttempts=None)
+        self.job_id = self._context.start("feed_events", maxAttempts=None)
         self._context.cluster.until("the stream's first batch", lambda: self._ended() or self._read()[0].rows)
         if self._ended():
             raise ContextInitFailed(f"the stream could not be started: {self._job().result}")
@@ -84,8 +84,8 @@ class Stream:
         return now, job.result["repeated"]
 
     def _job(self) -> JobSeen:
-        job = self._context.cluster.find(f"/jobs/{self._job_id}") or {"status": checker.LOST}
-        return JobSeen(self._job_id, job["status"], job.get("result"))
+        job = self._context.cluster.find(f"/jobs/{self.job_id}") or {"status": checker.LOST}
+        return JobSeen(self.job_id, job["status"], job.get("result"))
 
     def _ended(self) -> bool:
         return self._job().status in FINAL

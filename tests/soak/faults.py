@@ -1,20 +1,35 @@
-"""Injects the drills' faults in random order. They never kill or freeze the surviving server or the other context's driver."""
+"""Injects the drills' faults in random order, each during a backup, and rotates the secret between them.
+
+Only one server is ever killed or frozen, and no driver of the steady context.
+"""
 
 from __future__ import annotations
 
+import itertools
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from random import Random
 
 from jobserver.drills import catalog
+from jobserver.drills.checker import judged
+from jobserver.drills.cluster import with_query
 from jobserver.drills.nemesis import Nemesis
 from jobserver.drills.play import unknown_on_error
 from jobserver.model.drills import Check, Verdict
+from tests.soak.backups import Backups
 from tests.soak.clients import Clients
+from tests.soak.rotation import Rotation
 
 OF_OWNER = ("kill-server", "kill-both", "freeze-server", "freeze-both")
-OTHERS = ("kill-driver", "switchover", "cut-servers", "kill-zookeeper", "freeze-database")
+OTHERS = ("kill-driver", "kill-standby", "switchover", "cut-servers", "kill-zookeeper", "freeze-database")
+FIRST = "kill-driver"
+"""Even the shortest run has a failover to a hot standby."""
+PAUSE = 100.0
+"""The mean time between a recovery and the next fault, in seconds. A short run uses a twelfth of its duration."""
+MAX_DELAY = 4.0
+"""A fault follows the start of its backup by up to this many seconds, so that it can hit any stage of the backup."""
 SHORT_OUTAGE = 8.0
 """The duration of a fault that does not need to cause a takeover, in seconds."""
 GRACE = "60s"
@@ -23,43 +38,90 @@ GRACE = "60s"
 
 @dataclass(slots=True)
 class Faults:
-    """`periods` holds the monotonic start and end of each fault with its recovery. `failed` holds the checks not passed."""
+    """`victim` is the server that may be killed or frozen.
+
+    `periods` holds the monotonic start and end of each move, and of each fault with its recovery. `failed` holds the
+    checks not passed.
+    """
 
     target: Clients
-    survivor: str
+    victim: str
     random: Random
+    backups: Backups
+    rotation: Rotation
     periods: list[tuple[float, float]] = field(default_factory=list)
     failed: list[Check] = field(default_factory=list)
+    _injected: int = 0
+    _hot_takeovers: int = 0
 
-    def inject(self, pause: float, stopped: Callable[[float], bool]) -> None:
-        """Injects faults until `stopped` returns true. `pause` is the mean time between a recovery and the next fault."""
-        target = self.target
-        takeover = target.cluster.faults(self.survivor)["seconds"]
-        for _, drill in catalog.schedule(catalog.named([*OF_OWNER, *OTHERS]), None, self.random):
-            if stopped(pause * self.random.uniform(0.5, 1.5)):
+    def inject(self, seconds: float, stopped: Callable[[float], bool]) -> None:
+        """Injects faults until `stopped` returns true, but at least one after the rotation. The run lasts `seconds`."""
+        begun, pause = time.monotonic(), min(PAUSE, seconds / 12)
+        shuffled = catalog.schedule(catalog.named([*OF_OWNER, *OTHERS]), None, self.random)
+        for drill in itertools.chain(catalog.named([FIRST]), (drill for _, drill in shuffled)):
+            is_over = stopped(pause * self.random.uniform(0.5, 1.5))
+            progress = 1.0 if is_over else (time.monotonic() - begun) / seconds
+            if self.rotation.is_due(progress):
+                with self.backups.running():
+                    self.rotation.advance(progress)
+            elif is_over:
                 return
-            outage = takeover if drill.name in OF_OWNER else SHORT_OUTAGE
-            nemesis = Nemesis(target.cluster, target.context, target.jobs, self.random, outage)
-            begun, checks = time.monotonic(), nemesis.checks
-            with unknown_on_error("recovery", checks):
-                self._strike(drill, nemesis)
-                nemesis.heal()
-                checks += target.stream.check([])
+            self._inject(drill)
+
+    def checks(self) -> list[Check]:
+        """The checks of all recoveries, and of the use of hot standbys."""
+        none = ["no fault was injected"] * (not self._injected)
+        hot = f"hot standbys took over after {self._hot_takeovers} of {self._injected} faults"
+        return [
+            *(self.failed or [judged("faults", f"recovered from {self._injected} faults", none)]),
+            judged("hot standbys", hot, [hot] * (not self._hot_takeovers)),
+        ]
+
+    def _inject(self, drill: catalog.Drill) -> None:
+        target = self.target
+        outage = target.cluster.faults(self.victim)["seconds"] if drill.name in OF_OWNER else SHORT_OUTAGE
+        nemesis = Nemesis(target.cluster, target.context, target.jobs, self.random, outage)
+        checks = nemesis.checks
+        with unknown_on_error("recovery", checks):
+            self._prepare(drill, nemesis)
+            with self.backups.running():
+                time.sleep(self.random.uniform(0.0, MAX_DELAY))
+                with self._period():
+                    self._strike(drill, nemesis)
+                    checks += target.stream.check([])
+        self.failed += [
+            replace(check, name=f"{drill.name}: {check.name}")
+            for check in checks
+            if check.verdict is not Verdict.OK
+        ]
+
+    @contextmanager
+    def _period(self) -> Iterator[None]:
+        begun = time.monotonic()
+        try:
+            yield
+        finally:
             self.periods.append((begun, time.monotonic()))
-            places = " to ".join(map(str, nemesis.places[:1] + nemesis.places[-1:]))
-            print(
-                f"{time.strftime('%X')} {drill.name}: {places}, {time.monotonic() - begun:.0f} s", flush=True
-            )
-            self.failed += [
-                replace(check, name=f"{drill.name}: {check.name}")
-                for check in checks
-                if check.verdict is not Verdict.OK
-            ]
+
+    def _prepare(self, drill: catalog.Drill, nemesis: Nemesis) -> None:
+        cluster, context = self.target.cluster, self.target.context
+        if drill.name == FIRST:
+            self.target.standby()
+        if drill.name in OF_OWNER and nemesis.poll().owner != self.victim:
+            query = {"to": self.victim, "keep-driver": "true"}
+            with self._period():
+                cluster.send(self.victim, "POST", with_query(f"/contexts/{context.name}/switchover", **query))
 
     def _strike(self, drill: catalog.Drill, nemesis: Nemesis) -> None:
-        while nemesis.poll().owner == self.survivor and drill.name in OF_OWNER:
-            self.target.context.switchover(GRACE)
+        before, begun = nemesis.poll(), time.monotonic()
+        assert drill.name not in OF_OWNER or before.owner == self.victim, before
+        self._injected += 1
         if drill.name == "switchover":
             self.target.context.switchover(GRACE)
         else:
             drill.strike(nemesis)
+        after = nemesis.heal()
+        how = f" ({after.how})" * (after.epoch != before.epoch)
+        self._hot_takeovers += how.endswith("-hot)")
+        seconds = time.monotonic() - begun
+        print(f"{time.strftime('%X')} {drill.name}: {before} to {after}{how}, {seconds:.0f} s", flush=True)

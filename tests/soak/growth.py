@@ -2,8 +2,9 @@
 
 The first `WARM_UP` seconds are ignored. The rest is divided into thirds, and the *floor* of the last third is compared with the
 floor of the first. The floor is the first quartile, so garbage collection cycles, compaction cycles and spikes during faults do
-not affect it, but a leak raises it. In a run of an hour, the two thirds are 27 minutes apart. That is several thousand jobs,
-about a thousand stream batches, a hundred sessions and ten faults, and the limits below are chosen against these numbers.
+not affect it, but a leak raises it. The two thirds are 17 minutes apart in a run of 45 minutes, and 27 in an hour. That is at
+least several thousand jobs, a thousand sessions, hundreds of stream batches and view refreshes, and six faults and backups. The
+limits below are chosen against these numbers.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ PYTHON_MEMORY = Limit(8)
 """Eight of the allocator's arenas. A leak of 2 KB per job exceeds it.
 
 Some bounded caches are still filling after the warm-up: pydantic's cache of JSON strings in a server (1.4 MB), and the recent
-job IDs (`MAX_TRACKED_JOBS`) and query shapes (`MAX_SHAPES`) in a driver. A driver also keeps the ID of every closed Livy session.
+job IDs (`MAX_TRACKED_JOBS`), query shapes (`MAX_SHAPES`) and closed Livy sessions (`CLOSED_REMEMBERED`) in a driver.
 """
 HEAP = Limit(12, per_row=ROW)
 """The heap after a full collection. One query plan or Spark session that leaks per batch or per client session exceeds it."""
@@ -61,13 +62,14 @@ LATENCY = Limit(5, share=0.5)
 """Milliseconds."""
 
 
-def growth(name: str, values: Series, limit: Limit, rows: Series = (), load: Series = ()) -> Check:
-    """Judges one quantity. `rows` is the number of stored rows.
+def growth(
+    name: str, values: Series, limit: Limit, end: float, rows: Series = (), load: Series = ()
+) -> Check:
+    """Judges one quantity in a run of `end` seconds. `rows` is the number of stored rows.
 
     Pass `load`, the runnable processes per core, for a quantity that depends on it. A rise that is over the limit is then
     inconclusive if the machine became busier by enough to explain it.
     """
-    end = values[-1][0] if values else 0.0
     if end < SHORTEST:
         return Check(
             name, Verdict.UNKNOWN, f"too short to judge growth, which takes {SHORTEST // 60} minutes"

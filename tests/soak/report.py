@@ -25,10 +25,10 @@ from tests.soak.samples import (
 )
 
 
-def growth_checks(samples: Samples, survivor: str) -> list[Check]:
+def growth_checks(samples: Samples, survivor: str, seconds: float) -> list[Check]:
     """Returns a check for each quantity that must not grow. `survivor` is the ID of the server that is never restarted."""
     limits = [
-        (MEMORY, "steady (JVM|DuckDB)", growth.NATIVE_MEMORY),
+        (MEMORY, "steady (replica )?(JVM|DuckDB)", growth.NATIVE_MEMORY),
         (MEMORY, f"{survivor}|steady", growth.PYTHON_MEMORY),
         (HEAP, "steady", growth.HEAP),
         (THREADS, f"{survivor}|steady", growth.THREADS),
@@ -42,14 +42,16 @@ def growth_checks(samples: Samples, survivor: str) -> list[Check]:
     load, checks = samples[LOAD, "machine"], []
     for (metric, subject), values in sorted(samples.items()):
         limit = next((one for name, who, one in limits if name == metric and re.match(who, subject)), None)
-        # A child of the driver, whose name ends in its pid, is judged only if it lived through the judged period.
+        # A child of a driver, whose name ends in its pid, is judged only if it lived through the judged period.
         transient = re.search(r" \d+$", subject) and (
             values[0][0] > growth.WARM_UP or values[-1][0] < load[-1][0]
         )
         if limit and not transient:
             rows = samples[ROWS, "both" if subject == "checkpoint store" else "steady"]
             name = f"{subject}: {metric}"
-            checks.append(growth.growth(name, values, limit, rows, load if metric == LATENCY else ()))
+            checks.append(
+                growth.growth(name, values, limit, seconds, rows, load if metric == LATENCY else ())
+            )
     missing = not any(check.name.startswith("steady DuckDB") for check in checks)
     findings = ["no DuckDB process lived through the judged period"] * missing
     return [*checks, judged("accelerator", "its process stayed alive", unknown=findings)]

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
+import re
 import statistics
 import time
 from collections import defaultdict
@@ -13,22 +15,25 @@ from pathlib import Path
 
 import psutil
 
+from jobserver.drills.checker import Operation
 from jobserver.local.layout import read_driver
 from jobserver.local.processes import alive
 from jobserver.local.up import LocalCluster, healthy
 from tests.mariadb import Databases
 from tests.soak import growth
-from tests.soak.clients import Clients
+from tests.soak.clients import Clients, Standby, run
 
 MEMORY, HEAP, THREADS, FILES = "resident memory (MB)", "live heap (MB)", "threads", "open files"
 DISK, LATENCY, PROCESSES, EXPIRED = "disk use (MB)", "latency (ms)", "child processes", "expired records"
-ROWS, LOAD = "stored rows", "load average per core"
+ROWS, LOAD, CPU = "stored rows", "load average per core", "CPU time (s)"
 INTERVAL = 15.0
 HEAP_EVERY = 4
 """Only every fourth sample measures the heap, because that needs a full collection."""
 LONG_LIVED = 120.0
-"""The age in seconds from which a child process of the surviving driver is measured."""
+"""The age in seconds from which a child process of a surviving driver is measured."""
 MEGABYTE = 1e6
+GC_LOG = "gc-{pid}.log"
+"""The name of the log of a steady JVM's garbage collector, in the output directory."""
 
 Reading = tuple[str, str, float]
 """A metric, the process or other subject that it was measured for, and its value."""
@@ -37,12 +42,23 @@ Samples = dict[tuple[str, str], list[tuple[float, float]]]
 
 
 class Sampler:
-    """Samples a cluster. `steady` is the context without faults, and `faulty` the one with them."""
+    """Samples a cluster. The first of `contexts` is the one without faults. `replica` and `sessions` belong to it."""
 
-    def __init__(self, local: LocalCluster, database: Databases, steady: Clients, faulty: Clients) -> None:
+    def __init__(
+        self,
+        local: LocalCluster,
+        database: Databases,
+        contexts: Sequence[Clients],
+        replica: Standby,
+        sessions: Sequence[Sequence[Operation]],
+    ) -> None:
         self._local, self._database = local, database
-        self._steady, self._contexts = steady, (steady, faulty)
-        self._steady_pid = steady.context.place().driver
+        self._steady, self._contexts, self._sessions = contexts[0], contexts, sessions
+        found = json.loads(
+            (local.layout.drivers(replica.server) / replica.driver / "driver.json").read_text()
+        )
+        self._replica_jvm = found["jvm_pid"]
+        self._drivers = {"steady": self._steady.context.place().driver, "steady replica": found["pid"]}
         self._last = self._begun = time.monotonic()
 
     def record(self, file: Path, stopped: Callable[[float], bool]) -> None:
@@ -52,11 +68,18 @@ class Sampler:
             while not stopped(INTERVAL):
                 readings = [*self._of_processes(), *self._of_disks(), *self._of_clients()]
                 if count % HEAP_EVERY == 0:
-                    readings.append((HEAP, "steady JVM", self._steady.run("live_heap") / MEGABYTE))
+                    readings += self._of_heaps(file.parent)
                 print(
                     json.dumps({"seconds": time.monotonic() - self._begun, "readings": readings}), file=output
                 )
                 count += 1
+
+    def _of_heaps(self, output: Path) -> Iterator[Reading]:
+        yield HEAP, "steady JVM", run(self._steady.context, "live_heap") / MEGABYTE
+        # A replica runs no job code, so the log of Spark's periodic full collections has to show its heap.
+        log = (output / GC_LOG.format(pid=self._replica_jvm)).read_text()
+        for size in re.findall(r"Pause Full \(System\.gc\(\)\) \d+M->(\d+)M", log)[-1:]:
+            yield HEAP, "steady replica JVM", int(size) * 2**20 / MEGABYTE
 
     def _of_processes(self) -> Iterator[Reading]:
         local = self._local
@@ -68,13 +91,15 @@ class Sampler:
             if driver := context["driver"]:
                 name = "steady" if context["id"] == self._steady.context.id else "faulty"
                 pids |= {f"{name} driver": driver["pid"], f"{name} JVM": driver["jvm_pid"]}
-        children = psutil.Process(self._steady_pid).children(recursive=True)
-        yield PROCESSES, "steady driver", len(children)
-        for child in children:
-            with contextlib.suppress(psutil.NoSuchProcess):
-                if child.pid not in pids.values() and time.time() - child.create_time() > LONG_LIVED:
-                    role = "DuckDB" if "jobserver.driver.accelerator.engine" in child.cmdline() else "Python"
-                    pids[f"steady {role} {child.pid}"] = child.pid
+        pids |= {
+            "steady replica driver": self._drivers["steady replica"],
+            "steady replica JVM": self._replica_jvm,
+        }
+        for name, pid in self._drivers.items():
+            with contextlib.suppress(psutil.NoSuchProcess):  # the check of the survivors reports it
+                children = psutil.Process(pid).children(recursive=True)
+                yield PROCESSES, f"{name} driver", len(children)
+                pids |= _long_lived(name, [child for child in children if child.pid not in pids.values()])
         for name, pid in pids.items():
             with contextlib.suppress(psutil.NoSuchProcess):  # a fault has killed it
                 process = psutil.Process(pid)
@@ -83,6 +108,7 @@ class Sampler:
                 yield MEMORY, name, (memory.rss - memory.shared) / MEGABYTE
                 yield THREADS, name, _threads(pid)
                 yield FILES, name, process.num_fds()
+                yield CPU, name, sum(process.cpu_times()[:4])
 
     def _of_disks(self) -> Iterator[Reading]:
         layout = self._local.layout
@@ -92,9 +118,10 @@ class Sampler:
             # The server's log is its standard output, which whoever starts a server must rotate.
             yield DISK, name, _size(layout.server(name), but=[*running, child.log])
             yield DISK, f"log of {name}", child.log.stat().st_size / MEGABYTE
-        for folder, pid in running.items():
-            if pid == self._steady_pid:
-                yield DISK, "steady driver", _size(folder)
+        for name, pid in self._drivers.items():
+            yield from (
+                (DISK, f"{name} driver", _size(folder)) for folder in running if running[folder] == pid
+            )
         yield DISK, "checkpoint store", _size(Path(self._local.picture.checkpoint_root))
         yield DISK, "MariaDB", _size(layout.mariadb)
         yield DISK, "ZooKeeper", _size(layout.zookeeper)
@@ -102,7 +129,7 @@ class Sampler:
     def _of_clients(self) -> Iterator[Reading]:
         since, self._last = self._last, time.monotonic()
         times = defaultdict(list)
-        for one in (*self._steady.history, *self._steady.sessions):
+        for one in itertools.chain(self._steady.history, *map(list, self._sessions)):
             if since < one.ended <= self._last and one.acknowledged:
                 times[f"steady {one.kind}"].append(1000 * (one.ended - one.begun))
         for name in self._local.servers:
@@ -133,6 +160,16 @@ def read(file: Path) -> Samples:
         for metric, subject, value in sample["readings"]:
             samples[metric, subject].append((sample["seconds"], value))
     return dict(samples)
+
+
+def _long_lived(name: str, children: Sequence[psutil.Process]) -> dict[str, int]:
+    found = {}
+    for child in children:
+        with contextlib.suppress(psutil.NoSuchProcess):
+            if time.time() - child.create_time() > LONG_LIVED:
+                role = "DuckDB" if "jobserver.driver.accelerator.engine" in child.cmdline() else "Python"
+                found[f"{name} {role} {child.pid}"] = child.pid
+    return found
 
 
 def _threads(pid: int) -> int:
