@@ -29,7 +29,7 @@ from jobserver.model import BinaryRef, ContextRecord, DriverRecord, JobRecord
 from jobserver.model.contexts.launch_spec import heap_bytes
 from jobserver.model.contexts.setting_rules import SettingRules
 from jobserver.model.ids import new_id
-from jobserver.model.sessions import Dialect
+from jobserver.model.sessions import Dialect, Session
 from jobserver.owner.activity import Activity
 from jobserver.owner.driver_keys import DriverKeys
 from jobserver.owner.fail_points import Reach, nowhere
@@ -268,7 +268,12 @@ def _service(
         run=ports.run,
     )
     endpoints = Endpoints(store, owners, jobs, ports.connect, max_wait=settings.ha.takeover_timeout)
-    sessions.on_end(Dialect.JDBC, endpoints.close_jdbc)
+
+    async def close_jdbc(session: Session) -> None:
+        replicas.close_jdbc(session)
+        await endpoints.close_jdbc(session)
+
+    sessions.on_end(Dialect.JDBC, close_jdbc)
     data = DataFiles(files, store.now)
     health_monitor = HealthMonitor(
         me,

@@ -15,9 +15,11 @@ from jobserver.launch.link import Connect
 from jobserver.model import AttemptRef, ContextRecord, DriverRecord, JobRecord
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.errors import JobServerError
-from jobserver.model.messages.requests import GetProgress, OfferQuery
+from jobserver.model.messages.requests import CallEndpoint, GetProgress, OfferQuery
+from jobserver.model.operations import JDBC
 from jobserver.model.progress import JobProgress
 from jobserver.model.replica_status import ReplicaStatus
+from jobserver.model.sessions import Session
 from jobserver.owner.profiles import ProfileCollector
 from jobserver.peers.requests import (
     PROGRESS_TIMEOUT,
@@ -103,6 +105,13 @@ class ReplicaDirectory:
         """Like `ProfileCollector.collect`, for the latest attempt. None if its replica has ended or become the active driver."""
         replica = self._replica_of(job)
         return None if replica is None else await replica.profiles.collect(job.id, job.attempt)
+
+    def close_jdbc(self, session: Session) -> None:
+        """Tells the replicas that a JDBC connection has closed. One that misses it evicts the session from its cache later."""
+        drivers = self.contexts.get(session.context_id)
+        for link in drivers.links.values() if drivers else ():
+            if link.server is not None:
+                link.link.tell(CallEndpoint(JDBC, {"do": "close", "session": session.id}))
 
     def _replica_of(self, job: JobRecord) -> QueryLink | None:
         drivers = self.contexts.get(job.context_id) if job.replica else None

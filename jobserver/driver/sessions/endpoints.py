@@ -14,7 +14,7 @@ from jobserver.driver.catalog.names import Names
 from jobserver.driver.jobs.orders import RunOrder
 from jobserver.driver.sessions.connect import ConnectEndpoint
 from jobserver.driver.sessions.forwarded import Endpoint, Forwarded, PortEndpoint
-from jobserver.driver.sessions.jdbc import FindShape, JdbcEndpoint
+from jobserver.driver.sessions.jdbc import ON_REPLICA, FindShape, JdbcEndpoint
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import ResultFormat
@@ -94,7 +94,7 @@ class Endpoints:
         attempt.restricted = operation.tables is not None
         if (tables := attempt.query.replica_tables) is not None:
             # This Spark session lacks the context's catalog, so it must not serve the connection after an activation.
-            operation = replace(operation, session=f"replica {operation.session}", tables=tables)
+            operation = replace(operation, session=ON_REPLICA + operation.session, tables=tables)
         with names.used_by(attempt, operation.session):
             if order.main_class == JDBC:
                 yield from self._jdbc().run(attempt, operation, accelerate=order.accelerate)

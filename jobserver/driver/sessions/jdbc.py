@@ -44,6 +44,8 @@ KEPT_SESSIONS = 128
 """The maximum number of cached sessions. An evicted session is recreated from its connection's state."""
 _LISTING = "catalog listing"
 """The key of the session that lists the catalog for clients without a cached session."""
+ON_REPLICA = "replica "
+"""The prefix of the key of a session that a replica has created."""
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 FindShape = Callable[[RunningAttempt, str, str], ShapedQuery | None]
@@ -107,6 +109,7 @@ class JdbcEndpoint:
             return {"keywords": util.SQLKeywordUtils.keywords().mkString(",")}
         if request["do"] == "close":
             self._sessions.drop(request["session"])
+            self._sessions.drop(ON_REPLICA + request["session"])
             return None
         if request["do"] not in ("tables", "columns"):
             raise ValueError(f"unsupported JDBC endpoint request {request['do']!r}")
