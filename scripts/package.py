@@ -1,6 +1,6 @@
 """`make package`: builds one archive with everything that a machine needs besides Python and Java.
 
-The bundled packages come from the current environment, which `make setup` creates from requirements.lock. The build is
+The bundled packages come from the current environment, which `make setup` creates from requirements.txt. The build is
 reproducible for the same commit, requirements and Python, because files are sorted, owned by root and dated to the commit.
 
 A build of an unmodified checkout of the tag v<version> is a release, such as 0.4.0. Other builds have a suffix that identifies

@@ -17,7 +17,7 @@ class Installation:
         self.folder, self.bin = folder, folder / "env" / "bin"
         subprocess.run([sys.executable, "-m", "venv", "--without-pip", self.bin.parent], check=True)
         pip = [sys.executable, "-m", "pip", "--python", self.bin / "python", "--disable-pip-version-check"]
-        locked = (ROOT / "requirements.lock").read_text().splitlines()
+        locked = (ROOT / "requirements.txt").read_text().splitlines()
         versions = (
             folder / "versions.txt"
         )  # the client wants older versions of two packages than the lock has
