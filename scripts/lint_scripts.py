@@ -10,7 +10,7 @@ import sys
 from scripts.checked_files import ROOT, checked_files
 from scripts.programs import program
 
-OXLINT = ("npx", "--yes", "oxlint@1.14.0", "--deny-warnings")
+OXLINT = ("npx", "--yes", "--audit=false", "oxlint@1.14.0", "--deny-warnings")
 _SHEBANG = re.compile(rb"#!\S*[/ ](env )?(ba)?sh\b")
 
 

@@ -56,3 +56,22 @@ jobs:
             build/release-check
             build/broken-seeds
             build/soak
+
+  # Fails if a locked package has a known vulnerability. It queries an outside service, so it is not a make target.
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - run: pipx install 'pip-audit==2.*'
+      # pip-audit skips pins for other platforms and Python versions, so the environment markers are removed.
+      # It also rejects two versions of one package, so a second version goes into a second file.
+      - name: Audit requirements.txt
+        shell: bash
+        run: |
+          grep -o '^[^ #]\+' requirements.txt | awk -F == '{ print > (ENVIRON["RUNNER_TEMP"] "/pins-" (++seen[$1]) ".txt") }'
+          status=0
+          for pins in "$RUNNER_TEMP"/pins-*.txt; do
+            pip-audit --strict --no-deps --disable-pip --requirement "$pins" || status=1
+          done
+          exit "$status"
