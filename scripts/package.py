@@ -85,6 +85,7 @@ def main() -> None:
     files = {name: file for part in parts.values() for name, file in part.items()}
     files |= {**with_version(own, version), "VERSION": described(release, commit, bundled)}
     files |= compiled_jars()
+    files |= sbom(files, project["project"]["name"], version, commit.seconds)
     archive = given.to / f"{release}-py{PYTHON}-{platform.machine()}.tar.gz"
     write(archive, release, {**files, **compiled(files)}, commit.seconds)
     print(archive)
@@ -198,6 +199,15 @@ def compiled_jars() -> Files:
         f"{':'.join(library)} is under the Apache License 2.0; see LICENSE.\n" for library in libraries()
     )
     return {**files, f"{folder}/{jars[0].parent.name}/NOTICE": notice.encode()}
+
+
+def sbom(files: Files, name: str, version: str, seconds: int) -> Files:
+    """Returns the software bill of materials. Releases up to 0.3.0, which this script also packages, have none."""
+    if not (ROOT / "scripts" / "sbom.py").exists():
+        return {}
+    from scripts.sbom import sbom_file
+
+    return sbom_file(files, name, version, seconds)
 
 
 def described(release: str, commit: Commit, bundled: Iterable[Distribution]) -> bytes:

@@ -1,4 +1,4 @@
-"""Finds the programs that the checks need. `python -m scripts.programs helm` prints the path of one.
+"""Finds the programs that the checks and builds need. `python -m scripts.programs helm` prints the path of one.
 
 If a program is not on PATH, micromamba installs it from conda-forge into the project's cache.
 """
@@ -18,6 +18,7 @@ PACKAGES = {
     "actionlint": "actionlint=1.7.12",
     "helm": "kubernetes-helm=4.2.0",
     "shellcheck": "shellcheck=0.11.0",
+    "syft": "syft=1.44.0",
 }
 
 

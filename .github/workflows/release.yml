@@ -26,6 +26,9 @@ jobs:
         with:
           distribution: temurin
           java-version: "17"
+      - uses: mamba-org/setup-micromamba@v2 # installs Syft for the bill of materials
+        with:
+          init-shell: none
       - run: make wheel package chart docs
       - run: make image SAVE=dist/jobserver-image.tar
       - uses: actions/upload-artifact@v4

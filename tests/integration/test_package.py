@@ -5,6 +5,7 @@ It is unpacked below a path with a space, where nobody may write, and its comman
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import re
@@ -14,16 +15,21 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
 import pytest
+from packaging.utils import canonicalize_name
 
+from jobserver.jvm.build import scala_version
 from jobserver.local.java import find_java
 from jobserver.local.ports import free_ports
 from jobserver.local.processes import end_all, naming, wait_until
 from jobserver.local.up import healthy
+from scripts.sbom import JAVASCRIPT, bill_of_materials
+from tests import sbom
 
 pytestmark = [pytest.mark.spark, pytest.mark.rank(10)]
 
@@ -146,3 +152,34 @@ def test_the_scala_api_is_in_the_archive(archive: Path, tmp_path: Path) -> None:
     ), errors
     assert all(jar.is_file() and jar.is_relative_to(archive) for jar in jars)
     assert not (tmp_path / "cache").exists(), "something was downloaded or compiled"
+
+
+def test_the_bill_of_materials_is_valid_and_names_no_build_path_or_registry(archive: Path) -> None:
+    text = (archive / "sbom.cdx.json").read_text()
+    sbom.validate(text)
+    assert not re.search(r"pypi\.org|pythonhosted|maven\.org|npmjs\.org|repository_url|file:/", text)
+    paths = set(re.findall(r'"/([^":]+)', text))
+    assert paths
+    assert [path for path in paths if not (path.startswith("lib/") and (archive / path).exists())] == []
+
+
+def test_the_bill_of_materials_lists_the_packages_and_jars_of_the_archive(archive: Path) -> None:
+    bill = json.loads((archive / "sbom.cdx.json").read_text())
+    assert f"jobserver-{bill['metadata']['component']['version']}" == archive.name
+    python = {canonicalize_name(each.name): each.version for each in distributions(path=[f"{archive}/lib"])}
+    assert {canonicalize_name(name): v for name, v in sbom.versions(bill, "pypi").items()} == python
+    assert sbom.versions(bill, "maven")[f"spark-core_{scala_version()}"] == python["pyspark"]
+    assert sbom.versions(bill, "npm").keys() >= {"ace-builds", "chart.js", "swagger-ui"}
+
+    parts = [part for each in bill["components"] for part in (each, *each.get("externalReferences", ()))]
+    digests = {digest["content"] for part in parts for digest in part.get("hashes", ())}
+    for jar in archive.rglob("*.jar"):
+        data = jar.read_bytes()
+        assert hashlib.sha1(data).hexdigest() in digests or hashlib.sha256(data).hexdigest() in digests, jar
+
+
+def test_the_same_files_have_the_same_bill_of_materials(archive: Path) -> None:
+    chosen = [*archive.glob("lib/jobserver/jvm/bundled/*/*.jar"), *archive.glob("lib/py4j-*/METADATA")]
+    files = {str(file.relative_to(archive)): file for file in chosen}
+    files |= {path: archive / path for path, _ in JAVASCRIPT.values()}
+    assert bill_of_materials(files, "name", "1", 0) == bill_of_materials(files, "name", "1", 0)

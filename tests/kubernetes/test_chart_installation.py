@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,6 +14,7 @@ from test_scala.building import EXAMPLES, compiled
 from jobserver.client import Work
 from jobserver.local import certificates
 from jobserver.local.java import find_java
+from tests import sbom
 from tests.fakes.hive_binary_client import BinaryClient
 from tests.kubernetes.installation import RELEASE, USER, eventually, send_without_retries
 
@@ -137,6 +139,17 @@ class TestOneContext:
             client, sql="select count(*), count(distinct value), max(value) from ticks"
         )["rows"]
         assert count == distinct == highest + 1
+
+
+def test_the_image_has_a_bill_of_materials_with_its_spark_and_java(installation):
+    def read(name):
+        return installation.kubectl("exec", "jobserver-0", "--", "cat", f"/opt/jobserver/{name}")
+
+    bill = json.loads(read("sbom.cdx.json"))
+    release = dict(line.split() for line in read("VERSION").splitlines())
+    assert bill["metadata"]["component"]["version"] == release["jobserver"]
+    assert sbom.versions(bill, "pypi")["pyspark"] == release["spark"]
+    assert release["java"].startswith(sbom.versions(bill, "generic")["openjdk"])
 
 
 def test_helm_test_passes_with_tls(installation, tmp_path):
