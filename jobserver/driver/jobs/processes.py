@@ -47,6 +47,8 @@ TICK = 5.0
 """How often to check for idle processes, in seconds."""
 READY = 1
 """The number of spare processes, which are connected to the JVM and can run any code. Using one saves about 30 ms."""
+READY_FOR_MOVE = 4
+"""The number of spare processes before a planned move, after which the waiting jobs all start at once."""
 CLOSING = 2000
 """How long the JVM may take to stop the Spark work of a job process that has exited, in milliseconds."""
 _CHUNK_SIZE = 64 * 1024
@@ -206,6 +208,10 @@ class JobProcesses:
         """Start the fork server and a spare process in the background."""
         threading.Thread(target=self._refill, name="job-processes-ready", daemon=True).start()
 
+    def prepare_for_move(self) -> None:
+        """Start further spare processes and wait for them, unless one is already starting. Unused ones expire after `IDLE`."""
+        self._refill(READY_FOR_MOVE)
+
     def take(self, code: str) -> JobProcess:
         """Return an idle process that has run this code version, or else one that has not run any code."""
         process = self._idle_one(code)
@@ -308,13 +314,13 @@ class JobProcesses:
                         return process
         return None
 
-    def _refill(self) -> None:
+    def _refill(self, spares: int = READY) -> None:
         with self._lock:
             if self._refilling:
                 return
             self._refilling = True
         try:
-            while sum(process.code == "" for process in list(self._idle)) < READY:
+            while sum(process.code == "" for process in list(self._idle)) < spares:
                 process = self._forked()
                 process.control.receive()
                 self._keep(process)
@@ -340,7 +346,8 @@ class JobProcesses:
 
     def _end_unused(self, now: float) -> None:
         with self._lock:
-            unused = [process for process in self._idle if process.code and now - process.idle_since > IDLE]
+            kept = [process for process in self._idle if not process.code][:READY]
+            unused = [one for one in self._idle if one not in kept and now - one.idle_since > IDLE]
             self._idle = [process for process in self._idle if process not in unused]
         for process in unused:
             self._end(process)

@@ -115,7 +115,7 @@ class HotStandby:
     def fill(self) -> None:
         """Load the objects that this hot standby has restored into Spark's cache. Called shortly before the standby is activated.
 
-        Returns when all of these objects are cached, or when the standby is activated.
+        Returns when these objects are cached and the first jobs have processes, or when the standby is activated.
         """
         if (standby := self.follower) and self._spark.executors.there:
             self._priority.filling()
@@ -124,6 +124,7 @@ class HotStandby:
                     standby.fill()  # the objects that are restored so far
                     if standby.wait_for_first_poll():
                         standby.fill()
+                        self._jobs.processes.prepare_for_move()
             finally:
                 self._priority.awaited()
 

@@ -438,6 +438,26 @@ def test_a_process_that_ended_while_it_waited_for_a_job_is_replaced(driver):
     assert driver.run(code).result == '"good"'
 
 
+def test_jobs_that_start_together_after_a_move_need_no_new_process(own_driver, monkeypatch):
+    pool = own_driver.processes
+    monkeypatch.setattr(pool, "prepare", lambda: None)  # its thread would outlive the test
+    pool.prepare_for_move()
+    spares = {process.pid for process in pool._idle}
+    assert len(spares) == processes.READY_FOR_MOVE
+    assert {pool.take("code").pid for _ in spares} == spares
+
+
+def test_only_one_spare_process_outlasts_the_idle_timeout(own_driver):
+    pool = own_driver.processes
+    pool.prepare_for_move()
+    kept, *surplus = spares = list(pool._idle)
+    pool._end_unused(time.monotonic())
+    assert pool._idle == spares
+    pool._end_unused(time.monotonic() + processes.IDLE + 1)
+    assert pool._idle == [kept]
+    assert all(process.ended.wait(LIMIT) for process in surplus)
+
+
 def test_where_no_process_can_be_forked_the_others_go_on(driver):
     code = job("return os.getpid()")
     before, refused = driver.run(code), driver.place.folder / "no-forks"
