@@ -75,8 +75,8 @@ class _Sides:
         return found
 
 
-def run(effort: Effort) -> Section:
-    """Measures query latency and throughput, a DataFrame job, and the overhead on queries that the accelerator cannot run."""
+def run(effort: Effort, *, complete: bool = True) -> Section:
+    """Measures query latency and throughput. A `complete` run adds a DataFrame job, and queries that are not accelerated."""
     rows = effort.times(1_000_000, 100_000)
     with started(tables(rows), 1) as (bench, plain):
         folders = _as_parquet(bench, plain)
@@ -84,8 +84,10 @@ def run(effort: Effort) -> Section:
             peers = {SAIL: sail, DUCKDB: InDuckDb(folders)}
             sides = _Sides(bench, plain, peers, Requests(rows), {PLAIN: 20, SAIL: 1.5})
             latency, notes = _latency(sides, effort, plain_times=3, times=20)
-        throughput, job = _throughput(sides, effort), _dataframe_job(sides, effort)
-        overhead = [each for name in NOT_ACCELERATED for each in _overhead(sides, name, effort)]
+        throughput, job, overhead = _throughput(sides, effort), [], []
+        if complete:
+            job = _dataframe_job(sides, effort)
+            overhead = [each for name in NOT_ACCELERATED for each in _overhead(sides, name, effort)]
         memory = _memory(bench)
     return Section(
         "Dashboard queries",
@@ -93,7 +95,7 @@ def run(effort: Effort) -> Section:
         [*latency, *throughput, *job, *overhead, *memory],
         [
             *notes,
-            *(_speedup(each[-1]) for each in (throughput, job)),
+            *(_speedup(each[-1]) for each in (throughput, job) if each),
             *(f"{each.name}: {1 / median(each.values):.1f} queries per second" for each in throughput),
         ],
     )

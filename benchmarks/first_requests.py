@@ -1,4 +1,4 @@
-"""The first request of each of 27 ad-hoc queries on a wide web log, and the time from its files to the first result."""
+"""The first and second requests of 27 ad-hoc queries on a wide web log, and the time from its files to the first result."""
 
 from __future__ import annotations
 
@@ -26,12 +26,15 @@ LOAD_LIMIT = 1800.0
 REST, DUCKDB, SAIL, PLAIN = "over REST", "DuckDB in memory", "Sail", "plain PySpark"
 
 
-def run(effort: Effort) -> Section:
-    """Measures a tenth of the rows and then all of them, in one context with default settings. Raises Refused."""
+def run(effort: Effort, *, with_plain: bool = True) -> Section:
+    """Measures a tenth of the rows and then all of them, in one context with default settings. Raises Refused.
+
+    If `with_plain` is true, plain PySpark also runs the queries on the tenth.
+    """
     rows = effort.times(10_000_000, 200_000)
     with cluster(1, "cold") as bench, Plain(bench.folder) as process:
         bench.create_context(CONTEXT)
-        small, small_notes = _measure(bench, process, rows // 10, "a tenth", with_plain=True)
+        small, small_notes = _measure(bench, process, rows // 10, "a tenth", with_plain=with_plain)
         cap_accelerator(bench, ACCELERATOR_DEFAULT)
         large, notes = _measure(bench, process, rows, "all rows", with_plain=False)
     scaling = Series("ten times the rows: load and all queries", goals=(_at_most(12),))
@@ -42,7 +45,8 @@ def run(effort: Effort) -> Section:
     return Section(
         "First requests",
         f"Each query runs once on each engine, by turns, on {rows // 10:,} and then on {rows:,} rows of a web log with 25 "
-        "columns. DuckDB has loaded the table into unlimited memory before. Sail and plain PySpark read the Parquet files.",
+        "columns. DuckDB has loaded the table into unlimited memory before. Sail and plain PySpark read the Parquet files. "
+        "Then the queries are repeated over REST, without the result cache.",
         [*small, *large, scaling],
         small_notes + notes,
     )
@@ -74,11 +78,13 @@ def _measure(
         for text in texts.values():
             for name, side in sides.items():
                 found[name] += side.run([text])
-    for responses in found.values():
+    repeated = OverRest(bench, "&reuse=false").run(list(texts.values()))
+    for responses in (*found.values(), repeated):
         check_equal(found[REST], responses)
+    again = Series(f"{label}: total, repeated", values=[sum(each.seconds for each in repeated)])
     on_spark = [name for name, each in zip(texts, found[REST], strict=True) if each.engine != ACCELERATED]
     note = f"{label}: {len(texts) - len(on_spark)} of {len(texts)} accelerated. Not accelerated: {', '.join(on_spark) or 'none'}."
-    return [loaded, *_series(found, list(texts), label), *peak_memory(bench, label)], [note]
+    return [loaded, *_series(found, list(texts), label), again, *peak_memory(bench, label)], [note]
 
 
 def _first_result(bench: BenchCluster, process: Plain, table: str, folder: Path, label: str) -> Series:

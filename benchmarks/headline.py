@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from benchmarks.measure import Section, Series, percentile
 from benchmarks.report import quantity
 
-RUNS: dict[str, tuple[int, dict[str, tuple[str, ...]]]] = {
-    "dashboard": (4, {}),
-    "first_requests": (1, {}),
+RUNS: dict[str, tuple[int, dict[str, object]]] = {
+    "dashboard": (4, {"complete": False}),
+    "first_requests": (1, {"with_plain": False}),
     "appends": (5, {}),
     "sync_jobs": (5, {"functions": ("answer", "totals")}),
     "scala_jobs": (20, {}),
-    "queries": (3, {}),
+    "queries": (3, {"statements": ("group-by",)}),
     "waking": (3, {}),
     "failover_adopted": (5, {"kinds": ("server",)}),
     "failover_hot": (5, {"kinds": ("driver",)}),
@@ -60,8 +60,11 @@ FIGURES = (
         "First requests of 27 queries on ten million rows, in total",
         "first_requests",
         "all rows: total, against DuckDB in memory",
-        "in DuckDB alone",
-        peers=(("all rows: total, Sail", "in Sail"),),
+        peers=(
+            ("all rows: total, repeated", "when repeated without the result cache"),
+            ("all rows: total, DuckDB in memory", "in DuckDB alone"),
+            ("all rows: total, Sail", "in Sail"),
+        ),
     ),
     Figure(
         "Appending 1,000 rows to ten million",

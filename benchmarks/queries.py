@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
@@ -72,8 +72,8 @@ class _Sides:
     kyuubi: Sequence[Client]
 
 
-def run(effort: Effort, database: str = "SQLite") -> Section:
-    """Measures each statement with one client, and then the group-by with several concurrent clients."""
+def run(effort: Effort, database: str = "SQLite", statements: Collection[str] = tuple(STATEMENTS)) -> Section:
+    """Measures each of the `statements` with one client, and then the group-by with several concurrent clients."""
     with (
         cluster(1, "cold", mysql=database == "MariaDB") as bench,
         Plain(bench.folder) as plain,
@@ -87,7 +87,7 @@ def run(effort: Effort, database: str = "SQLite") -> Section:
         # Spark caches identical plans only once, so all Kyuubi sessions share one copy of the rows.
         for client in (sides.process, *sides.kyuubi):
             client.ask(f"cache table {TABLE} as {ROWS}")
-        series = [each for name in STATEMENTS for each in _one_client(sides, name, effort)]
+        series = [each for name in statements for each in _one_client(sides, name, effort)]
         series += _some_clients(sides, "group-by", effort)
         many, *processors = _many_clients(bench, "group-by", effort)
     return Section(

@@ -46,6 +46,9 @@ def test_the_default_run_replaces_only_the_table(run, tmp_path):
     assert "| Failover: server killed | 0.500 ms | 2.00 s | 100 ms without a failure |\n" in text
     assert "64 clients | 2,000/s | 0.5/s | - |" in text
     assert "| 100 ms in plain PySpark, 20.0 ms in Sail, 20.0 ms in DuckDB alone |" in text
+    assert (
+        "| 20.0 ms when repeated without the result cache, 20.0 ms in DuckDB alone, 20.0 ms in Sail |" in text
+    )
     assert text.endswith("during the switchovers: 3.\nMeasured here.\n<!-- end -->\n\nText.\n")
 
 
