@@ -23,7 +23,7 @@ CONNECT, SAIL, REST = "over Spark Connect", "Sail", "over REST"
 
 
 def run(effort: Effort) -> Section:
-    """Runs the same new queries on the three sides by turns, and compares their results. Raises Refused."""
+    """Runs the same new queries on the three sides alternately, and compares their results. Raises Refused."""
     rows = effort.times(1_000_000, 100_000)
     with cluster(1, "cold", connect=True) as bench:
         bench.create_context(CONTEXT, {})

@@ -44,7 +44,7 @@ def run(effort: Effort, *, with_plain: bool = True) -> Section:
     scaling.values.append(large[0].values[0] + large[1].values[0])
     return Section(
         "First requests",
-        f"Each query runs once on each engine, by turns, on {rows // 10:,} and then on {rows:,} rows of a web log with 25 "
+        f"Each query runs once on every engine before the next, on {rows // 10:,} and then on {rows:,} rows of a web log with 25 "
         "columns. DuckDB has loaded the table into unlimited memory before. Sail and plain PySpark read the Parquet files. "
         "Then the queries are repeated over REST, without the result cache.",
         [*small, *large, scaling],

@@ -119,7 +119,7 @@ def run_large(effort: Effort) -> Section:
     ]
     return Section(
         "Queries derived from TPC-H, on large tables",
-        f"The first request of each query at scale factor {scale}, by turns. The accelerator and DuckDB alone have {memory}. "
+        f"The first request of each query at scale factor {scale}. The accelerator and DuckDB alone have {memory}. "
         "DuckDB and plain PySpark read the generated Parquet files. The times over REST include copying the files.",
         [
             _total(rest, duckdb, "DuckDB alone", 1.5),
