@@ -109,7 +109,7 @@ class Soak:
             local.layout.settings_file(survivor), OUTPUT / "backups", self._database, self._contexts
         )
         rotation = Rotation(local, cluster, local.url(survivor))
-        self._faults = Faults(faulty, victim, Random(seed), self.backups, rotation)
+        self._faults = Faults(faulty, victim, survivor, Random(seed), self.backups, rotation)
 
     def run(self, seconds: float) -> Check:
         """Runs the workload and the faults, and writes the samples."""
@@ -125,7 +125,8 @@ class Soak:
             tasks = [
                 partial(sampler.record, OUTPUT / "samples.jsonl"),
                 partial(self._faults.inject, seconds),
-                *(steady.repeat, faulty.repeat, short.repeat_short),
+                *(steady.repeat, faulty.repeat),
+                *(partial(short.repeat_short, client) for client in range(sessions.SHORT_CLIENTS)),
             ]
             return _supervise(self._local, [partial(task, stop.wait) for task in tasks], seconds, stop)
 

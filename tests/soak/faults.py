@@ -38,7 +38,7 @@ GRACE = "60s"
 
 @dataclass(slots=True)
 class Faults:
-    """`victim` is the server that may be killed or frozen.
+    """`victim` is the server that may be killed or frozen, and `survivor` the one whose growth is judged.
 
     `periods` holds the monotonic start and end of each move, and of each fault with its recovery. `failed` holds the
     checks not passed.
@@ -46,6 +46,7 @@ class Faults:
 
     target: Clients
     victim: str
+    survivor: str
     random: Random
     backups: Backups
     rotation: Rotation
@@ -89,6 +90,9 @@ class Faults:
                 with self._period():
                     self._strike(drill, nemesis)
                     checks += target.stream.check([])
+            # An owner has more connections, which would look like a leak if it stayed the owner late in the run.
+            if nemesis.poll().owner == self.survivor:
+                self._move_to_victim()
         self.failed += [
             replace(check, name=f"{drill.name}: {check.name}")
             for check in checks
@@ -104,13 +108,16 @@ class Faults:
             self.periods.append((begun, time.monotonic()))
 
     def _prepare(self, drill: catalog.Drill, nemesis: Nemesis) -> None:
-        cluster, context = self.target.cluster, self.target.context
         if drill.name == FIRST:
             self.target.standby()
         if drill.name in OF_OWNER and nemesis.poll().owner != self.victim:
-            query = {"to": self.victim, "keep-driver": "true"}
-            with self._period():
-                cluster.send(self.victim, "POST", with_query(f"/contexts/{context.name}/switchover", **query))
+            self._move_to_victim()
+
+    def _move_to_victim(self) -> None:
+        query = {"to": self.victim, "keep-driver": "true"}
+        path = with_query(f"/contexts/{self.target.context.name}/switchover", **query)
+        with self._period():
+            self.target.cluster.send(self.victim, "POST", path)
 
     def _strike(self, drill: catalog.Drill, nemesis: Nemesis) -> None:
         before, begun = nemesis.poll(), time.monotonic()

@@ -9,6 +9,7 @@ limits below are chosen against these numbers.
 
 from __future__ import annotations
 
+import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -29,11 +30,15 @@ MIN_SAMPLES = 5
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """The permitted rise of a floor: `fixed`, plus `share` of the first floor, plus `per_row` for each row that was added."""
+    """The permitted rise of a floor: `fixed`, plus `share` of the first floor, plus `per_row` for each row that was added.
+
+    With `up_to_median`, a floor may also rise to the median of the first third.
+    """
 
     fixed: float
     share: float = 0.0
     per_row: float = 0.0
+    up_to_median: bool = False
 
 
 ROW = 32e-6
@@ -47,7 +52,7 @@ job IDs (`MAX_TRACKED_JOBS`), query shapes (`MAX_SHAPES`) and closed Livy sessio
 HEAP = Limit(12, per_row=ROW)
 """The heap after a full collection. One query plan or Spark session that leaks per batch or per client session exceeds it."""
 NATIVE_MEMORY = Limit(48, per_row=ROW)
-"""For DuckDB, and for a JVM whose whole heap is resident from the start. Compiled code and malloc's arenas grow slowly."""
+"""For DuckDB, and for a JVM whose whole heap is resident from the start. Class metadata and malloc's arenas grow slowly."""
 THREADS = FILES = Limit(5)
 """Pools vary by a few. One thread or file that leaks per fault exceeds it."""
 PROCESSES = Limit(2)
@@ -58,8 +63,9 @@ DATABASE_DISK = Limit(32)
 """InnoDB extends each table's file in steps of 4 MB, and never shrinks it. `EXPIRED` is the stricter check."""
 EXPIRED = Limit(0)
 """Jobs and sessions that the cleanup should have deleted."""
-LATENCY = Limit(5, share=0.5)
-"""Milliseconds."""
+LATENCY = Limit(5, share=0.5, up_to_median=True)
+"""Milliseconds. A query has fast and slow paths, such as a cache hit and a refresh. If about a quarter of the samples are fast,
+chance decides which path the floor shows."""
 
 
 def growth(
@@ -79,6 +85,8 @@ def growth(
     first, last = _floors(values, end)
     rows_first, rows_last = _floors(rows, end) if rows else (0.0, 0.0)
     allowed = limit.fixed + limit.share * first + limit.per_row * (rows_last - rows_first)
+    if limit.up_to_median:
+        allowed = max(allowed, statistics.median(_thirds(values, end)[0]) - first)
     evidence = f"{first:.1f} to {last:.1f}, limit +{allowed:.1f}"
     if last <= first + allowed:
         return Check(name, Verdict.OK, evidence)

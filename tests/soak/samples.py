@@ -27,13 +27,15 @@ MEMORY, HEAP, THREADS, FILES = "resident memory (MB)", "live heap (MB)", "thread
 DISK, LATENCY, PROCESSES, EXPIRED = "disk use (MB)", "latency (ms)", "child processes", "expired records"
 ROWS, LOAD, CPU = "stored rows", "load average per core", "CPU time (s)"
 INTERVAL = 15.0
-HEAP_EVERY = 4
-"""Only every fourth sample measures the heap, because that needs a full collection."""
+HEAP_EVERY = 2
+"""Only every second sample measures the heap, because that needs a full collection."""
 LONG_LIVED = 120.0
 """The age in seconds from which a child process of a surviving driver is measured."""
 MEGABYTE = 1e6
 GC_LOG = "gc-{pid}.log"
 """The name of the log of a steady JVM's garbage collector, in the output directory."""
+SPARK_POOLS = ("block-manager-", "QueryStageCreat", "ResultQueryStag", "shuffle-exchang", "broadcast-excha")
+"""Spark's bounded thread pools whose size follows the last minute's throughput. Linux truncates names to 15 characters."""
 
 Reading = tuple[str, str, float]
 """A metric, the process or other subject that it was measured for, and its value."""
@@ -103,9 +105,7 @@ class Sampler:
         for name, pid in pids.items():
             with contextlib.suppress(psutil.NoSuchProcess):  # a fault has killed it
                 process = psutil.Process(pid)
-                memory = process.memory_info()
-                # Mapped files are left out, because the kernel may evict their pages, which would hide growth.
-                yield MEMORY, name, (memory.rss - memory.shared) / MEGABYTE
+                yield MEMORY, name, _memory(process, is_jvm=name.endswith("JVM"))
                 yield THREADS, name, _threads(pid)
                 yield FILES, name, process.num_fds()
                 yield CPU, name, sum(process.cpu_times()[:4])
@@ -172,12 +172,24 @@ def _long_lived(name: str, children: Sequence[psutil.Process]) -> dict[str, int]
     return found
 
 
+def _memory(process: psutil.Process, *, is_jvm: bool) -> float:
+    """The resident megabytes, without mapped files and without a JVM's compiled code.
+
+    The kernel may evict the pages of files, which would hide growth. The code cache is bounded, but fills at a rate that depends
+    on the CPU time that the compiler gets.
+    """
+    regions = process.memory_maps(grouped=False) if is_jvm else ()
+    code = sum(region.anonymous for region in regions if region.perms == "rwxp")
+    memory = process.memory_info()
+    return (memory.rss - memory.shared - code) / MEGABYTE
+
+
 def _threads(pid: int) -> int:
-    """Counts threads, except those of Spark's block manager. Its two pools swing between 0 and their limit of 100 threads."""
+    """Counts threads, except those of `SPARK_POOLS`."""
     count = 0
     for thread in psutil.Process(pid).threads():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            count += not Path(f"/proc/{pid}/task/{thread.id}/comm").read_text().startswith("block-manager-")
+            count += not Path(f"/proc/{pid}/task/{thread.id}/comm").read_text().startswith(SPARK_POOLS)
     return count
 
 

@@ -24,10 +24,12 @@ from tests.fakes.hive_client import HiveClient
 from tests.fakes.spark_connect import ROWS, Client, plan_of
 from tests.soak import growth
 
-PAUSE = 10.0
+PAUSE = 5.0
 """Seconds between two sessions that read a named DataFrame."""
 SHORT_INTERVAL = 1.0
 """Seconds between the starts of two short sessions, whose query needs no Spark job."""
+SHORT_CLIENTS = 3
+"""They take turns, so that the rate holds on a busy machine, where a session takes several seconds."""
 SHORT_KINDS = ("JDBC", "Connect", "JDBC", "Livy SQL", "JDBC")
 """JDBC sessions cost the least CPU time."""
 REQUIRED = 2000
@@ -56,14 +58,15 @@ class Sessions:
             if stopped(PAUSE):
                 return
 
-    def repeat_short(self, stopped: Stopped) -> None:
-        """Runs short sessions at a constant rate, and catches up after a delay, until `stopped` returns true."""
+    def repeat_short(self, client: int, stopped: Stopped) -> None:
+        """Runs one client's short sessions at a constant rate, and catches up after a delay, until `stopped` returns true."""
         begun = time.monotonic()
-        for number, kind in enumerate(itertools.cycle(SHORT_KINDS), 1):
-            query = f"select id from values ({number}) as one(id)"
-            self._record(f"short {kind}", partial(self._sql, kind, query), number)
+        for number in itertools.count(client, SHORT_CLIENTS):
             if stopped(max(0.0, begun + number * SHORT_INTERVAL - time.monotonic())):
                 return
+            kind = SHORT_KINDS[number % len(SHORT_KINDS)]
+            query = f"select id from values ({number}) as one(id)"
+            self._record(f"short {kind}", partial(self._sql, kind, query), number)
 
     def _record(self, kind: str, session: Callable[[], Any], expected: int) -> None:
         begun, result, error = time.monotonic(), None, None

@@ -71,6 +71,15 @@ def test_rising_latency_is_inconclusive_only_if_the_load_explains_it(load, expec
     assert verdict(lambda seconds: seconds / 10, growth.LATENCY, load=series(load)) is expected
 
 
+@pytest.mark.parametrize(("slow_later", "expected"), [(100, Verdict.OK), (120, Verdict.FAILED)])
+def test_fewer_cache_hits_are_no_rise_in_latency_unless_the_slow_path_slows_down(slow_later, expected):
+    def latency(seconds):
+        hits_in_ten, slow = (3, 100) if seconds < 2400 else (2, slow_later)
+        return 5 if seconds // 15 % 10 < hits_in_ten else slow
+
+    assert verdict(latency, growth.LATENCY) is expected
+
+
 def test_the_shortest_run_is_judged_although_its_last_sample_is_earlier():
     values = series(lambda seconds: seconds, minutes=44)[::4]
     assert growth.growth("memory", values, Limit(1), growth.SHORTEST).verdict is Verdict.FAILED
