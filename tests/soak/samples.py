@@ -31,6 +31,8 @@ HEAP_EVERY = 2
 """Only every second sample measures the heap, because that needs a full collection."""
 LONG_LIVED = 120.0
 """The age in seconds from which a child process of a surviving driver is measured."""
+OVERDUE = growth.RETENTION + 180
+"""The age in seconds at which three cleanups have missed a record or a directory."""
 MEGABYTE = 1e6
 GC_LOG = "gc-{pid}.log"
 """The name of the log of a steady JVM's garbage collector, in the output directory."""
@@ -116,7 +118,8 @@ class Sampler:
         running = {folder: driver.pid for folder, driver in drivers.items() if driver and alive(driver)}
         for name, child in self._local.servers.items():
             # The server's log is its standard output, which whoever starts a server must rotate.
-            yield DISK, name, _size(layout.server(name), but=[*running, child.log])
+            retained = recent_folders(layout.drivers(name), time.time())
+            yield DISK, name, _size(layout.server(name), but=[*running, *retained, child.log])
             yield DISK, f"log of {name}", child.log.stat().st_size / MEGABYTE
         for name, pid in self._drivers.items():
             yield from (
@@ -142,9 +145,7 @@ class Sampler:
         yield ROWS, "both", sum(clients.stored_rows() for clients in self._contexts)
         for clients in self._contexts:
             clients.read_runs(self._database)
-        overdue = (
-            f"ended_at < UTC_TIMESTAMP() - INTERVAL {growth.RETENTION + 180} SECOND"  # three cleanups late
-        )
+        overdue = f"ended_at < UTC_TIMESTAMP() - INTERVAL {OVERDUE} SECOND"
         for table in ("jobs", "sessions"):
             yield (
                 EXPIRED,
@@ -160,6 +161,16 @@ def read(file: Path) -> Samples:
         for metric, subject, value in sample["readings"]:
             samples[metric, subject].append((sample["seconds"], value))
     return dict(samples)
+
+
+def recent_folders(drivers: Path, now: float) -> set[Path]:
+    """The drivers' directories that are not overdue. Their number on one server depends on chance, and each has up to 2 MB."""
+    recent = set()
+    for folder in drivers.glob("*"):
+        with contextlib.suppress(FileNotFoundError):  # the cleanup is deleting it
+            if any(now - path.lstat().st_mtime < OVERDUE for path in (folder, *folder.glob("*"))):
+                recent.add(folder)
+    return recent
 
 
 def _long_lived(name: str, children: Sequence[psutil.Process]) -> dict[str, int]:

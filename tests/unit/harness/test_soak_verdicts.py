@@ -1,5 +1,6 @@
 """The soak test's verdicts on growth, rows, queries, sessions and restored backups."""
 
+import os
 from random import Random
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from jobserver.drills.checker import NO_ERROR, Operation
 from jobserver.drills.stream_workload import READER
 from jobserver.model.drills import Verdict
-from tests.soak import growth, rows, sessions
+from tests.soak import growth, rows, samples, sessions
 from tests.soak.growth import WARM_UP, Limit
 
 
@@ -78,6 +79,15 @@ def test_fewer_cache_hits_are_no_rise_in_latency_unless_the_slow_path_slows_down
         return 5 if seconds // 15 % 10 < hits_in_ten else slow
 
     assert verdict(latency, growth.LATENCY) is expected
+
+
+def test_the_directory_of_a_stopped_driver_counts_once_it_is_overdue(tmp_path):
+    for name, changed in (("overdue", 0), ("recent", 2)):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "log").touch()
+        os.utime(tmp_path / name / "log", (changed, changed))
+        os.utime(tmp_path / name, (0, 0))
+    assert samples.recent_folders(tmp_path, samples.OVERDUE + 1) == {tmp_path / "recent"}
 
 
 def test_the_shortest_run_is_judged_although_its_last_sample_is_earlier():
