@@ -63,9 +63,11 @@ DATABASE_DISK = Limit(32)
 """InnoDB extends each table's file in steps of 4 MB, and never shrinks it. `EXPIRED` is the stricter check."""
 EXPIRED = Limit(0)
 """Jobs and sessions that the cleanup should have deleted."""
-LATENCY = Limit(5, share=0.5, up_to_median=True)
-"""Milliseconds. A query has fast and slow paths, such as a cache hit and a refresh. If about a quarter of the samples are fast,
-chance decides which path the floor shows."""
+LATENCY = Limit(5, share=0.5)
+"""Milliseconds."""
+VIEW_LATENCY = Limit(5, share=0.5, up_to_median=True)
+"""A query of a view is fast if the view is current, and slow if it must process appends first. If about a quarter of the samples
+are fast, chance decides which of the two the floor shows."""
 
 
 def growth(

@@ -10,6 +10,7 @@ import pygal
 from jobserver.drills.checker import judged
 from jobserver.model.drills import Check
 from tests.soak import growth
+from tests.soak.rows import VIEW_QUERY
 from tests.soak.samples import (
     DISK,
     EXPIRED,
@@ -37,6 +38,7 @@ def growth_checks(samples: Samples, survivor: str, seconds: float) -> list[Check
         (DISK, f"{survivor}|steady|checkpoint", growth.DISK),
         (DISK, "MariaDB", growth.DATABASE_DISK),
         (EXPIRED, "", growth.EXPIRED),
+        (LATENCY, f"steady {VIEW_QUERY}", growth.VIEW_LATENCY),
         (LATENCY, f"{survivor}|steady", growth.LATENCY),
     ]
     load, checks = samples[LOAD, "machine"], []

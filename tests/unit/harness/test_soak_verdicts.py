@@ -78,7 +78,7 @@ def test_fewer_cache_hits_are_no_rise_in_latency_unless_the_slow_path_slows_down
         hits_in_ten, slow = (3, 100) if seconds < 2400 else (2, slow_later)
         return 5 if seconds // 15 % 10 < hits_in_ten else slow
 
-    assert verdict(latency, growth.LATENCY) is expected
+    assert verdict(latency, growth.VIEW_LATENCY) is expected
 
 
 def test_the_directory_of_a_stopped_driver_counts_once_it_is_overdue(tmp_path):
