@@ -1,4 +1,4 @@
-"""Calls and imports that were written for 0.1.0 still have their effect."""
+"""Calls and imports that were written for earlier releases still have their effect."""
 
 import asyncio
 import importlib
@@ -20,6 +20,7 @@ from jobserver.model.messages.replies import Status
 from jobserver.model.progress import Counts, StageProgress
 from jobserver.owner.driver_watch import DriverWatch
 from jobserver.owner.parts import KeeperTimes
+from tests.frozen import interface
 
 MOVED = {
     "jobserver.client.core": """ARROW FINAL JSON LATER LONGEST_PAUSE PARQUET PAUSE PIECE TYPES UNSENT Conversation Credentials
@@ -28,6 +29,10 @@ MOVED = {
         ContextsSettings DatabaseSettings DriverSettings JobConfig PageOrigin SparkConf WebHdfsSettings ZooKeeperSettings""",
     "jobserver.service.jobs": "LONGEST_NAME Submission Submitted context_settings",
 }
+
+
+def test_the_routes_commands_settings_and_signatures_of_all_releases_still_exist():
+    assert sorted(set(interface.FILE.read_text().splitlines()) - interface.lines()) == []
 
 
 @pytest.mark.parametrize("module", MOVED)

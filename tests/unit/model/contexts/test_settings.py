@@ -11,6 +11,7 @@ from jobserver.api.openapi.schemas import BODIES
 from jobserver.daemon.from_settings import default_settings, spec
 from jobserver.daemon.predefined_contexts import check_predefined
 from jobserver.model.access.team_limits import TeamLimits
+from jobserver.model.contexts.default_master import with_default_master, without_default_master
 from jobserver.model.contexts.launch_spec import heap_bytes, launch_variables
 from jobserver.model.contexts.setting_rules import SettingRules
 from jobserver.model.contexts.settings import CLASS_PATH_LAST, SETTINGS, ContextSettings, for_storage
@@ -222,6 +223,13 @@ def test_the_frozen_sample_keeps_the_effect_of_its_launch_settings():
     stored = ContextSettings.stored(json.loads((FOLDER / "context_settings_2.json").read_text()))
     assert (stored.heap, stored.default_java_options, stored.warnings) == ("3g", "-Dteam=risk", ())
     assert (stored.spark["spark.driver.extraClassPath"], stored.class_path_last) == ("/opt/lib/*", None)
+
+
+def test_the_frozen_sample_keeps_its_replicas_and_the_master_that_a_server_chose():
+    stored = json.loads((FOLDER / "context_settings_3.json").read_text())
+    assert stored == with_default_master(for_storage({}, {"replicas": 2}), available=8, heap=2**30)
+    assert (ContextSettings.stored(stored).replicas, ContextSettings.stored(stored).master) == (2, "local[8]")
+    assert ContextSettings.stored(without_default_master(stored)).master is None
 
 
 @pytest.mark.parametrize("options", ["-Xmx3g", "-Xmx1g -Da=b -mx3072M", "-XX:MaxHeapSize=3221225472"])
