@@ -198,9 +198,10 @@ MINUTES ?= 60
 soak: setup
 	$(BIN)/python -m tests.soak --minutes $(MINUTES) --seed $(SEED)
 
-# Tests deploy/ with real servers and archives: upgrades, terminated scheduler tasks, and push.sh. With FROM=171e5a0, the first
-# upgrade starts from an archive of that commit. To run only the upgrade and rollback under load: PART="-k rolling"
-deployment: setup $(if $(FROM),build/$(FROM)/dist)
+# Tests installations and deploy/ with real archives: the quick start, upgrades, rollbacks and terminated scheduler tasks. FROM is
+# the commit from which they upgrade, such as 171e5a0 for 0.2.0. To run only the upgrades and rollbacks: PART="-k rolling"
+FROM ?= $(RELEASED)
+deployment: setup build/$(FROM)/dist
 	FROM=$(FROM) $(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/deployment $(PART)
 
 # A cluster with its checkpoints on MinIO: driver kills, outages and all drills. The first run downloads 700 MB of jars.
@@ -245,13 +246,15 @@ hadoop: setup
 clients: setup
 	$(PYTEST) tests/clients $(PART)
 
-# Builds the archive of another commit, using the current deploy/ and packaging script.
-build/%/dist:
+# Builds the archive of another commit, with that commit's locked dependencies. Releases before 0.3.0 are packaged with its scripts.
+build/%/dist: | $(STAMP)
 	mkdir -p build/$*
 	git archive $* | tar -x -C build/$*
-	cp -r deploy build/$* && cp scripts/package.py build/$*/scripts
-	$(MAKE) --no-print-directory -C build/$* setup
-	cd build/$* && $(BIN)/python -W ignore -m scripts.package
+	! git merge-base --is-ancestor $* 69033abb || git archive 69033abb deploy scripts/package.py | tar -x -C build/$*
+	$(BIN)/python -m venv --without-pip build/$*/.venv
+	cd build/$* && $(CURDIR)/$(BIN)/python -P -m pip --python .venv/bin/python install --quiet --disable-pip-version-check \
+	  --use-pep517 --no-compile --constraint requirements.* --editable '.[kubernetes]' packaging
+	cd build/$* && .venv/bin/python -W ignore -m scripts.package
 
 check: setup docs
 	$(BIN)/ruff format --check .

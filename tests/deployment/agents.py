@@ -13,7 +13,6 @@ import subprocess
 import sys
 import threading
 import time
-from dataclasses import dataclass
 from pathlib import Path
 
 import yaml
@@ -25,42 +24,21 @@ from jobserver.local.java import find_java
 from jobserver.local.mariadb import MariaDbServer, unpacked
 from jobserver.local.ports import free_ports
 from jobserver.local.processes import end_all, naming, wait_until
-from tests.mesos_task import MesosTask, fetch, offered
+from tests.deployment.releases import READY, SLOW, Release, driver_settings
+from tests.mesos_task import MesosTask
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 APP = json.loads((DEPLOY / "mesos" / "marathon.json").read_text())
 PORT = APP["portDefinitions"][0]["port"]
 HOSTS = ("127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5")
 """One more than the application has instances."""
-SLOW = "3m"
-"""For the start of a driver: one machine stands for all agents."""
-READY = 300.0
-"""Seconds within which a new server has to answer, and a drained one to be empty."""
-
-
-@dataclass(frozen=True, slots=True)
-class Release:
-    """An archive. Servers of 190e955 know neither `jobserver task` nor variables in their settings: `knows_tasks` is false."""
-
-    archive: Path
-    knows_tasks: bool = True
-
-    @property
-    def folder(self) -> str:
-        """The one that is in the archive."""
-        return "-".join(self.archive.name.split("-")[:2])
-
-    @property
-    def version(self) -> str:
-        """The version in the archive's name."""
-        return self.folder.removeprefix("jobserver-")
 
 
 class Agents:
     """`servers` and `url` are what `Live` asks a cluster for: tasks by the address of their agent, which names their server."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, folder: Path, cache: Path) -> None:
+        self.folder, self._cache = folder, cache
         self.servers: dict[str, MesosTask] = {}
         self.killed: list[str] = []
         self.checks = 0
@@ -103,15 +81,6 @@ class Agents:
     def url(self, host: str) -> str:
         return f"http://{host}:{PORT}"
 
-    def fetched(self, release: Release) -> Path:
-        """The folder of a release, fetched and unpacked as agents do it, but once: that is quicker, and so are drivers there."""
-        place = self.folder / "fetched" / release.archive.parent.parent.name
-        if not place.exists():
-            place.mkdir(parents=True)
-            with offered(release.archive.parent) as address:
-                fetch(f"{address}/{release.archive.name}", place, extract=True)
-        return place / release.folder
-
     def command(self, release: Release, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
         """A command of a release, with the settings of the first agent."""
         environment = {
@@ -120,7 +89,7 @@ class Agents:
             "HOME": str(self.folder),
             **variables,
         }
-        program = self.fetched(release) / "bin" / words[0]
+        program = release.home / "bin" / words[0]
         return subprocess.run(
             [program, *words[1:]], env=environment, capture_output=True, text=True, check=False, timeout=120
         )
@@ -145,14 +114,10 @@ class Agents:
             "zookeeper": {"hosts": self.zookeeper.address},
             "database": {"url": self.database.url, "password_file": str(self.database.password_file)},
             "checkpoint": {"root": str(self.folder / "checkpoints")},
-            "driver": {
-                "java": self._java,
-                "warm_drivers": 0,
-                "start_timeout": SLOW,
-                "archive_dir": str(self.folder / "archives"),
-                "spark_conf": {"spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1"},
-            },
+            "driver": {"java": self._java, **driver_settings(self._cache)},
         }
+        if release is None or release.version == "0.1.0":
+            del values["driver"]["rehearsal_rounds"]
         values["ha"]["takeover_timeout"] = SLOW
         values["contexts"] = {"creation_timeout": SLOW}
         file = self.folder / f"{host}-{'any' if server['host'] == '${HOST}' else 'own'}.yaml"
@@ -162,7 +127,7 @@ class Agents:
     def start(self, host: str, release: Release, *, contained: bool = True) -> None:
         """Begins a task on an agent."""
         settings = self.settings(host, release)
-        program = self.fetched(release) / "bin"
+        program = release.home / "bin"
         command = (
             f"{program}/jobserver-task"
             if release.knows_tasks

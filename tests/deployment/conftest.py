@@ -1,4 +1,4 @@
-"""Three tasks under load, for tests that take minutes: `make deployment` runs them, `make test` does not."""
+"""The archives of two releases, and a cluster under load. `make deployment` runs these tests, which take minutes."""
 
 from __future__ import annotations
 
@@ -14,9 +14,12 @@ import pytest
 from live_cluster import Live
 from load import Load
 
-from tests.deployment.agents import APP, HOSTS, Agents, Release
+from tests.deployment.agents import APP, HOSTS, Agents
+from tests.deployment.releases import Release
 
 ROOT = Path(__file__).parents[2]
+PREVIOUS = ROOT / "build" / os.environ.get("FROM", "")
+"""The sources and the archive of the release from which the tests upgrade. `make deployment` builds it."""
 CONTEXT, BINARY = "shop", "work"
 PATIENCE = 60.0
 """Seconds for which a client waits for an answer; its server says by then that the job goes on."""
@@ -43,6 +46,19 @@ def slow(spark, env, config):
     return config["n"]
 """
 
+# 0.1.0 has no Scala API, so it gets a simpler upgrade test.
+collect_ignore = [
+    "test_rolling_upgrade.py"
+    if any(PREVIOUS.glob("dist/jobserver-0.1.0-*"))
+    else "test_rolling_from_0_1_0.py"
+]
+
+
+@pytest.fixture(scope="session")
+def cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A cache directory that all clusters share, so that each JVM class archive is created once."""
+    return tmp_path_factory.mktemp("cache")
+
 
 @pytest.fixture
 def python(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -56,24 +72,21 @@ def today(tmp_path_factory: pytest.TempPathFactory) -> Release:
     folder = tmp_path_factory.mktemp("today") / "dist"
     subprocess.run([sys.executable, "-m", "scripts.package", "--to", folder], cwd=ROOT, check=True)
     [archive] = folder.iterdir()
-    return Release(archive)
+    return Release(archive, folder.parent)
 
 
 @pytest.fixture(scope="session")
-def before(today: Release) -> Release:
-    """The release from which is upgraded: that of the commit in FROM, or today's again."""
-    commit = os.environ.get("FROM")
-    if not commit:
-        return today
-    place = ROOT / "build" / commit
-    [archive] = (place / "dist").iterdir()
-    return Release(archive, knows_tasks=(place / "jobserver" / "daemon" / "task.py").exists())
+def before(tmp_path_factory: pytest.TempPathFactory) -> Release:
+    """The release of the commit in FROM."""
+    [archive] = (PREVIOUS / "dist").iterdir()
+    knows_tasks = (PREVIOUS / "jobserver" / "daemon" / "task.py").exists()
+    return Release(archive, tmp_path_factory.mktemp("before"), knows_tasks)
 
 
-@pytest.fixture(scope="session")
-def agents(tmp_path_factory: pytest.TempPathFactory, before: Release) -> Iterator[Agents]:
-    """Three tasks of the release before."""
-    with Agents(tmp_path_factory.mktemp("agents")) as running:
+@pytest.fixture(scope="module")
+def agents(tmp_path_factory: pytest.TempPathFactory, before: Release, cache: Path) -> Iterator[Agents]:
+    """Three tasks of the previous release."""
+    with Agents(tmp_path_factory.mktemp("agents"), cache) as running:
         running.upgrade_schema(before)
         for host in HOSTS[: APP["instances"]]:
             running.start(host, before)
@@ -82,12 +95,12 @@ def agents(tmp_path_factory: pytest.TempPathFactory, before: Release) -> Iterato
         assert running.killed == []  # by health checks
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def live(agents: Agents) -> Live:
     return Live(agents)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def truth(live: Live) -> Any:
     return create_context(live)
 

@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
-import subprocess
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import yaml
 
-from jobserver.client import Credentials, JobClient
-from jobserver.local.processes import end_all, naming, wait_until
-from tests.deployment.agents import READY, SLOW, Release
+from jobserver.client import Credentials, EndedJob, JobClient, Work
+from jobserver.local.processes import end_all, identify, naming, wait_until
+from tests.deployment.conftest import CONTEXT
+from tests.deployment.releases import READY, SLOW, Release, driver_settings
+from tests.integration.conftest import MEMORY
 from tests.integration.test_push import Machines
 
 USER = Credentials("ann", "her-password")
-QUICK_JVM = {"spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m"}
+SECRET = "the-first-secret"
 
 
 class Rollout:
@@ -27,6 +28,7 @@ class Rollout:
     def __init__(self, machines: Machines, loop: asyncio.AbstractEventLoop) -> None:
         self.folder, self.urls = machines.folder, machines.urls
         self.settings = [self.folder / name / "server.yaml" for name in self.urls]
+        self.secret_file = self.folder / "secret"
         self.client = JobClient(list(self.urls.values()), credentials=USER, patience=READY)
         self.variables = {
             **os.environ,
@@ -34,68 +36,80 @@ class Rollout:
             "JOBSERVER_USER": USER.name,
             "JOBSERVER_PASSWORD": USER.password,
         }
-        self._machines, self._loop = machines, loop
+        self._machines, self._loop, self._began = machines, loop, time.monotonic()
 
-    def install(self, release: Release, database: str) -> None:
+    def install(self, release: Release, database: str, cache: Path) -> None:
         """Starts a new cluster with authentication, and with hot standbys as in deploy/cluster.yaml."""
         users = self.folder / "users.yaml"
-        users.write_text(
-            self.run(release, "config", "user", USER.name, "--permission", "*", stdin=USER.password)
-        )
+        users.write_text(release.run("config", "user", USER.name, "--permission", "*", input=USER.password))
         (self.folder / ".netrc").write_text(f"machine 127.0.0.1 login {USER.name} password {USER.password}\n")
+        self.write_secrets(SECRET)
+        sections = {
+            "cluster": {"name": self.folder.name, "secret_file": str(self.secret_file)},
+            "database": {"url": database},
+            "access": {"users_file": str(users)},
+            "driver": driver_settings(cache),
+            "memory": {"budget": MEMORY["budget"]},
+            "ha": {"standby": "hot", "takeover_timeout": SLOW},
+            "contexts": {"creation_timeout": SLOW},
+        }
+        self.edit_settings(lambda settings: settings.update(sections))
+        release.run("db", "upgrade", "--config", self.settings[0])
+        self.link(release, release.home, *self.urls)
+        self.push(release, release.version)
+
+    def link(self, release: Release, unpacked: Path, *hosts: str) -> None:
+        """Installs a release without unpacking it again. The hosts then also share its JVM class archive."""
+        for host in hosts:
+            (self.folder / host / "releases").mkdir(exist_ok=True)
+            (self.folder / host / "releases" / release.version).symlink_to(unpacked)
+
+    def edit_settings(self, change: Callable[[dict[str, Any]], object]) -> None:
+        """Changes each server's settings file. A server reads it when it starts."""
         for file in self.settings:
             settings = yaml.safe_load(file.read_text())
-            settings["driver"] |= {"start_timeout": SLOW, "spark_conf": QUICK_JVM}
-            settings |= {
-                "database": {"url": database},
-                "access": {"users_file": str(users)},
-                "ha": {"standby": "hot", "takeover_timeout": SLOW},
-                "contexts": {"creation_timeout": SLOW},
-            }
+            change(settings)
             file.write_text(yaml.safe_dump(settings))
-        self.run(release, "db", "upgrade", "--config", self.settings[0])
-        self.push(release, release.archive)
 
-    def unpacked(self, release: Release) -> Path:
-        """The operator's own copy of a release."""
-        if not (self.folder / release.folder).exists():
-            subprocess.run(["tar", "-xzf", release.archive, "-C", self.folder], check=True)
-        return self.folder / release.folder
+    def write_secrets(self, signing: str, *others: str) -> None:
+        self.secret_file.write_text("\nalso-accept: ".join((signing, *others)) + "\n")
 
-    def attempt(self, release: Release, *words: object, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        """Runs the `jobserver` command of a release."""
-        command = [self.unpacked(release) / "bin" / "jobserver", *map(str, words)]
-        return subprocess.run(
-            command,
-            cwd=self.folder,
-            env=self.variables,
-            input=stdin,
-            capture_output=True,
-            text=True,
-            timeout=READY,
-        )
+    def run(self, release: Release, *words: object) -> str:
+        """The output of a `jobserver` command that must succeed on this cluster."""
+        return release.run(*words, env=self.variables)
 
-    def run(self, release: Release, *words: object, stdin: str = "") -> str:
-        """The output of a `jobserver` command that must succeed."""
-        done = self.attempt(release, *words, stdin=stdin)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
+    def job(self, function: str, **config: Any) -> Any:
+        """The result of a function of application/shop.py."""
+        return self._finished(Work(f"shop:{function}", ["shop"], context=CONTEXT, config=config)).value
 
-    def json(self, release: Release, *words: object) -> Any:
-        return json.loads(self.run(release, *words, "--json"))
+    def sql(self, statement: str) -> EndedJob:
+        return self._finished(Work(sql=statement, context=CONTEXT))
 
-    def push(self, release: Release, argument: object) -> None:
-        """Runs push.sh with an archive or a version, and checks that all servers then run `release`."""
-        began = time.monotonic()
-        pushing = self._machines.push(str(argument), *self.urls, patience=180)
+    def _finished(self, work: Work) -> EndedJob:
+        job = self.client.run(work, seconds=READY)
+        assert job.status == "FINISHED", job
+        return job
+
+    def push(self, release: Release, argument: object, *hosts: str) -> None:
+        """Runs push.sh with an archive or a version, and checks that the hosts, by default all, then run `release`."""
+        hosts = hosts or tuple(self.urls)
+        pushing = self._machines.push(str(argument), *hosts, patience=180)
         code, output = asyncio.run_coroutine_threadsafe(pushing, self._loop).result()
-        assert (code, self._machines.releases()) == (0, [release.version] * 3), output
-        assert wait_until(lambda: self._versions() == {release.version}, READY, 1.0), self._versions()
-        print(f"Pushed {release.version} in {time.monotonic() - began:.0f} s.")
+        assert code == 0, output
+        assert wait_until(lambda: set(map(self._version, hosts)) == {release.version}, READY, 1.0)
+        self.note(f"Pushed {release.version} to {', '.join(hosts)}.")
 
-    def _versions(self) -> set[str]:
-        clients = (JobClient(url, credentials=USER) for url in self.urls.values())
-        return {client.read("/openapi.json")["info"]["version"] for client in clients}
+    def client_of(self, host: str) -> JobClient:
+        return JobClient(self.urls[host], credentials=USER)
+
+    def _version(self, host: str) -> str:
+        return self.client_of(host).read("/openapi.json")["info"]["version"]
+
+    def note(self, text: str) -> None:
+        print(f"{time.monotonic() - self._began:4.0f} s: {text}", flush=True)
 
     def end(self) -> None:
-        end_all(naming(self.folder), grace=0)  # drivers outlive their servers
+        """Kills the servers, and then the drivers, which outlive them."""
+        servers = [identify(int(file.read_text())) for file in self.folder.glob("*/pid")]
+        end_all(filter(None, servers), grace=0)
+        end_all(naming(self.folder), grace=0)

@@ -14,8 +14,9 @@ from load import Load
 from jobserver.client import JobClient
 from jobserver.drills.checker import RetryReason
 from jobserver.local.processes import identify, wait_until
-from tests.deployment.agents import APP, DEPLOY, HOSTS, READY, Agents, Release
+from tests.deployment.agents import APP, DEPLOY, HOSTS, Agents
 from tests.deployment.conftest import BINARY, CONTEXT
+from tests.deployment.releases import READY, Release
 from tests.mesos_task import signalled
 
 LONG = 10
@@ -56,24 +57,6 @@ def test_an_upgrade_task_by_task_fails_no_request(
         agents.ready(host)
     live.agreed(CONTEXT)
     load.goes_on()
-    judge(load)
-
-
-def test_a_task_of_the_release_before_starts_on_the_upgraded_schema_and_takes_the_context_back(
-    agents: Agents, live: Live, load: Load, before: Release, today: Release
-) -> None:
-    host = next(name for name in agents.servers if name != live.agreed(CONTEXT)["owner"])
-    agents.upgrade_schema(today)
-    drain(live, host)
-    agents.end(host)
-    agents.start(host, before)
-    agents.ready(host)
-    own(live, host, keep_driver=False)
-    load.goes_on()
-    drain(live, host)
-    agents.end(host)
-    agents.start(host, today)
-    agents.ready(host)
     judge(load)
 
 
@@ -171,7 +154,7 @@ def test_no_task_is_ended_while_the_database_is_away_for_longer_than_all_its_hea
     assert (live.ended(job)["result"], attempts(live, job)) == (before["epoch"], 1)
 
 
-@pytest.mark.usefixtures("load")
+@pytest.mark.usefixtures("truth")
 def test_the_attempts_of_chronos_in_one_interval_are_one_job_and_the_next_interval_has_another(
     agents: Agents, live: Live, today: Release
 ) -> None:

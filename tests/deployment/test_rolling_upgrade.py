@@ -1,84 +1,43 @@
-"""The manual's upgrade and rollback, while a program with the previous release's client and jar uses the cluster."""
+"""The upgrade and the rollback of docs/upgrading.md, with the archive of the previous release."""
 
 from __future__ import annotations
 
 import asyncio
-import json
 import os
-import shutil
 import signal
 import subprocess
-import time
-from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
+import yaml
 
-from jobserver.client import Work
+from jobserver.client import JobClient, Refused, Work
 from jobserver.local.processes import wait_until
-from jobserver.store import schema
-from tests.deployment.agents import READY, Release
 from tests.deployment.conftest import CONTEXT, ROOT
-from tests.deployment.rollout import Rollout
-from tests.integration.conftest import java, zookeeper  # noqa: F401 - fixtures
+from tests.deployment.releases import READY, SLOW, Release, driver_settings
+from tests.deployment.rollout import SECRET, Rollout
+from tests.deployment.workloads import LiveData, deploy_application, ids_in
+from tests.integration.conftest import _row_of_ports, java, zookeeper  # noqa: F401 - fixtures
 from tests.integration.test_push import Machines, machines  # noqa: F401 - fixtures
 from tests.mariadb import Databases
 
 pytestmark = pytest.mark.usefixtures("python")
 
-APPLICATION = Path(__file__).with_name("application")
+NEW_SECRET = "the-second-secret"
 LIVE_FIELDS = {"segments", "streams", "retention"}
 """The fields of an object that needs manifest format 4."""
-CLICKS = 50
-
-
-class Program:
-    """Runs application/program.py with the interpreter and the packages of a release."""
-
-    def __init__(self, rollout: Rollout, release: Release) -> None:
-        [python] = rollout.unpacked(release).glob("venv-*/bin/python")
-        self._command = [python, "-P", APPLICATION / "program.py"]
-        self._options = {"cwd": rollout.folder, "env": rollout.variables, "text": True}
-        self._log = rollout.folder / "load.jsonl"
-
-    def __call__(self, *words: str) -> Any:
-        return json.loads(subprocess.check_output([*self._command, *words], **self._options))
-
-    @contextmanager
-    def load(self) -> Iterator[None]:
-        """Runs the program's clients. No operation and no HTTP request may fail, except for a refused connection."""
-        command = [*self._command, "load"]
-        with (
-            self._log.open("w") as log,
-            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, **self._options),
-        ):
-            self.wait_for_each_client()
-            yield
-        *operations, requests = self._lines()
-        slowest = max(each["seconds"] for each in operations)
-        print(
-            f"Operations: {Counter(each['kind'] for each in operations)}; the slowest took {slowest:.1f} s."
-        )
-        print(f"HTTP requests: {requests}")
-        assert [each for each in operations if each["error"]] == []
-        assert requests.keys() <= {"ok", "refused"}
-
-    def wait_for_each_client(self) -> None:
-        """Waits until each of the four clients has completed three more operations."""
-        known = len(self._lines())
-
-        def done() -> bool:
-            counts = Counter(each["kind"] for each in self._lines()[known:])
-            return len(counts) == 4 and min(counts.values()) >= 3
-
-        assert wait_until(done, READY, 0.5), self._lines()[known:]
-        assert [each for each in self._lines() if each["error"]] == []
-
-    def _lines(self) -> list[Any]:
-        return [json.loads(line) for line in self._log.read_text().split("\n")[:-1]]
+UNREADABLE = {
+    "0.2.0": ("insert into sales select * from sales", "select count(*) from sales", 12, "has format 4"),
+    "0.3.0": (
+        "create materialized view size as select count(*) n from sales",
+        "table size",
+        6,
+        "has format 5",
+    ),
+}
+"""For each release: a statement that prevents a rollback to it, a query of its effect, its result, and what the release logs."""
 
 
 @pytest.fixture
@@ -94,122 +53,125 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
     before: Release,
     today: Release,
     rollout: Rollout,
+    cache: Path,
     java: Path,  # noqa: F811 - a fixture
 ) -> None:
-    if before.version == "0.1.0":
-        pytest.skip("0.1.0 has no Scala API; test_push.py upgrades from it")
+    """A program with the previous release's client and jar uses the cluster throughout."""
 
     def scenario() -> None:
-        rollout.install(before, databases.new())
+        rollout.install(before, databases.new(), cache)
         program = deploy_application(rollout, before, java)
+        live = None if before.version == "0.2.0" else LiveData(rollout, before)
         data = {"": program("read", "")}
         assert data[""]["revoked token"] == 401
 
-        def compare() -> None:
+        def check(state: str) -> None:
+            if live:
+                live.advance()
             program.wait_for_each_client()
             assert {prefix: program("read", prefix) for prefix in data} == data
+            rollout.note(f"Checked {state}.")
 
         with program.load():
             upgrade(rollout, today)
-            compare()  # new servers with the old driver
+            check("new servers with the old driver")
             replace_driver(rollout, today)
-            compare()
+            if not live:
+                check("the new driver")
+                live = LiveData(rollout, today)
+                data = {"": program("read", "")}
 
-            use_new_features(rollout, today)
+            use_new_features(rollout, today, live)
             program("store", "new_")
-            data = {prefix: program("read", prefix) for prefix in ("", "new_")}
-            live = program("objects", "orders", "visits", "clicks")
-            assert [size for size, *_ in live.values()] == [21_000, 100, CLICKS]
+            check("the new features")
+            data["new_"] = program("read", "new_")
+            assert data["new_"]["revoked token"] == 401
+            assert wait_until(lambda: rollout.sql("select max(id) from orders").replica, READY, 1.0)
 
-            prepare_rollback(rollout, today)
+            prepare_rollback(rollout, today, before, live)
+            final = {"kept": live.expected}
+            if before.version == "0.2.0":
+                rewrite_live_data(rollout, today)
+                final, live = final | dict.fromkeys(live.tables, live.expected), None
             rollout.push(before, before.version)
-            compare()  # old servers with the new driver
+            check("old servers with the new driver")
             replace_driver(rollout, before)
-            compare()
-            assert program("objects", *live) == live
+            check("the old driver")
+            assert ids_in(rollout, final) == final
 
     await asyncio.to_thread(scenario)
-
-
-async def test_a_rollback_without_its_preparation_loses_no_appended_rows_and_no_schedule(
-    databases: Databases, before: Release, today: Release, rollout: Rollout
-) -> None:
-    if before.version != "0.2.0":
-        pytest.skip("this test is about the manifest format that 0.2.0 cannot read; set FROM=171e5a0")
-    client, count = rollout.client, Work(sql="select count(*) from sales", context=CONTEXT)
-
-    def reported() -> bool:
-        return any("has format 4" in file.with_name("log").read_text() for file in rollout.settings)
-
-    def scenario() -> None:
-        rollout.install(today, databases.new())
-        client.create_context(CONTEXT, {"standby": "cold"})
-        for options in ((), ("--append",)):
-            rollout.run(today, "load", ROOT / "examples" / "sales.csv", "--context", CONTEXT, *options)
-        client.put_schedule("count", count, every="1h")
-
-        rollout.push(before, before.archive)
-        [context] = client.cluster()["contexts"]
-        os.kill(context["driver"]["pid"], signal.SIGKILL)
-        assert wait_until(reported, READY, 0.5)
-
-        rollout.push(today, today.version)
-        assert client.run(count, seconds=READY).value["rows"] == [[12]]
-        assert [each["name"] for each in client.schedules()] == ["count"]
-
-    await asyncio.to_thread(scenario)
-
-
-def deploy_application(rollout: Rollout, release: Release, java: Path) -> Program:  # noqa: F811 - a fixture
-    """Compiles the jar as docs/scala.md describes, and stores the application's data."""
-    compiler = [java, "-cp", rollout.run(release, "classpath").strip(), "scala.tools.nsc.Main", "-usejavacp"]
-    subprocess.run([*compiler, "-d", rollout.folder / "stock.jar", APPLICATION / "Stock.scala"], check=True)
-    shutil.copy(ROOT / "examples" / "sales.csv", rollout.folder)
-    (rollout.folder / "incoming").mkdir()
-    (rollout.folder / "incoming" / "clicks.json").write_text(
-        "".join(f'{{"id": {n}}}\n' for n in range(CLICKS))
-    )
-    program = Program(rollout, release)
-    assert program("create") == release.version
-    program("store", "")
-    return program
 
 
 def upgrade(rollout: Rollout, release: Release) -> None:
-    """The first new server upgrades the schema while the old servers are writing."""
-    database = ("--config", rollout.settings[0])
+    """The first new server upgrades the schema while the old servers are writing. New servers get zones, as from the chart."""
+    database, (first, *others) = ("--config", rollout.settings[0]), rollout.urls
+    rollout.edit_settings(lambda settings: settings["server"].update(zone=settings["server"]["id"]))
     for file in rollout.settings:
-        rollout.run(release, "config", "check", file)
-    if rollout.json(release, "db", "current", *database)["revision"] != schema.newest_revision():
-        assert "has the older schema" in rollout.attempt(release, "db", "check", *database).stderr
-    rollout.push(release, release.archive)
-    rollout.run(release, "db", "check", *database)
+        release.run("config", "check", file)
+    assert "has the older schema" in release.attempt("db", "check", *database)[2]
+    rollout.push(release, release.archive, first)
+    with pytest.raises(Refused, match="finish the upgrade"):
+        rollout.client_of(first).configure_context(CONTEXT, {"replicas": 1})
+    rollout.link(release, (rollout.folder / first / "current").resolve(), *others)
+    rollout.push(release, release.version, *others)
+    release.run("db", "check", *database)
 
 
 def replace_driver(rollout: Rollout, release: Release) -> None:
     """Servers adopt the driver of another release, so only a switchover makes their own release read the checkpoint."""
-    began = time.monotonic()
     rollout.run(release, "switchover", CONTEXT)
-    print(f"Switched to a driver of {release.version} in {time.monotonic() - began:.0f} s.")
-    assert run(rollout, "release") == release.version
+    assert rollout.job("release") == release.version
+    rollout.note(f"Switched to a driver of {release.version}.")
 
 
-def use_new_features(rollout: Rollout, release: Release) -> None:
-    """Appends, sets a retention period, and leaves a stream and a schedule running."""
-    run(rollout, "grow")
-    folder = str(rollout.folder / "incoming")
-    rollout.client.submit(Work("shop:ingest", ["shop"], context=CONTEXT, config={"folder": folder}))
-    rollout.run(release, "schedule", "set", "totals", "--every", "10s", "--query", "total")
-
-    def started() -> bool:
-        clicks = rollout.client.run(Work(sql="select count(*) from clicks", context=CONTEXT))
-        last_run = rollout.client.read("/schedules/totals")["lastRun"] or {}
-        return clicks.value["rows"] == [[CLICKS]] and last_run.get("status") == "FINISHED"
-
-    assert wait_until(started, READY, 1.0)
+def use_new_features(rollout: Rollout, release: Release, live: LiveData) -> None:
+    """Adds a replica, a streaming table and views, takes a backup, and leaves a rotation of the secret unfinished."""
+    rollout.run(release, "configure", CONTEXT, "--conf", "replicas=1")
+    files = f"read_files('{live.folder}', format => 'json', schema => 'id long')"
+    rollout.sql(f"create streaming table events as select * from stream {files}")
+    rollout.sql("create materialized view seen as select id, count(*) n from events group by id")
+    rollout.sql("create materialized view hourly schedule every 1 hour as select count(*) n from orders")
+    live.tables += ["events", "seen"]
+    release.run("backup", "create", rollout.folder / "backups", "--config", rollout.settings[0])
+    change_secrets(rollout, release, "status", SECRET, NEW_SECRET)
+    change_secrets(rollout, release, "re-sign", NEW_SECRET, SECRET)
 
 
-def prepare_rollback(rollout: Rollout, release: Release) -> None:
+def change_secrets(rollout: Rollout, release: Release, command: str, *secrets: str) -> None:
+    """One step of a rotation. The manual says to repeat the command until all servers and drivers are ready."""
+    rollout.write_secrets(*secrets)
+    words, outputs = ("secret", command, rollout.secret_file), []
+
+    def ready() -> bool:
+        outputs.append(release.attempt(*words, env=rollout.variables))
+        return outputs[-1][0] == 0
+
+    assert wait_until(ready, READY, 2.0), outputs[-1]
+    rollout.note(f"`secret {command}` succeeded in attempt {len(outputs)}.")
+
+
+def prepare_rollback(rollout: Rollout, release: Release, previous: Release, live: LiveData) -> None:
+    """The steps of "Rolling back to 0.3.0" that precede the replacement of the servers."""
+    change_secrets(rollout, release, "status", NEW_SECRET)
+
+    rollout.sql("CREATE TABLE kept AS SELECT * FROM events")
+    for kind in ("materialized view", "streaming table"):
+        for name, *_ in rollout.sql(f"show {kind}s").value["rows"]:
+            rollout.sql(f"drop {kind} {name}")
+    del live.tables[-2:]
+    assert [each["name"] for each in rollout.client.schedules()] == ["totals"]
+
+    rollout.run(release, "configure", CONTEXT, "--unset", "replicas")
+
+    code, *texts = previous.attempt("config", "check", rollout.settings[0])
+    assert (code, "server.zone" in "".join(texts)) == (1, True), texts
+    rollout.edit_settings(lambda settings: settings["server"].pop("zone"))
+    for file in rollout.settings:
+        previous.run("config", "check", file)
+    rollout.note("Prepared the rollback.")
+
+
+def rewrite_live_data(rollout: Rollout, release: Release) -> None:
     """Stops the stream, and stores each DataFrame that 0.2.0 could not read again."""
 
     def unreadable() -> dict[str, set[str]]:
@@ -220,13 +182,83 @@ def prepare_rollback(rollout: Rollout, release: Release) -> None:
     found = unreadable()
     assert found.keys() == {"orders", "visits", "clicks"}
     for name, fields in found.items():
-        run(rollout, "rewrite", name=name, streams="streams" in fields)
+        rollout.job("rewrite", name=name, streams="streams" in fields)
     assert unreadable() == {}
 
 
-def run(rollout: Rollout, function: str, **config: Any) -> Any:
-    job = rollout.client.run(
-        Work(f"shop:{function}", ["shop"], context=CONTEXT, config=config), seconds=READY
-    )
-    assert job.status == "FINISHED", job
-    return job.value
+def test_an_unprepared_rollback_of_a_local_cluster_loses_nothing(
+    before: Release, today: Release, cache: Path, tmp_path: Path
+) -> None:
+    """Both releases take turns with one directory of `jobserver up`."""
+    statement, query, result, complaint = UNREADABLE[before.version]
+    port, cluster = _row_of_ports(1), tmp_path / "cluster"
+    client = JobClient(f"http://127.0.0.1:{port}", patience=READY)
+    config = ("--config", cluster / "s1" / "server.yaml")
+
+    def rows(context: str, sql: str) -> list[list[int]]:
+        job = client.run(Work(sql=sql, context=context), seconds=READY)
+        assert job.status == "FINISHED", job
+        return job.value["rows"]
+
+    with up(before, cluster, port, cache):
+        client.create_context(CONTEXT)
+        assert client.load(ROOT / "examples" / "sales.csv", CONTEXT, "sales").status == "FINISHED"
+        rows(CONTEXT, "create table receipts using parquet as select 7 as id")
+
+    with up(today, cluster, port, cache):
+        assert rows(CONTEXT, "select count(*), min(id) from sales, receipts") == [[6, 7]]
+        today.run("backup", "create", tmp_path / "backups", *config)
+        today.run(
+            "backup", "restore", tmp_path / "backups", *config, "--context", CONTEXT, "--as", "restored"
+        )
+        assert rows("restored", "table receipts") == [[7]]
+        rows(CONTEXT, statement)
+        client.put_schedule("count", Work(sql=query, context=CONTEXT), every="1h")
+
+    secret = (cluster / "secret").read_text()
+    (cluster / "secret").write_text(f"{NEW_SECRET}\nalso-accept: {secret}")
+    today.run("checkpoint", "verify", *config)
+    assert "its signature does not match" in before.attempt("checkpoint", "verify", *config)[1]
+    (cluster / "secret").write_text(secret)
+
+    with up(before, cluster, port, cache):
+        assert wait_until(lambda: complaint in (cluster / "s1" / "server.log").read_text(), READY, 0.5)
+        assert rows("restored", "select count(*) from sales") == [[6]]
+        failed = client.run(Work(sql="table receipts", context="restored"), seconds=READY)
+        assert "TABLE_OR_VIEW_NOT_FOUND" in failed.error["message"]
+
+    with up(today, cluster, port, cache):
+        assert rows(CONTEXT, query) == [[result]]
+        assert rows("restored", "select count(*), min(id) from sales, receipts") == [[6, 7]]
+        assert [each["name"] for each in client.schedules()] == ["count"]
+
+
+@contextmanager
+def up(release: Release, directory: Path, port: int, cache: Path) -> Iterator[None]:
+    """Runs `jobserver up` with one server, and ends it with Ctrl-C."""
+    settings, log = directory.with_name("settings.yaml"), directory.with_name("up.log")
+    sections = {
+        "driver": driver_settings(cache),
+        "ha": {"standby": "cold", "takeover_timeout": SLOW},
+        "contexts": {"creation_timeout": SLOW},
+    }
+    settings.write_text(yaml.safe_dump(sections))
+    command = [
+        release.home / "bin" / "jobserver",
+        "up",
+        "--servers=1",
+        f"--port={port}",
+        f"--dir={directory}",
+    ]
+    variables = {**os.environ, "XDG_CACHE_HOME": str(cache)}
+    with (
+        log.open("w") as output,
+        subprocess.Popen([*command, f"--config={settings}"], stdout=output, env=variables) as process,
+    ):
+        try:
+            assert wait_until(lambda: "Ctrl-C" in log.read_text() or process.poll() is not None, READY, 0.2)
+            assert process.poll() is None, log.read_text()
+            yield
+        finally:
+            process.send_signal(signal.SIGINT)
+    assert process.returncode == 0

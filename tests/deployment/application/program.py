@@ -94,7 +94,7 @@ def create():
     client = Client(USER)
     client.upload(Path(__file__).with_name("shop.py"))
     client.upload("stock.jar")
-    client.create_context(CONTEXT, {"max-jobs": 8})
+    client.create_context(CONTEXT, {"max-jobs": 10})
     session = client.send(
         "POST", "/sessions", {"kind": "pyspark", "conf": {"spark.jobserver.context": CONTEXT}}
     )

@@ -64,17 +64,20 @@ def release(spark, env, config):
 
 
 def grow(spark, env, config):
-    """Appends to a DataFrame of the previous release, and creates one with a retention period and one for a stream."""
+    """Appends to a DataFrame, and creates one with a retention period, one for a stream, and a catalog table."""
     objects = env.named_objects
     objects.append("orders", spark.range(20_000, 21_000).selectExpr(*ORDER))
-    visits = spark.range(100).selectExpr("id", "current_timestamp() as at")
+    visits = spark.range(1).selectExpr("id", "current_timestamp() as at")
     objects.update("visits", lambda: visits, retention="7d", retention_column="at")
     objects.update("clicks", lambda: spark.createDataFrame([], "id long"))
+    spark.range(1).write.saveAsTable("receipts")
 
 
 def ingest(spark, env, config):
     rows = spark.readStream.schema("id long").json(config["folder"])
-    rows.writeStream.queryName("ingest").toTable("clicks").awaitTermination()
+    rows.writeStream.queryName("ingest").trigger(processingTime="1 second").toTable(
+        "clicks"
+    ).awaitTermination()
 
 
 def rewrite(spark, env, config):

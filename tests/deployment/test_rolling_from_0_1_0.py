@@ -1,9 +1,8 @@
-"""deploy/push.sh installs, upgrades and rolls back real archives while their servers run jobs."""
+"""deploy/push.sh upgrades from 0.1.0 and rolls back while the servers run jobs. It is collected only if FROM is that release."""
 
 from __future__ import annotations
 
 import asyncio
-import subprocess
 from collections.abc import Iterator
 from types import SimpleNamespace
 
@@ -14,39 +13,19 @@ from live_cluster import Live
 from jobserver.cli import db
 from jobserver.local.processes import end_all, naming
 from jobserver.store import schema
-from tests.deployment.agents import SLOW, Release
 from tests.deployment.conftest import CONTEXT, create_context, under_load
+from tests.deployment.releases import SLOW, Release
 from tests.deployment.test_mesos import judge, own
 from tests.integration.conftest import java, zookeeper  # noqa: F401
-from tests.integration.forked_servers import ask
 from tests.integration.test_push import Machines, machines  # noqa: F401
 from tests.mariadb import Databases
 
 pytestmark = pytest.mark.usefixtures("python")
 
 
-async def test_a_real_archive_comes_to_one_machine_after_the_other(
-    machines: Machines,  # noqa: F811
-    today: Release,
-) -> None:
-    code, told = await machines.push(str(today.archive), "a1", "a2", "a3", patience=180)
-    assert (code, machines.releases()) == (0, [today.version] * 3), told
-    assert list(machines.alive()) == ["a1", "a2", "a3"]
-    first, second, _ = machines.urls.values()
-    assert await asyncio.to_thread(ask, first, "POST", "/contexts/pushed") is not None
-    answer = await asyncio.to_thread(
-        ask, second, "POST", "/jobs?context=pushed&sync=true&timeout=60", b'sql = "select 6 * 7 as n"'
-    )
-    assert await asyncio.to_thread(ask, first, "DELETE", "/contexts/pushed") is not None
-    assert answer is not None
-    assert answer[1]["result"]["rows"] == [[42]]
-
-
 @pytest.fixture
 def on_mariadb(machines: Machines, databases: Databases, before: Release) -> Iterator[Machines]:  # noqa: F811
     """The machines, configured for a MariaDB whose tables the previous release has created."""
-    if before.version != "0.1.0":
-        pytest.skip("test_rolling_upgrade.py upgrades from 0.2.0 and later")
     url = databases.new()
     for name in machines.urls:
         file = machines.folder / name / "server.yaml"
@@ -55,10 +34,7 @@ def on_mariadb(machines: Machines, databases: Databases, before: Release) -> Ite
         settings["driver"]["start_timeout"] = settings["ha"]["takeover_timeout"] = SLOW
         settings["contexts"] = {"creation_timeout": SLOW}
         file.write_text(yaml.safe_dump(settings))
-    subprocess.run(["tar", "-xzf", before.archive, "-C", machines.folder], check=True)
-    subprocess.run(
-        [machines.folder / before.folder / "bin" / "jobserver", "db", "upgrade", "--config", file], check=True
-    )
+    before.run("db", "upgrade", "--config", file)
     yield machines
     end_all(naming(machines.folder), grace=0)  # drivers outlive their servers
 
