@@ -7,7 +7,10 @@ code of today: `tests/unit/project/test_frozen_samples.py` and `tests/integratio
 |---------------|---------|----------|--------|----------------------------------------------------------------------------------|
 | 190e955       | 0.1.0   | 3        | 0003   | `questions_190e955.txt`                                                          |
 | b4d756d       | 0.1.0   | 3        | 0004   | `token_1`, `scorecard_1.json`, `cells_1.tar.xz`, `cells_1_plan.xz`               |
-| v0.2.0        | 0.2.0   | 3        | 0007   | `jvm_objects_1_*`, `source_origin_1.json`, and the newer forms of saved sessions |
+| 171e5a0       | 0.2.0   | 3        | 0007   | `jvm_objects_1_*`, `source_origin_1.json`, and the newer forms of saved sessions |
+| 69033abb      | 0.3.0   | 3, 4     | 0008   | `appends_1.tar.xz`, `context_settings_2.json`, `driver_frames_69033abb.jsonl`    |
+
+`interface.txt` lists the routes, commands, settings and Python signatures of all releases. `interface.py` extends it.
 
 After a change to the manifest format, or a schema change that older servers cannot use, run
 `python -m tests.frozen.sample <release>` and add the release to `SAMPLES`. Regenerate that sample if the format changes again
@@ -30,6 +33,7 @@ The checksums of a catalog table are in `table_checksums_1.json`.
 The logs of a stream, with and without checksums, are in `stream_logs_1.json`.
 The checksum of an uploaded data file is in `data_checksum_1`.
 A manifest of format 5, with a materialized view and its source, is in `manifest_views_1.json`.
+A checkpoint with the aggregation states of materialized views is in `views_1.tar.xz`.
 A manifest that records a job's appends is in `manifest_appended_1.json`.
 The spec of a restricted SQL job, a `query` grant, and that job as it is forwarded to its owner are in `query_level_1.jsonl`.
 The spec of a job that may repeat its appends is in `job_spec_rerun_1.json`, and that of a CSV export in `job_spec_csv_1.json`.
@@ -41,6 +45,7 @@ The saved list of a context's streams is in `stream_report_1.json`, and their RP
 The queries, uploads and accelerator columns that a driver records for its standby are in `recorded_queries_1.json`.
 The configuration of a load job is in `load_job_1.json`, and that of an appended archive in `load_job_2.json`.
 Context settings whose launch settings take effect are in `context_settings_2.json`.
+Those with replicas and a master that a server has chosen are in `context_settings_3.json`.
 A schema that only adds tables or nullable columns has an export with such rows: `export_<revision>.jsonl`.
 That of 0007 has the documents of job profiles, and `collect_profile_1.txt` has the RPC that stores one.
 That of 0008 has the documents of schedules, and that of 0009 an incarnation and a context's last commit.
