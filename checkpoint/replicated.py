@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Position
+
+MAX_COMPUTED_ROWS = 100_000
+"""How many rows of a stale view a replica computes in memory, and how many new rows of a source make a refresh due."""
 
 
 def is_replicated(record: NamedObject | None) -> bool:
@@ -16,13 +19,18 @@ def is_replicated(record: NamedObject | None) -> bool:
 
 
 def replicated_frames(objects: Mapping[str, NamedObject], words: Collection[str]) -> dict[str, NamedObject]:
-    """The DataFrames that these lower-case words name, by word. Empty if a replica cannot read one of them."""
+    """The DataFrames that these lower-case words name, and the sources of the stale views among them, by lower-case name.
+
+    Empty if a replica cannot read one of them.
+    """
     found: dict[str, NamedObject] = {}
-    for name in [name for name in objects if name.lower() in words]:
-        if objects[name].kind == Kind.DATAFRAME:
-            if name.lower() in found or not _is_current(objects, name):
-                return {}
-            found[name.lower()] = objects[name]
+    names = [name for name in objects if name.lower() in words and objects[name].kind == Kind.DATAFRAME]
+    for name in names:
+        if name.lower() in found or not _is_readable(objects, name):
+            return {}
+        found[name.lower()] = objects[name]
+        if is_stale(objects, name):
+            names += live_sources(objects[name]).keys() - set(names)
     return found
 
 
@@ -39,8 +47,32 @@ def is_at(record: NamedObject, position: Position) -> bool:
     return record.lineage_id == position.lineage and (not record.segments or record.rows == position.rows)
 
 
-def _is_current(objects: Mapping[str, NamedObject], name: str) -> bool:
-    return is_replicated(objects.get(name)) and all(
-        _is_current(objects, source) and is_at(objects[source], position)
+def is_stale(objects: Mapping[str, NamedObject], name: str) -> bool:
+    """Whether one of the `replicated_frames` is a view whose stored rows lack writes to its sources."""
+    return any(
+        not is_at(objects[source], position) or is_stale(objects, source)
         for source, position in live_sources(objects[name]).items()
     )
+
+
+def is_refresh_due(objects: Mapping[str, NamedObject], frames: Iterable[NamedObject]) -> bool:
+    """Whether a view among these `replicated_frames` lacks more than a few appends, so that the owner should refresh it."""
+    return any(
+        objects[source].lineage_id != position.lineage
+        or (objects[source].rows or 0) - (position.rows or 0) > MAX_COMPUTED_ROWS
+        for record in frames
+        for source, position in live_sources(record).items()
+        if not is_at(objects[source], position)
+    )
+
+
+def _is_readable(objects: Mapping[str, NamedObject], name: str) -> bool:
+    record = objects.get(name)
+    if record is None or not is_replicated(record):
+        return False
+    if not all(_is_readable(objects, source) for source in live_sources(record)):
+        return False
+    if record.definition is None or (record.rows or 0) <= MAX_COMPUTED_ROWS or not is_stale(objects, name):
+        return True
+    details = record.definition.details
+    return details["mode"] == "incremental" and details["state"] is None  # only its new rows need memory

@@ -25,7 +25,7 @@ SETTINGS = {"replicas": "1"}
 REPLICA_START = 120.0
 """Additional seconds to wait for a new replica. It starts at a low CPU priority, so the drill's clients delay it."""
 BURST = 5.0
-"""Appends come in bursts of this many seconds, because a replica can answer from the view only while no refresh is due."""
+"""Appends come in bursts of this many seconds, so that replicas read the view both while it is stale and while it is current."""
 APPEND, TABLE_QUERY, VIEW_QUERY = "append", "table query", "view query"
 _QUERIES = {
     TABLE_QUERY: "select id, 1 as n from drill_log where id > :after",

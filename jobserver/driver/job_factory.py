@@ -271,7 +271,7 @@ class JobFactory:
         if order.sql is None:
             return self.endpoints.job(attempt, order)
         attempt.restricted = order.sql.tables is not None
-        return self._query_job(attempt, order, order.sql, found, is_current=True)
+        return self._query_job(attempt, order, order.sql, found, is_current=_are_stored(found))
 
     def _ordinary_job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         served = self.served
@@ -376,7 +376,8 @@ class JobFactory:
 
     def _shaped_in_session(self, attempt: RunningAttempt, text: str, state: str) -> ShapedQuery | None:
         if attempt.query.on_replica:
-            serials = (held.serial for held in (attempt.query.frames or {}).values())
+            frames = attempt.query.frames or {}
+            serials = [held.serial for held in frames.values()] if _are_stored(frames) else []
             return self.accelerator.shapes.find(attempt, text, {}, state, serials)
         registry, words = self.served.registry, words_in(text)
         registry.await_commits(words)
@@ -425,6 +426,11 @@ class JobFactory:
         self._jars.register(attempt)
         self.processes.places.share(_SCALA_API, self._jars.scopes.api)
         return _SCALA_API
+
+
+def _are_stored(frames: Mapping[str, LiveVersion]) -> bool:
+    """False if a replica has computed one of them in memory. The accelerator cannot plan a shape on such rows."""
+    return all(held.record is not None for held in frames.values())
 
 
 def _query_in(order: RunOrder) -> tuple[str, Tables | None] | None:

@@ -81,7 +81,7 @@ def least_loaded(
     best = min(loads, key=loads.__getitem__)
     if owner is None or avoid_owner:
         return best
-    return None if owner.running < loads[best] + wins_tie else best
+    return None if owner.refresh_due or owner.running < loads[best] + wins_tie else best
 
 
 def is_abandoned(job: JobRecord, now: datetime) -> bool:

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 from jobserver.driver.objects.held import LiveSegment
 from jobserver.driver.objects.options import ObjectOptions
-from jobserver.driver.views.plans import Analysis, first_unseen
+from jobserver.driver.views.plans import Analysis, Computed, first_unseen
 from jobserver.driver.views.views import Views
 from jobserver.model.derived import DerivedKind
 from tests.fakes.segments import Frame, Table
@@ -46,15 +46,30 @@ class FakePlan:
         state = read([LiveSegment(view.paths[0], None, 0)]) if self.analysis.state else []
         self._write(pending, read(source.segments[first:])[skipped:], state)
 
+    def compute(self, inputs, increment, view):
+        storage = self._engine.storage
+        if increment is None:
+            rows = self._apply(view.name, [row for held in inputs.values() for row in storage.rows(held)], [])
+            return Computed(Frame(rows), len(rows))
+        new = storage.rows(inputs[increment.source])[increment.seen :]
+        new += increment.in_memory.rows if increment.in_memory else []
+        rows = self._apply(view.name, new, storage.rows(view) if self.analysis.state else [])
+        if self.analysis.state:
+            return Computed(Frame(rows), len(rows))
+        return Computed(Frame(storage.rows(view) + rows), len(rows), Frame(rows))
+
     def close(self):
         """There are no connections."""
 
     def _write(self, pending, rows, state):
-        self._engine.processed.append((pending.name, len(rows)))
+        self._engine.storage.write(pending, Frame(self._apply(pending.name, rows, state)))
+
+    def _apply(self, name, rows, state):
+        self._engine.processed.append((name, len(rows)))
         self._engine.during_write()
         if negative := [row for row in rows if row < 0]:
             raise ArithmeticError(f"the row {negative[0]} is negative")
-        self._engine.storage.write(pending, Frame(OPERATIONS[self._operation](state + rows)))
+        return OPERATIONS[self._operation](state + rows)
 
 
 class FakeEngine:

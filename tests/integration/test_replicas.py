@@ -26,7 +26,35 @@ CODE = """
 def load(spark, env, config):
     frame = spark.range(config["rows"]).selectExpr("id", "id % 10 as amount")
     env.named_objects.update(config["name"], lambda: frame, durability=config.get("durability", "sync"))
+
+def wait(spark, env, config):
+    import threading
+    threading.Event().wait()
+
+def views(spark, env, config):
+    # Writes to `plays`, and stores the result of each view's definition on Spark.
+    spark.conf.set("spark.sql.session.timeZone", "+05:30")
+    spark.conf.set("spark.sql.ansi.enabled", "false")
+    spark.conf.set("spark.jobserver.accelerator", "false")
+    objects, first, queries = env.named_objects, config["first"], config["queries"]
+    rows = spark.range(first, first + 9).selectExpr(
+        "id passcode", "nullif(int(id % 4), 3) k", "cast(id / 3 as decimal(9, 2)) price", "timestamp_seconds(id * 5000) at")
+    objects.append("plays", rows) if config["step"] == "append" else objects.update("plays", lambda: rows)
+    for name, query in queries.items():
+        if config["step"] == "create":
+            spark.sql(f"create materialized view {name} as {query.format(**{each: each for each in queries})}")
+        else:
+            inlined = query.format(**{each: f"({text})" for each, text in queries.items()})
+            objects.update(f"expected_{name}", lambda: spark.sql(inlined), force_computation=False)
 """
+VIEWS = {
+    "daily": "select date_trunc('day', at) day, k, count(*) n, avg(price), max(hour(at)) from plays group by all",
+    "frequent": "select k, sum(price) total from plays group by k having count(*) > 2 order by 2 limit 3",
+    "visible": "select k, array(price) prices, string(at) local, int(string(at)) invalid "
+    "from plays where passcode % 987654 % 2 = 0",
+    "chained": "select k, count(*) n, max(local) latest from {visible} group by k",
+    "joined": "select a.k, count(distinct b.day) days from {daily} a join {daily} b on a.n <= b.n group by 1",
+}
 ENDLESS = "select max(hash(s.id, r.id)) from sales s cross join range(100000000000) r"
 _numbers = itertools.count(1)
 
@@ -62,6 +90,31 @@ def other(live, owner):
     return other_than(live, owner)
 
 
+@pytest.fixture(scope="module")
+def views(live):
+    """Creates `VIEWS`. Returns a function that changes their source, and returns the results of their definitions."""
+
+    def write(step):
+        config = {"step": step, "first": 9 * next(_numbers), "queries": VIEWS}
+        live.value("tables", "tables:views", CONTEXT, config, timeout=TIMEOUT)
+
+    def change(step):
+        write(step)
+        return {name: unordered(sql(live, f"select * from expected_{name}")) for name in VIEWS}
+
+    write("create")
+    return change
+
+
+@pytest.fixture
+def busy_owner(live):
+    """The replica is the least loaded driver."""
+    job_id = live.start("tables", "tables:wait", CONTEXT)
+    yield
+    live.ask("DELETE", f"/jobs/{job_id}")
+    live.ended(job_id)
+
+
 def load(live, name, rows, **options):
     live.value("tables", "tables:load", CONTEXT, {"name": name, "rows": rows, **options}, timeout=TIMEOUT)
 
@@ -82,6 +135,10 @@ def sql(live, text, server=None, **query):
 def rows(reply):
     assert "status" not in reply, reply
     return reply["result"]["rows"]
+
+
+def unordered(reply):
+    return sorted(map(json.dumps, rows(reply))), reply["result"]["schema"]
 
 
 def until_on_replica(live, text, expected, server=None):
@@ -127,12 +184,57 @@ def test_a_replica_sees_each_acknowledged_write(live):
         assert (reply.status, "TABLE_OR_VIEW_NOT_FOUND" in reply.body.decode()) == (400, True), str(reply)
 
 
-def test_a_view_on_a_replica_is_never_stale(live):
-    load(live, "plays", 20)
-    sql(live, "create materialized view totals as select amount, count(*) as n from plays group by all")
-    for count in (3, 4):
-        sql(live, "insert into plays values (0, 0)")
-        until_on_replica(live, "select n from totals where amount = 0", [[count]])
+def test_a_replica_computes_stale_views_and_reveals_nothing_of_their_definitions(live, views, busy_owner):
+    def append_and_ask(answered):
+        expected = views("append")
+        for name in VIEWS:
+            reply = sql(live, f"select * from {name}")
+            assert unordered(reply) == expected[name], name
+            if "replica" in reply:
+                answered[name] = reply["jobId"]
+        return answered
+
+    for _ in range(2):
+        answered = live.eventually(
+            partial(append_and_ask, {}), lambda found: len(found) == len(VIEWS), TIMEOUT
+        )
+    for job_id in answered.values():
+        profile = live.eventually(
+            partial(live.get, f"/jobs/{job_id}/profile"), lambda found: found["complete"]
+        )
+        assert profile["queries"], profile
+        assert not any(hidden in json.dumps(profile) for hidden in ("plays", "passcode", "987654"))
+
+
+def test_a_replica_passes_on_a_view_that_fails_or_is_too_large_for_its_memory(live, busy_owner):
+    load(live, "sizes", 1)
+    sql(live, "create materialized view large as select explode(sequence(0, id)) n from sizes")
+
+    def ask(size, check):
+        sql(live, f"insert into sizes values ({size}, 0)")
+        check(reply := submit(live, "select count(*) = (select sum(id + 1) from sizes) from large").json)
+        return live.get("/jobs?limit=1")[0]["jobId"], reply
+
+    def is_right(reply):
+        assert rows(reply) == [[True]]
+
+    def has_failed(reply):
+        assert "could not be brought up to date" in json.dumps(reply)
+
+    for size, check in (100_000, is_right), (2**40, has_failed):
+        _, reply = live.eventually(
+            partial(ask, size, check), lambda asked: "returnedAttempts" in live.job(asked[0])
+        )
+        assert "replica" not in reply
+
+
+def test_the_owner_refreshes_a_view_that_is_far_behind(live, busy_owner):
+    load(live, "clicks", 1)
+    sql(live, "create materialized view total as select count(*) n from clicks")
+    sql(live, "insert into clicks select id, 0 from range(100001)")
+    reply = sql(live, "select n from total")
+    assert (rows(reply), reply.get("replica")) == ([[100_002]], None)
+    until_on_replica(live, "select n from total", [[100_002]])
 
 
 def test_only_the_owner_reads_a_dataframe_after_an_async_update(live):
@@ -252,6 +354,14 @@ async def test_a_replica_answers_a_jdbc_connection_unless_it_has_definitions(liv
 
     await client.rows("set time zone 'Asia/Tokyo'")
     assert await replicas_of("select max(hour(timestamp_seconds(id))) from sales", [[9]]) == {None, other}
+    load(live, "visits", 1)
+    sql(live, "create materialized view visited as select count(*) n from visits")
+    for count in range(2, 40):
+        sql(live, "insert into visits values (0, 0)")
+        assert [list(row) for row in await client.rows("select n from visited")] == [[count]]
+        if is_on_replica := "replica" in live.get("/jobs?limit=1")[0]:
+            break
+    assert is_on_replica
     await client.rows("create temporary view mine as select * from sales where id < 7")
     assert await replicas_of("select count(*) from mine join sales using (id)", [[7]]) == {None}
 
@@ -274,7 +384,23 @@ def test_a_replica_answers_with_the_newest_write_while_the_owner_is_frozen(live,
     assert live.agreed(CONTEXT)["epoch"] == before["epoch"]
 
 
-def test_the_replica_takes_over_and_the_query_of_a_dead_server_runs_again(live, owner, other):
+@pytest.mark.parametrize("step", ["update", "append"])
+def test_a_replica_answers_from_views_while_the_driver_is_frozen_after_a_write(live, other, views, step):
+    before, expected = live.agreed(CONTEXT), views(step)
+    try:
+        os.killpg(before["driver"]["pid"], signal.SIGSTOP)
+        replies = {name: sql(live, f"select * from {name}", other) for name in VIEWS}
+    finally:
+        os.killpg(before["driver"]["pid"], signal.SIGCONT)
+    assert {name: unordered(reply) for name, reply in replies.items()} == expected
+    assert {reply.get("replica") for reply in replies.values()} == {other}
+    assert live.agreed(CONTEXT)["epoch"] == before["epoch"]
+    if step == "update":
+        for name in VIEWS:  # only the owner runs such a query, and it refreshes the view
+            assert unordered(sql(live, f"select * from {name}", maxAttempts=1)) == expected[name]
+
+
+def test_the_replica_takes_over_and_the_query_of_a_dead_server_runs_again(live, owner, other, views):
     job_id, driver = start_on_replica(live, owner), live.agreed(CONTEXT)["driver"]["pid"]
     freeze_between_writes(live, live.cluster.servers[owner].id.pid)
     os.killpg(driver, signal.SIGKILL)
@@ -289,3 +415,5 @@ def test_the_replica_takes_over_and_the_query_of_a_dead_server_runs_again(live, 
     sql(live, "insert into sales values (0, 0)")
     assert rows(sql(live, "select count(*) from sales join regions using (amount)")) == [[100]]
     assert rows(sql(live, "select count(*) from sales")) == [[1001]]
+    expected = views("append")
+    assert {name: unordered(sql(live, f"select * from {name}")) for name in VIEWS} == expected

@@ -30,6 +30,7 @@ from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.standby.following import FOLLOW_EVERY, Standby
 from jobserver.driver.standby.offers import Offers
 from jobserver.driver.standby.replica import Replica
+from jobserver.driver.views.computed import ComputedViews
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.messages.events import AttemptAccepted, AttemptFinished
@@ -193,7 +194,9 @@ class ReplicaDriver(SimDriver):
             context_id, storage = call.request.context.id, TableStorage(self._files)
             read = partial(confirm, self._files, context_id, secret=SECRET)
             standby = Standby(read, storage, lambda held: None)
-            self.replica = self.replica_kind(standby, ContextFolder(self._files, context_id), lambda: SECRET)
+            self.replica = self.replica_kind(
+                standby, ContextFolder(self._files, context_id), lambda: SECRET, ComputedViews(None)
+            )
             asyncio.create_task(self._poll(standby))  # noqa: RUF006  the loop keeps it
 
     async def _poll(self, standby: Standby) -> None:
@@ -241,7 +244,7 @@ class ReplicaDriver(SimDriver):
         assert self.replica is not None
         text, leaving = order.sql.text, list[Callable[[], None]]()
         attempt = SimpleNamespace(
-            ref=order.ref, leaving=leaving, query=SimpleNamespace(confine=lambda found: None, engine=None)
+            ref=order.ref, leaving=leaving, query=SimpleNamespace(confine=lambda *found: None, engine=None)
         )
         try:
             found = await blocking.run(self.replica.pin, attempt, order.manifest, _words(text))

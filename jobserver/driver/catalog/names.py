@@ -195,9 +195,8 @@ class Names:
             words = {name.lower() for name in self._registry.names()} if self._serving else ()
             return json.dumps([word for word in words if self._registry.frame_columns(word)])
         if what in ("schema", "plan", "columns") and (confined := self._confined(requester)):
-            # A session may run several queries. The version that was restored last is new enough for all of them.
-            pinned = (frames[word] for frames in confined if word in frames)
-            held = max(pinned, key=lambda version: version.serial, default=None)
+            # A session may run several queries. The version of the newest manifest is new enough for all of them.
+            held = next((frames[word] for frames in confined if word in frames), None)
             return held and (held.schema if what == "schema" else plan_of(held.value))
         if not self._serving:
             return None
@@ -224,8 +223,9 @@ class Names:
         return None if requester == NO_JOB else self._note_use(what, attempts)
 
     def _confined(self, requester: str) -> list[dict[str, LiveVersion]]:
-        """The DataFrames of the replica's queries that `requester` may stand for."""
-        return [one.query.frames or {} for one in self._readers(requester)[0] if one.query.on_replica]
+        """The DataFrames of the replica's queries that `requester` may stand for, newest first."""
+        queries = [one.query for one in self._readers(requester)[0] if one.query.on_replica]
+        return [query.frames or {} for query in sorted(queries, key=lambda each: each.manifest, reverse=True)]
 
     def _before_access(self, requester: str, what: str, table: str) -> None:
         if (checksums := self._catalog.checksums) is None:

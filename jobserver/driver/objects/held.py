@@ -64,7 +64,7 @@ class WrittenSegment:
     live: LiveSegment
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, weakref_slot=True)
 class LiveVersion:
     """One in-memory version of a named object.
 

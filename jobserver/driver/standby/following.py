@@ -139,15 +139,16 @@ class Standby:
                 self._known = after
             return self._known
 
-    def pin(self, words: Collection[str], ref: AttemptRef) -> dict[str, LiveVersion]:
-        """Restores the `replicated_frames` of the known state, and keeps them until `unpin`. Empty after `end`."""
+    def pin(self, words: Collection[str], ref: AttemptRef) -> tuple[Base, dict[str, LiveVersion]]:
+        """Returns the known state and its `replicated_frames`, which are kept until `unpin`. There are none after `end`."""
         with self._changing:
-            found = {}
-            for word, record in replicated_frames(self._known.objects, words).items():
+            base, found = self._known, {}
+            for word, record in replicated_frames(base.objects, words).items():
                 old = self._prepared.get(record.name)
                 if self._ended.is_set():
-                    return {}
-                self._queried |= {record.name}
+                    return base, {}
+                if word in words:  # the source of a view need not be loaded into the accelerator
+                    self._queried |= {record.name}
                 found[word] = old if old and old.version == record.version else self._restore(record)
                 if old and old is not found[word]:
                     self._drop(old)
@@ -155,7 +156,7 @@ class Standby:
                         self._filled_late(old)
             for held in found.values():
                 held.users.add(ref)
-            return found
+            return base, found
 
     def unpin(self, pinned: Iterable[LiveVersion], ref: AttemptRef) -> None:
         """Frees the versions that have been replaced, unless another query still reads them."""

@@ -23,6 +23,8 @@ from jobserver.driver.standby.replica import Replica
 from jobserver.driver.standby.stream_warm_up import StreamWarmUp
 from jobserver.driver.store_access import StoreAccess
 from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.driver.views.computed import ComputedViews
+from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.messages.values import ContextRef
 
@@ -102,7 +104,10 @@ class HotStandby:
                 )
                 self.follower = standby
                 if is_replica:
-                    self._jobs.replicate(Replica(standby, folder, lambda: self._store.keys), context.settings)
+                    views = ComputedViews(SparkViewEngine(self._spark, folder))
+                    self._jobs.replicate(
+                        Replica(standby, folder, lambda: self._store.keys, views), context.settings
+                    )
                 standby.follow(fills=self._needs_caches)
         if self.follower is not None:
             self.follower.wait_for_first_poll(deadline - time.monotonic())

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from checkpoint.errors import CheckpointError
-from checkpoint.replicated import replicated_frames
+from checkpoint.replicated import is_refresh_due, replicated_frames
 from jobserver.driver.binding import Role
 from jobserver.driver.driver import Driver
 from jobserver.driver.jobs.attempts import AttemptRefused
@@ -35,12 +35,14 @@ class Offers:
         """Returns None if the reply has to wait for the store or a commit, and `may_block` is false."""
         binding, words = self._ownership.binding, frozenset(request.words)
         registry, journal, replica = self._jobs.registry, self._ownership.journal, self._jobs.replica
-        able, manifest = False, None
+        able, refresh_due, manifest = False, False, None
         if binding.role is Role.ACTIVE and registry and journal and journal.has_replicas:
             if not may_block and registry.commits_of(words):
                 return None
             registry.await_commits(words)
-            able, manifest = bool(replicated_frames(journal.objects(), words)), journal.last_commit
+            frames = replicated_frames(objects := journal.objects(), words)
+            able, manifest = bool(frames), journal.last_commit
+            refresh_due = is_refresh_due(objects, frames.values())
         elif binding.role is Role.STANDBY and replica and self._driver.spark.executors.there:
             if request.from_store and not may_block:
                 return None
@@ -57,6 +59,7 @@ class Offers:
             running=sum(not attempt.streams.has_queries for attempt in self._services.runner.running),
             settings=self._settings(binding.context),
             able=able,
+            refresh_due=refresh_due,
             warm=not self._driver.warm_up.going_on,
             manifest=manifest,
             epoch=binding.epoch,

@@ -22,8 +22,10 @@ from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.sessions.store import saved_names
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.driver.views.computed import ComputedViews
 from jobserver.model import ErrorInfo
 from jobserver.model.cells import SAVED
+from jobserver.model.derived import ViewFailed
 from jobserver.model.replicas import BEHIND
 
 
@@ -34,6 +36,7 @@ class Replica:
     standby: Standby
     folder: ContextFolder
     keys: Callable[[], Secret]
+    views: ComputedViews
     uses_spark: bool = False
 
     def confirm_in_store(self, words: Collection[str]) -> str | None:
@@ -49,20 +52,33 @@ class Replica:
     def pin(self, attempt: RunningAttempt, manifest: str, words: Collection[str]) -> dict[str, LiveVersion]:
         """Gives the attempt its DataFrames, as of `manifest` or later. Raises JobFailed or ObjectDamaged."""
         try:
-            catalog = self.standby.advance(partial(self._at_least, manifest)).progress.get(SAVED + CATALOG)
-            tables = _default_tables(self, catalog.inline) if catalog and catalog.inline else frozenset()
-            found = self.standby.pin(words, attempt.ref)
+            base = self.standby.advance(partial(self._at_least, manifest))
+            with self.views.turn(base.objects, words):
+                base, pinned = self._pin_stored(attempt, words)
+                found = {
+                    word: self.views.current(base.objects, pinned, word) for word in pinned if word in words
+                }
         except CheckpointError as error:
             raise JobFailed(ErrorInfo("it could not read the checkpoint store", BEHIND)) from error
+        except ViewFailed as error:  # its cause may quote hidden rows, and the job's log would show it
+            raise JobFailed(ErrorInfo("it could not compute a materialized view")) from error
+        attempt.query.confine(found, base.name)
+        return found
+
+    def _pin_stored(
+        self, attempt: RunningAttempt, words: Collection[str]
+    ) -> tuple[Base, dict[str, LiveVersion]]:
+        base, found = self.standby.pin(words, attempt.ref)
         attempt.leaving.append(partial(self._ended, attempt, found))
+        catalog = base.progress.get(SAVED + CATALOG)
+        tables = _default_tables(self, catalog.inline) if catalog and catalog.inline else frozenset()
         if not found:
             raise JobFailed(
                 ErrorInfo("it does not have the current version of the query's DataFrames", BEHIND)
             )
         if not tables.isdisjoint(found):  # on the owner, `default.NAME` would be that table
             raise JobFailed(ErrorInfo("a table of the catalog has the name of a DataFrame"))
-        attempt.query.confine(found)
-        return found
+        return base, found
 
     def _ended(self, attempt: RunningAttempt, pinned: dict[str, LiveVersion]) -> None:
         self.standby.unpin(pinned.values(), attempt.ref)

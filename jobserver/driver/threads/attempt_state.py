@@ -18,6 +18,8 @@ class QueryState:
     """The DataFrame versions that all its queries read, by lower-case name. None if each query reads the newest version."""
     on_replica: bool = False
     """It is a replica's query, and may read only `frames`."""
+    manifest: str = ""
+    """The manifest from which a replica has taken `frames`."""
     cached: bool = False
     """Its result came from the result cache."""
     shaped: bool = False
@@ -28,8 +30,8 @@ class QueryState:
     def pin(self, frames: Mapping[str, Any]) -> None:
         self.frames = dict(frames)
 
-    def confine(self, frames: Mapping[str, Any]) -> None:
-        self.frames, self.on_replica = dict(frames), True
+    def confine(self, frames: Mapping[str, Any], manifest: str | None = None) -> None:
+        self.frames, self.on_replica, self.manifest = dict(frames), True, manifest or ""
 
     @property
     def replica_tables(self) -> tuple[str, ...] | None:

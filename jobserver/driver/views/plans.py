@@ -32,14 +32,24 @@ class Analysis:
 
 @dataclass(frozen=True, slots=True)
 class Increment:
-    """The rows of `source` that follow its first `seen` rows."""
+    """The rows of `source` that follow its first `seen` rows, including a DataFrame of rows that a replica has `in_memory`."""
 
     source: str
     seen: int
+    in_memory: Any = None
+
+
+@dataclass(frozen=True, slots=True)
+class Computed:
+    """A DataFrame of all rows of a view, of which `count` are in memory. If those follow the stored rows, they are `added`."""
+
+    frame: Any
+    count: int
+    added: Any = None
 
 
 class ViewPlan(Protocol):
-    """Writes the rows of one view to reserved folders. One thread uses it at a time. Spark's and the store's errors propagate."""
+    """Computes the rows of one view. One thread uses it at a time. Spark's and the store's errors propagate."""
 
     @property
     def analysis(self) -> Analysis: ...
@@ -54,6 +64,9 @@ class ViewPlan(Protocol):
         self, pending: PendingSegment, inputs: Inputs, increment: Increment, view: NamedObject
     ) -> None:
         """Writes the rows to append to `view`. If the view has a state, writes all its rows and their state instead."""
+
+    def compute(self, inputs: Inputs, increment: Increment | None, view: LiveVersion) -> Computed:
+        """Applies `increment` to the stored `view` in memory, or else runs the definition. Fails if the rows are too large."""
 
     def close(self) -> None:
         """Frees the connections that a refresh has opened. Only a plan without `other_input` may be used again."""

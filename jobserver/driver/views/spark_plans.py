@@ -8,7 +8,8 @@ Spark does not list.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -16,6 +17,7 @@ from pyspark.sql import DataFrame
 
 from checkpoint.manifest import NamedObject
 from checkpoint.records import Definition, checksums_of
+from checkpoint.replicated import MAX_COMPUTED_ROWS
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects import build_settings, frames
 from jobserver.driver.objects.held import LiveSegment, LiveVersion, PendingSegment
@@ -24,7 +26,8 @@ from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import Spark, cancel_group
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.spark.stored_rows import LOSSLESS_TIMES, concatenate, read_rows, write_rows
-from jobserver.driver.views.plans import Analysis, Increment, Inputs, first_unseen
+from jobserver.driver.views.plans import Analysis, Computed, Increment, Inputs, first_unseen
+from jobserver.pyspark_compat import handles
 
 SINGLE_TASK_BYTES = 8 * 2**20
 """An update that reads at most this many bytes of new rows and state runs as one task, without a shuffle."""
@@ -32,12 +35,14 @@ STATE_FOLDER = "_state"
 _STATE = "STATE"
 """The input name of the stored state (`ViewState.STORED`)."""
 _TASK_BYTES = 128 * 2**20
-_SLOW_FOR_ONE_TASK = (
-    "spark.sql.adaptive.enabled",
-    "spark.sql.codegen.aggregate.map.twolevel.enabled",
-    "parquet.enable.dictionary",
-)
+_ONE_TASK = {
+    "spark.sql.adaptive.enabled": "false",
+    "spark.sql.codegen.aggregate.map.twolevel.enabled": "false",
+    "parquet.enable.dictionary": "false",
+}
 """Features that cost a small update without joins more time than they save. All are on by default."""
+_COLLECTING = {"spark.jobserver.maxCollectSize": "64m"}
+"""Limits the heap that a replica uses for the rows of one view."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,8 +115,41 @@ class SparkViewPlan:
     def write_increment(
         self, pending: PendingSegment, inputs: Inputs, increment: Increment, view: NamedObject
     ) -> None:
+        rows, is_small = self._increment(inputs, increment, view)
+        self._write_update(pending, inputs, self._bound(rows).update(increment.source, is_small), is_small)
+
+    def compute(self, inputs: Inputs, increment: Increment | None, view: LiveVersion) -> Computed:
+        assert view.record is not None
+        spark, is_small = self.engine.spark, False
+        if increment is None:
+            plan = self._bound({word: held.value for word, held in inputs.items()}).all()
+        else:
+            rows, is_small = self._increment(inputs, increment, view.record)
+            plan = self._bound(rows).refreshed(increment.source, is_small)
+        with self._setting(_COLLECTING | (_ONE_TASK if is_small and len(inputs) == 1 else {})):
+            query = spark.java.rows_of(self.session, plan).limit(MAX_COMPUTED_ROWS + 1).queryExecution()
+            local = self.java.collect(query, plan_of(view.value).schema())
+        if (count := local.data().size()) > MAX_COMPUTED_ROWS:
+            raise ValueError(f"it has more than {MAX_COMPUTED_ROWS} rows to keep in memory")
+        frame = DataFrame(spark.java.rows_of(handles.java_session(spark.root), local), spark.root)
+        if increment is None or self.analysis.state is not None:
+            return Computed(frame, count)
+        return Computed(view.value.union(frame), count, frame)
+
+    def close(self) -> None:
+        if self.analysis.other_input is not None:
+            session_upkeep.release(self.engine.spark, self.session)
+
+    def _increment(
+        self, inputs: Inputs, increment: Increment, view: NamedObject
+    ) -> tuple[dict[str, DataFrame], bool]:
+        """The inputs of an incremental update, and whether they are small enough for one task."""
         rows = {word: held.value for word, held in inputs.items()}
-        rows[increment.source], size = self._new_rows(inputs[increment.source], increment.seen)
+        source, new, size = inputs[increment.source], increment.in_memory, 0
+        if new is None or (source.record and source.record.rows != increment.seen):
+            stored, size = self._new_rows(source, increment.seen)
+            new = stored if new is None else stored.union(new)
+        rows[increment.source] = new
         if self.analysis.state is not None:
             prefix = "" if self.row_per_group else f"{STATE_FOLDER}/"
             files = [
@@ -121,31 +159,29 @@ class SparkViewPlan:
             ]
             url = self._folder.url(f"{view.paths[0]}/{prefix}".rstrip("/"))
             rows[_STATE], size = self._state(url, checksums_of(files)), size + view.size
-        is_small = size <= SINGLE_TASK_BYTES
-        self._write_update(pending, inputs, self._bound(rows).update(increment.source, is_small), is_small)
-
-    def close(self) -> None:
-        if self.analysis.other_input is not None:
-            session_upkeep.release(self.engine.spark, self.session)
+        return rows, size <= SINGLE_TASK_BYTES
 
     def _write_update(self, pending: PendingSegment, inputs: Inputs, update: Any, is_small: bool) -> None:
         is_final = self.analysis.state is None or self.row_per_group
         url = pending.url if is_final else f"{pending.url}/{STATE_FOLDER}"
-        conf = self.session.conf()
-        usual = (
-            {key: conf.get(key, None) for key in _SLOW_FOR_ONE_TASK} if is_small and len(inputs) == 1 else {}
-        )
-        try:
-            for key in usual:
-                conf.set(key, "false")
+        with self._setting(_ONE_TASK if is_small and len(inputs) == 1 else {}):
             self._write(url, update)
-        finally:
-            for key, value in usual.items():
-                conf.unset(key) if value is None else conf.set(key, value)
         if is_final:
             return
         rows = {word: held.value for word, held in inputs.items()} | {_STATE: self._state(url)}
         self._write(pending.url, self._bound(rows).fromState(), mode="append")
+
+    @contextmanager
+    def _setting(self, settings: Mapping[str, str]) -> Iterator[None]:
+        conf = self.session.conf()
+        usual = {key: conf.get(key, None) for key in settings}
+        try:
+            for key, value in settings.items():
+                conf.set(key, value)
+            yield
+        finally:
+            for key, old in usual.items():
+                conf.unset(key) if old is None else conf.set(key, old)
 
     def _new_rows(self, source: LiveVersion, seen: int) -> tuple[DataFrame, int]:
         """The rows of `source` after the first `seen`, and the size of their segments in bytes."""

@@ -2,7 +2,6 @@
 
 * A view is refreshed when it is read, so a write does no work for its views, and a failing view affects only its readers.
 * A view has one refresh at a time. A reader shares the outcome of any refresh that began after the reader arrived.
-* A reader's refresh runs in a separate thread and job group, because the reader may not be allowed to see the sources.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from __future__ import annotations
 import threading
 import uuid
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from contextlib import closing, contextmanager
 from dataclasses import asdict, dataclass, field
 from functools import partial
@@ -23,12 +22,9 @@ from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.threads.jobthreads import being_killed, current
 from jobserver.driver.views.plans import ViewEngine, ViewPlan
 from jobserver.driver.views.refresh import Refresh
+from jobserver.driver.views.threads import detail, holding, new_group, run, start
 from jobserver.model import derived_statements
-from jobserver.model.causes import summary
 from jobserver.model.derived import DerivedKind, Description, ScheduleClause, StatementRefused, ViewFailed
-
-KILL_CHECK_INTERVAL = 0.1
-"""How often a caller that waits for a refresh checks whether its job is being killed, in seconds."""
 
 
 @dataclass(slots=True)
@@ -99,14 +95,10 @@ class Views:
     def _catch_up(self, name: str) -> None:
         """Waits until the view reflects the writes that were acknowledged before this call. A kill cancels the refresh."""
         self._restore_updated_sources(name)
-        attempt, group, cancelled = current(), f"view-{uuid.uuid4().hex}", threading.Event()
-        work = partial(self._refresh, name, cancelled.is_set, recompute=False)
-        outcome = self._start(name, group, attempt.pool if attempt else None, work)
-        while not wait([outcome], KILL_CHECK_INTERVAL).done:
-            if being_killed():
-                cancelled.set()
-                self._engine.cancel(group)
-                raise InterruptedError(f"the job was killed while it waited for the materialized view {name}")
+        attempt = current()
+        outcome = run(
+            self._engine, name, lambda _, is_cancelled: self._refresh(name, is_cancelled, recompute=False)
+        )
         if isinstance(error := outcome.exception(), ViewFailed) and attempt and not attempt.restricted:
             raise ViewFailed(name, error.detail, explain=True)
         outcome.result()
@@ -126,31 +118,14 @@ class Views:
             self._recomputing = {key: each for key, each in self._recomputing.items() if not each.done()}
             if name in self._recomputing:
                 raise TimeoutError(f"materialized view {name!r} is being refreshed; retry later")
-            self._recomputing[name] = self._start(name, f"view-{uuid.uuid4().hex}", None, work)
+            self._recomputing[name] = start(self._engine, name, new_group(), None, work)
             return self._recomputing[name]
-
-    def _start(self, name: str, group: str, pool: str | None, work: Callable[[], None]) -> Future[None]:
-        outcome: Future[None] = Future()
-
-        def run() -> None:
-            try:
-                self._engine.enter(group, pool)
-                work()
-            except CheckpointError as error:
-                outcome.set_exception(error)
-            except Exception as error:  # noqa: BLE001 - Spark's errors have no common class; the reader gets them all
-                outcome.set_exception(ViewFailed(name, _detail(error)))
-            else:
-                outcome.set_result(None)
-
-        threading.Thread(target=run, name="view-refresh", daemon=True).start()
-        return outcome
 
     def _refresh(self, name: str, is_cancelled: Callable[[], bool], *, recompute: bool) -> None:
         arrived = self._registry.derived.definition(name)
         view = self._view(name, arrived)
         begun = view.begun
-        with _holding(view.lock, is_cancelled):
+        with holding(view.lock, is_cancelled):
             record = self._registry.record(name)
             if record is None or record.definition is None or view_id(record.definition) != view_id(arrived):
                 return
@@ -191,12 +166,6 @@ def _reusable(plan: ViewPlan) -> ViewPlan | None:
     return plan if plan.analysis.other_input is None else None
 
 
-def _detail(error: Exception) -> str:
-    if isinstance(error, ViewFailed):
-        return f"{error} {error.detail}"
-    return summary(str(error)).partition(";\n'")[0].strip() or repr(error)
-
-
 @contextmanager
 def _recording(view: _View, is_cancelled: Callable[[], bool]) -> Iterator[None]:
     """Records the outcome of a refresh. A cancellation or an unavailable store says nothing about the view."""
@@ -204,20 +173,9 @@ def _recording(view: _View, is_cancelled: Callable[[], bool]) -> Iterator[None]:
         yield
     except Exception as error:
         if not (is_cancelled() or isinstance(error, CheckpointError)):
-            view.ended, view.error = view.begun, _detail(error)
+            view.ended, view.error = view.begun, detail(error)
         raise
     view.ended, view.error = view.begun, None
-
-
-@contextmanager
-def _holding(lock: threading.Lock, is_cancelled: Callable[[], bool]) -> Iterator[None]:
-    while not lock.acquire(timeout=KILL_CHECK_INTERVAL):
-        if is_cancelled():
-            raise InterruptedError("the job was killed while it waited for another refresh")
-    try:
-        yield
-    finally:
-        lock.release()
 
 
 @contextmanager

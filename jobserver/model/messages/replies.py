@@ -108,6 +108,8 @@ class Offer(Reply):
     """The `driver_digest` of the driver's settings."""
     able: bool
     """From the active driver: whether a replica can read the query's DataFrames. From a replica: whether it can run the query."""
+    refresh_due: bool = False
+    """From the active driver: the query reads a view that is so far behind its sources that this driver should refresh it."""
     warm: bool = True
     """False while a replica is running its warm-up queries."""
     manifest: str | None = None

@@ -6,13 +6,15 @@ import pytest
 
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Definition, Position
-from checkpoint.replicated import replicated_frames
+from checkpoint.replicated import MAX_COMPUTED_ROWS, replicated_frames
 
 SALES = NamedObject("Sales", Kind.DATAFRAME, "v1", "materialize", "sync")
 
 
-def view(name, source, version, mode="incremental"):
-    definition = Definition(VIEW, "select 1", {}, {"mode": mode}, positions={source: Position(version)})
+def view(name, source, version, mode="incremental", state=None):
+    definition = Definition(
+        VIEW, "select 1", {}, {"mode": mode, "state": state}, positions={source: Position(version)}
+    )
     return replace(SALES, name=name, version=f"{name}1", definition=definition)
 
 
@@ -34,10 +36,20 @@ def test_names_that_differ_only_in_case_are_left_to_the_owner():
     assert not readable("sales", SALES, replace(SALES, name="sales"))
 
 
-def test_a_view_is_readable_only_while_all_its_sources_are_where_it_has_read_them():
+def test_a_stale_view_needs_its_sources_and_a_replica_must_have_them_all():
     views = view("inner", "Sales", "v1"), view("outer", "inner", "inner1")
     assert readable("outer", SALES, *views) == {"outer"}
-    assert not readable("outer", replace(SALES, version="v2"), *views)
+    assert readable("outer", replace(SALES, version="v2"), *views) == {"outer", "inner", "sales"}
     assert not readable("outer", replace(SALES, durability="async"), *views)
     assert not readable("outer", *views)
-    assert readable("snapshot", view("snapshot", "Sales", "v0", "snapshot")) == {"snapshot"}
+    assert readable("snapshot", SALES, view("snapshot", "Sales", "v0", "snapshot")) == {"snapshot"}
+
+
+@pytest.mark.parametrize(
+    ("mode", "state", "is_readable"),
+    [("incremental", None, True), ("incremental", "sum", False), ("full", None, False)],
+)
+def test_a_large_stale_view_is_readable_only_if_its_stored_rows_stay(mode, state, is_readable):
+    large = replace(view("large", "Sales", "v1", mode, state), rows=MAX_COMPUTED_ROWS + 1)
+    assert readable("large", SALES, large)
+    assert bool(readable("large", replace(SALES, version="v2"), large)) == is_readable

@@ -88,5 +88,10 @@ def test_a_replica_that_is_warming_up_gets_only_queries_that_would_wait():
     assert [chosen(offer(3), offer(0, warm=False), avoid_owner=avoid) for avoid in (False, True)] == [None, 0]
 
 
+def test_an_available_owner_gets_the_query_of_a_view_whose_refresh_is_due():
+    owner = offer(3, refresh_due=True)
+    assert [chosen(owner, offer(0), avoid_owner=avoid) for avoid in (False, True)] == [None, 0]
+
+
 def test_no_replica_gets_a_query_whose_dataframes_only_the_owner_has():
     assert chosen(offer(4, able=False), offer(0), avoid_owner=True) is None

@@ -11,9 +11,13 @@ import java.util.*;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.catalyst.optimizer.*;
 import org.apache.spark.sql.catalyst.plans.logical.*;
+import org.apache.spark.sql.catalyst.types.DataTypeUtils;
 import org.apache.spark.sql.execution.CommandExecutionMode;
+import org.apache.spark.sql.execution.QueryExecution;
+import org.apache.spark.sql.execution.SQLExecution$;
 import org.apache.spark.sql.internal.SQLConf$;
 import org.apache.spark.sql.internal.SessionState;
+import org.apache.spark.sql.types.StructType;
 
 public final class ViewPlan {
     private static final String ROW_BY_ROW =
@@ -93,7 +97,33 @@ public final class ViewPlan {
      * The effect of the new rows of `source`: the rows to append, or the merged state. If `source` is null, the state of all rows.
      * With `rowPerGroup`, the view's columns precede the state. `single` runs the last stage as one task.
      */
-    public LogicalPlan update(final String source, final boolean single) {
+    public LogicalPlan update(String source, boolean single) {
+        return this.bound(this.planned(source, single));
+    }
+
+    /** Like `update`, with only the view's columns: the rows to append, or all rows if the view has a state. */
+    public LogicalPlan refreshed(String source, boolean single) {
+        LogicalPlan rows = this.planned(source, single);
+        if (this.state != null && !this.rowPerGroup) {
+            rows = this.above(this.simplified, rows);
+        }
+        List columns = SessionParts.list(rows.output()).subList(0, this.definition.schema().length());
+        return this.bound(new Project(NamedTables.seq(columns), rows));
+    }
+
+    /** Runs a query, and returns a plan that has its rows and reveals nothing else about it. */
+    public Object collect(final QueryExecution query, StructType schema) {
+        Object rows = SQLExecution$.MODULE$.withNewExecutionId(query, scala.Option.empty(), new Step() {
+            Object run() throws Exception {
+                return query.executedPlan().executeCollect();
+            }
+        });
+        return CaseClasses.create(LocalRelation.class, new Object[] {
+            DataTypeUtils.toAttributes(schema), NamedTables.seq(Arrays.asList((Object[]) rows))
+        });
+    }
+
+    private LogicalPlan planned(final String source, final boolean single) {
         List key = Arrays.asList(new Object[] {source, Boolean.valueOf(single)});
         if (!this.updates.containsKey(key)) {
             this.updates.put(key, this.withSettings(new Step() {
@@ -102,7 +132,7 @@ public final class ViewPlan {
                 }
             }));
         }
-        return this.bound((LogicalPlan) this.updates.get(key));
+        return (LogicalPlan) this.updates.get(key);
     }
 
     /** The view's rows, computed from the stored state. */

@@ -13,6 +13,7 @@ from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.standby.replica import Replica
 from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.driver.views.computed import ComputedViews
 from jobserver.model import AttemptRef
 from tests.fakes.files import Fault, FaultyFiles
 from tests.fakes.named_objects import LIMIT, Context, PlainShelf, in_thread
@@ -44,7 +45,7 @@ def shelf():
 @pytest.fixture
 def replica(owner, files, shelf):
     standby = Standby(lambda known: confirm(files, "ctx", known, b"s"), shelf, lambda held: None)
-    return Replica(standby, owner.journal.folder, lambda: b"s")
+    return Replica(standby, owner.journal.folder, lambda: b"s", ComputedViews(None))
 
 
 def update(owner, value, durability="sync", name="Sales"):

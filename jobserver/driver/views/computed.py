@@ -1,0 +1,139 @@
+"""Computes the rows of stale materialized views in a replica's memory. Writes nothing, and does not depend on Spark.
+
+The rows depend only on the records of one manifest. Each stored version of a view keeps its latest result, which is freed with
+that version. A result has no record and never reaches the registry, so a replica that is activated refreshes the view as usual.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Collection, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+from weakref import WeakKeyDictionary, WeakValueDictionary
+
+from checkpoint.manifest import NamedObject
+from checkpoint.records import Definition, Position
+from checkpoint.replicated import is_at, is_stale, live_sources, replicated_frames
+from jobserver.driver.objects import columns
+from jobserver.driver.objects.derived import view_id
+from jobserver.driver.objects.held import LiveVersion
+from jobserver.driver.threads.jobthreads import RunningAttempt, add_alias, being_killed
+from jobserver.driver.views.plans import Inputs, ViewEngine, ViewPlan, increment_of
+from jobserver.driver.views.threads import holding, run
+from jobserver.model import AttemptRef
+
+Records = Mapping[str, NamedObject]
+
+
+@dataclass(frozen=True, slots=True)
+class _Rows:
+    """The current rows of a DataFrame. If they extend its stored rows, `added` is the DataFrame of those in memory."""
+
+    held: LiveVersion
+    position: Position
+    added: Any = None
+
+
+@dataclass(slots=True)
+class _Definition:
+    """Only the holder of `lock` uses `plan`."""
+
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    plan: ViewPlan | None = None
+
+
+class ComputedViews:
+    """Thread-safe. `objects` are the records of one manifest, and `pinned` the versions of its `replicated_frames`."""
+
+    def __init__(self, engine: ViewEngine) -> None:
+        self._engine = engine
+        self._lock = threading.Lock()
+        self._turns: WeakValueDictionary[frozenset[str], threading.Lock] = WeakValueDictionary()
+        self._definitions: dict[tuple[str, str | None], _Definition] = {}
+        self._results: WeakKeyDictionary[LiveVersion, tuple[dict[str, Position], _Rows]] = WeakKeyDictionary()
+
+    def turn(self, objects: Records, words: Collection[str]) -> AbstractContextManager[None]:
+        """Queries of the same stale views take turns to pin a manifest, so that those that wait share one computation."""
+        frames = replicated_frames(objects, words).values()
+        if not (stale := frozenset(record.name for record in frames if is_stale(objects, record.name))):
+            return nullcontext()
+        with self._lock:
+            return holding(self._turns.setdefault(stale, threading.Lock()), being_killed)
+
+    def current(self, objects: Records, pinned: Inputs, word: str) -> LiveVersion:
+        """The version that a query reads. Raises ViewFailed, CheckpointError, or InterruptedError after a kill."""
+        return self._rows(objects, pinned, word).held
+
+    def _rows(self, objects: Records, pinned: Inputs, word: str) -> _Rows:
+        stored, record = pinned[word], objects[pinned[word].name]
+        unchanged = _Rows(stored, Position(record.lineage_id, record.rows))
+        if not is_stale(objects, record.name):
+            return unchanged
+        sources, now = {}, {}
+        for name, seen in live_sources(record).items():
+            rows = sources[name.lower()] = self._rows(objects, pinned, name.lower())
+            now[name] = seen if rows.held.record and is_at(objects[name], seen) else rows.position
+        if now == live_sources(record):  # the views among its sources have gained no rows
+            return unchanged
+        result = self._results.get(stored)
+        if result is None or result[0] != now:
+            work = partial(self._compute, self._definition(objects, record), record, pinned, sources, now)
+            result = self._results[stored] = now, run(self._engine, record.name, work).result()
+        return result[1]
+
+    def _definition(self, objects: Records, record: NamedObject) -> _Definition:
+        with self._lock:
+            self._definitions = {
+                (name, identity): each
+                for (name, identity), each in self._definitions.items()
+                if name in objects and view_id(objects[name].definition) == identity
+            }
+            return self._definitions.setdefault((record.name, view_id(record.definition)), _Definition())
+
+    def _compute(
+        self,
+        known: _Definition,
+        record: NamedObject,
+        pinned: Inputs,
+        sources: Mapping[str, _Rows],
+        now: Mapping[str, Position],
+        group: str,
+        is_cancelled: Callable[[], bool],
+    ) -> _Rows:
+        assert record.definition is not None
+        stored, inputs = pinned[record.name.lower()], {word: rows.held for word, rows in sources.items()}
+        with holding(known.lock, is_cancelled):
+            if known.plan is None or not known.plan.accepts(inputs):
+                known.plan = self._analyze(record.definition, record.schema or "", inputs, group)
+            if increment := increment_of(record.definition, now, known.plan.analysis):
+                inputs[increment.source] = pinned[increment.source]
+                increment = replace(increment, in_memory=sources[increment.source].added)
+            result = known.plan.compute(inputs, increment, stored)
+        held = LiveVersion(
+            stored.name, stored.kind, stored.version, result.frame, stored.options, strategy="none", schema=stored.schema
+        )  # fmt: skip
+        if result.added is None or record.rows is None:
+            return _Rows(held, Position(f"computed {held.serial}"))
+        return _Rows(held, Position(record.lineage_id, record.rows + result.count), result.added)
+
+    def _analyze(self, definition: Definition, schema: str, inputs: Inputs, group: str) -> ViewPlan:
+        """Spark finds only the DataFrames of the attempt that has the thread's job group, so the analysis gets its own."""
+        attempt = RunningAttempt(AttemptRef(group, 1), group, "")
+        attempt.query.confine(inputs)
+        add_alias(attempt, group)
+        try:
+            plan = self._engine.analyze(definition)
+        finally:
+            attempt.left = True
+        found = plan.analysis
+        if (
+            found.other_input
+            or found.obstacles.keys() != inputs.keys()
+            or columns.difference(schema, found.schema)
+        ):
+            plan.close()
+            raise ValueError("its query no longer has the same sources and columns")
+        return plan

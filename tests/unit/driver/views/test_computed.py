@@ -1,0 +1,173 @@
+"""A replica's queries of stale materialized views, without Spark."""
+
+from __future__ import annotations
+
+import gc
+import threading
+import weakref
+
+import pytest
+
+from checkpoint import replicated
+from checkpoint.epoch import list_manifests
+from checkpoint.follow import confirm
+from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.standby.following import Standby
+from jobserver.driver.standby.replica import Replica
+from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
+from jobserver.driver.views.computed import ComputedViews
+from jobserver.model import AttemptRef
+from jobserver.model.derived import ScheduleClause
+from tests.fakes.files import MemoryFiles
+from tests.fakes.named_objects import LIMIT, in_thread
+from tests.fakes.segments import CONTEXT, SECRET, JsonShelf
+from tests.fakes.views import FakeEngine, TableWithViews
+
+
+class Reader:
+    """A replica on the store of `owner`."""
+
+    def __init__(self, owner):
+        self.owner, self.storage = owner, JsonShelf(owner.files)
+        self.engine = FakeEngine(self.storage)
+        self.standby = Standby(
+            lambda known: confirm(owner.files, CONTEXT, known, SECRET), self.storage, lambda held: None
+        )
+        self.replica = Replica(self.standby, self.storage.folder, lambda: SECRET, ComputedViews(self.engine))
+
+    def frames(self, *words, attempt=None):
+        attempt = attempt or RunningAttempt(AttemptRef(str(threading.get_ident()), 1), "job", "interactive")
+        work_for(attempt)
+        try:
+            self.replica.pin(attempt, self.owner.journal.last_commit, words)
+            return attempt.query.frames
+        finally:
+            work_for(None)
+            for leave in attempt.leaving:
+                leave()
+
+    def read(self, *words):
+        return {word: self.storage.rows(held) for word, held in self.frames(*words).items()}
+
+    def work(self):
+        processed, self.engine.processed = self.engine.processed, []
+        return processed
+
+
+@pytest.fixture
+def owner():
+    """The rows 1 to 4, the views `total` and `even`, and the view `outer` with the sum of `even`."""
+    table = TableWithViews(MemoryFiles())
+    table.update([1, 2, 3, 4])
+    for name, query in {"total": "total events", "even": "even events", "outer": "total even"}.items():
+        table.create(name, query)
+    return table
+
+
+@pytest.fixture
+def reader(owner):
+    return Reader(owner)
+
+
+def test_a_replica_processes_only_the_new_rows_once_and_writes_nothing(owner, reader):
+    owner.append([5, 6])
+    manifests = list_manifests(owner.files, CONTEXT)
+    for _ in range(2):
+        assert reader.read("total", "even") == {"total": [21], "even": [2, 4, 6]}
+    assert sorted(reader.work()) == [("even", 2), ("total", 2)]
+    assert list_manifests(owner.files, CONTEXT) == manifests
+
+
+def test_a_view_of_a_view_gets_the_stored_and_the_computed_new_rows_but_the_query_gets_no_source(
+    owner, reader
+):
+    owner.append([5])
+    assert (reader.read("outer"), reader.work()) == ({"outer": [6]}, [("even", 1)])
+    owner.append([6])
+    assert (reader.read("outer"), reader.work()) == ({"outer": [12]}, [("even", 2), ("outer", 1)])
+    owner.read("even")
+    owner.append([7, 8])
+    assert (reader.read("outer"), reader.work()) == ({"outer": [20]}, [("even", 2), ("outer", 2)])
+
+
+def test_other_changes_recompute_a_view_except_a_snapshot(owner, reader):
+    owner.create("fixed", "total events", ScheduleClause(every="1h"))
+    for rows, even in ([10, 11], 10), ([20, 21], 20):
+        owner.update(rows)
+        assert reader.read("outer", "total", "fixed") == {
+            "outer": [even],
+            "total": [sum(rows)],
+            "fixed": [10],
+        }
+
+
+def test_a_query_gets_its_views_and_tables_from_one_manifest(owner, reader):
+    def append():
+        reader.engine.during_write = lambda: None
+        owner.append([100])
+        reader.standby.poll()
+
+    owner.append([6])
+    reader.engine.during_write = append
+    assert reader.read("events", "total", "outer") == {
+        "events": [1, 2, 3, 4, 6],
+        "total": [16],
+        "outer": [12],
+    }
+    assert reader.read("total", "outer") == {"total": [116], "outer": [112]}
+
+
+def test_only_the_latest_rows_stay_in_memory_until_the_owner_refreshes_the_view(owner, reader):
+    results, serials = weakref.WeakSet(), set()
+    for row in range(20):
+        owner.append([row + 1])
+        results.add(reader.frames("total")["total"])
+        serials |= {held.serial for held in results}
+    gc.collect()
+    assert (len(results), len(serials)) == (1, 20)  # the result cache tells versions apart by their serials
+    owner.read("total")
+    reader.standby.poll()
+    gc.collect()
+    reader.work()
+    assert (len(results), reader.read("total"), reader.work()) == (0, {"total": [220]}, [])
+
+
+def test_a_failure_quotes_no_row(owner, reader):
+    owner.append([-77])
+    with pytest.raises(JobFailed) as failure:
+        reader.read("outer")
+    assert "77" not in repr(failure.value.error)
+
+
+def test_a_kill_ends_the_wait_and_the_next_query_gets_the_rows(owner, reader):
+    attempt, release = RunningAttempt(AttemptRef("killed", 1), "killed", "interactive"), threading.Event()
+    reader.engine.during_write = lambda: (attempt.claim("killer"), release.wait(LIMIT))
+    owner.append([5])
+    with pytest.raises(InterruptedError):
+        reader.frames("total", attempt=attempt)
+    waiting = in_thread(lambda: reader.read("total"))
+    release.set()
+    assert waiting() == {"total": [15]}
+
+
+def test_an_activated_replica_refreshes_from_the_committed_rows(owner, reader):
+    owner.append([6])
+    reader.read("total", "even")
+    successor = TableWithViews(owner.files, 2, storage=reader.storage, prepared=reader.standby.end())
+    assert (successor.read("total"), successor.read("even")) == ([16], [2, 4, 6])
+    assert successor.work() == [("total", 1), ("even", 1)]
+
+
+def test_a_refresh_is_due_after_many_new_rows_or_an_overwrite(owner, monkeypatch):
+    def is_due():
+        objects = owner.journal.objects()
+        return replicated.is_refresh_due(objects, replicated.replicated_frames(objects, ["outer"]).values())
+
+    monkeypatch.setattr(replicated, "MAX_COMPUTED_ROWS", 2)
+    steps = (
+        lambda: owner.append([5, 6]),
+        lambda: owner.append([7]),
+        lambda: owner.read("outer"),
+        lambda: owner.update([1]),
+    )
+    assert [(step(), is_due())[1] for step in steps] == [False, True, False, True]
