@@ -24,11 +24,11 @@ OPERATIONS = {
 
 
 class FakePlan:
-    def __init__(self, engine, query):
+    def __init__(self, engine, query, schema):
         self._engine = engine
         self._operation, *sources = query.split()
         self.analysis = Analysis(
-            Frame([]).schema,
+            schema,
             dict.fromkeys(sources, "uses ORDER BY" if self._operation == "sorted" else None),
             state="sum" if self._operation == "total" else None,
             other_input="reads the clock" if self._operation == "clock" else None,
@@ -73,10 +73,13 @@ class FakePlan:
 
 
 class FakeEngine:
-    """Implements `ViewEngine`. `processed` has the view and the number of source rows of each write."""
+    """Implements `ViewEngine`. `processed` has the view and the number of source rows of each write, and
+    `schema` the columns that an analysis finds.
+    """
 
     def __init__(self, storage):
         self.storage = storage
+        self.schema = Frame([]).schema
         self.processed = []
         self.during_write = lambda: None
 
@@ -87,7 +90,7 @@ class FakeEngine:
         return False
 
     def analyze(self, definition):
-        return FakePlan(self, definition.query)
+        return FakePlan(self, definition.query, self.schema)
 
     def enter(self, group, pool):
         """There are no Spark jobs."""

@@ -173,7 +173,8 @@ class Standby:
         used = {
             held.serial: held
             for name, held in self._prepared.items()
-            if name in self._queried or self._wanted[name].used or self._accelerated(name)
+            if name in self._queried
+            or (name in self._wanted and (self._wanted[name].used or self._accelerated(name)))
         }
         for serial in used.keys() - self._preloaded:
             self._preload(used[serial])

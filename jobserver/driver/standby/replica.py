@@ -56,13 +56,13 @@ class Replica:
             with self.views.turn(base.objects, words):
                 base, pinned = self._pin_stored(attempt, words)
                 found = {
-                    word: self.views.current(base.objects, pinned, word) for word in pinned if word in words
+                    word: self.views.current(base, pinned, word, manifest) for word in pinned if word in words
                 }
         except CheckpointError as error:
             raise JobFailed(ErrorInfo("it could not read the checkpoint store", BEHIND)) from error
         except ViewFailed as error:  # its cause may quote hidden rows, and the job's log would show it
             raise JobFailed(ErrorInfo("it could not compute a materialized view")) from error
-        attempt.query.confine(found, base.name)
+        attempt.query.confine(found, manifest)
         return found
 
     def _pin_stored(

@@ -19,7 +19,7 @@ class QueryState:
     on_replica: bool = False
     """It is a replica's query, and may read only `frames`."""
     manifest: str = ""
-    """The manifest from which a replica has taken `frames`."""
+    """On a replica, `frames` are at least as new as this manifest."""
     cached: bool = False
     """Its result came from the result cache."""
     shaped: bool = False
@@ -30,8 +30,8 @@ class QueryState:
     def pin(self, frames: Mapping[str, Any]) -> None:
         self.frames = dict(frames)
 
-    def confine(self, frames: Mapping[str, Any], manifest: str | None = None) -> None:
-        self.frames, self.on_replica, self.manifest = dict(frames), True, manifest or ""
+    def confine(self, frames: Mapping[str, Any], manifest: str = "") -> None:
+        self.frames, self.on_replica, self.manifest = dict(frames), True, manifest
 
     @property
     def replica_tables(self) -> tuple[str, ...] | None:

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
+from checkpoint.base import Base
 from checkpoint.manifest import NamedObject
 from checkpoint.records import Definition, Position
 from checkpoint.replicated import is_at, is_stale, live_sources, replicated_frames
@@ -37,6 +38,15 @@ class _Rows:
     added: Any = None
 
 
+@dataclass(frozen=True, slots=True)
+class _Result:
+    """The rows of a view as of `manifest`, in which its sources have these positions."""
+
+    manifest: str
+    positions: Mapping[str, Position]
+    rows: _Rows
+
+
 @dataclass(slots=True)
 class _Definition:
     """Only the holder of `lock` uses `plan`."""
@@ -46,43 +56,46 @@ class _Definition:
 
 
 class ComputedViews:
-    """Thread-safe. `objects` are the records of one manifest, and `pinned` the versions of its `replicated_frames`."""
+    """Thread-safe. `base` is the state of a confirmed manifest, and `pinned` has the versions of its `replicated_frames`."""
 
     def __init__(self, engine: ViewEngine) -> None:
         self._engine = engine
         self._lock = threading.Lock()
         self._turns: WeakValueDictionary[frozenset[str], threading.Lock] = WeakValueDictionary()
         self._definitions: dict[tuple[str, str | None], _Definition] = {}
-        self._results: WeakKeyDictionary[LiveVersion, tuple[dict[str, Position], _Rows]] = WeakKeyDictionary()
+        self._results: WeakKeyDictionary[LiveVersion, _Result] = WeakKeyDictionary()
 
     def turn(self, objects: Records, words: Collection[str]) -> AbstractContextManager[None]:
-        """Queries of the same stale views take turns to pin a manifest, so that those that wait share one computation."""
+        """Queries of the same stale views take turns to pin a manifest, so that one computation serves all that are waiting."""
         frames = replicated_frames(objects, words).values()
         if not (stale := frozenset(record.name for record in frames if is_stale(objects, record.name))):
             return nullcontext()
         with self._lock:
             return holding(self._turns.setdefault(stale, threading.Lock()), being_killed)
 
-    def current(self, objects: Records, pinned: Inputs, word: str) -> LiveVersion:
-        """The version that a query reads. Raises ViewFailed, CheckpointError, or InterruptedError after a kill."""
-        return self._rows(objects, pinned, word).held
+    def current(self, base: Base, pinned: Inputs, word: str, oldest: str) -> LiveVersion:
+        """A version as of the manifest `oldest` or later. Raises ViewFailed, CheckpointError or InterruptedError."""
+        result = self._results.get(pinned[word])
+        return (result.rows if result and result.manifest >= oldest else self._rows(base, pinned, word)).held
 
-    def _rows(self, objects: Records, pinned: Inputs, word: str) -> _Rows:
-        stored, record = pinned[word], objects[pinned[word].name]
+    def _rows(self, base: Base, pinned: Inputs, word: str) -> _Rows:
+        objects, stored = base.objects, pinned[word]
+        record = objects[stored.name]
         unchanged = _Rows(stored, Position(record.lineage_id, record.rows))
         if not is_stale(objects, record.name):
             return unchanged
         sources, now = {}, {}
         for name, seen in live_sources(record).items():
-            rows = sources[name.lower()] = self._rows(objects, pinned, name.lower())
+            rows = sources[name.lower()] = self._rows(base, pinned, name.lower())
             now[name] = seen if rows.held.record and is_at(objects[name], seen) else rows.position
         if now == live_sources(record):  # the views among its sources have gained no rows
             return unchanged
         result = self._results.get(stored)
-        if result is None or result[0] != now:
+        if result is None or result.positions != now:
             work = partial(self._compute, self._definition(objects, record), record, pinned, sources, now)
-            result = self._results[stored] = now, run(self._engine, record.name, work).result()
-        return result[1]
+            rows = run(self._engine, record.name, work).result()
+            result = self._results[stored] = _Result(base.name or "", now, rows)
+        return result.rows
 
     def _definition(self, objects: Records, record: NamedObject) -> _Definition:
         with self._lock:
@@ -106,8 +119,12 @@ class ComputedViews:
         assert record.definition is not None
         stored, inputs = pinned[record.name.lower()], {word: rows.held for word, rows in sources.items()}
         with holding(known.lock, is_cancelled):
-            if known.plan is None or not known.plan.accepts(inputs):
-                known.plan = self._analyze(record.definition, record.schema or "", inputs, group)
+            if known.plan is None or not _fits(known.plan, record, inputs):
+                plan = self._analyze(record.definition, inputs, group)
+                if not _fits(plan, record, inputs):
+                    plan.close()
+                    raise ValueError("its query no longer has the same sources and columns")
+                known.plan = plan
             if increment := increment_of(record.definition, now, known.plan.analysis):
                 inputs[increment.source] = pinned[increment.source]
                 increment = replace(increment, in_memory=sources[increment.source].added)
@@ -119,21 +136,23 @@ class ComputedViews:
             return _Rows(held, Position(f"computed {held.serial}"))
         return _Rows(held, Position(record.lineage_id, record.rows + result.count), result.added)
 
-    def _analyze(self, definition: Definition, schema: str, inputs: Inputs, group: str) -> ViewPlan:
+    def _analyze(self, definition: Definition, inputs: Inputs, group: str) -> ViewPlan:
         """Spark finds only the DataFrames of the attempt that has the thread's job group, so the analysis gets its own."""
         attempt = RunningAttempt(AttemptRef(group, 1), group, "")
         attempt.query.confine(inputs)
         add_alias(attempt, group)
         try:
-            plan = self._engine.analyze(definition)
+            return self._engine.analyze(definition)
         finally:
             attempt.left = True
-        found = plan.analysis
-        if (
-            found.other_input
-            or found.obstacles.keys() != inputs.keys()
-            or columns.difference(schema, found.schema)
-        ):
-            plan.close()
-            raise ValueError("its query no longer has the same sources and columns")
-        return plan
+
+
+def _fits(plan: ViewPlan, view: NamedObject, inputs: Inputs) -> bool:
+    """Whether a plan reads only `inputs`, and has the view's stored columns. A REFRESH can change both since the analysis."""
+    found = plan.analysis
+    return (
+        found.other_input is None
+        and found.obstacles.keys() == inputs.keys()
+        and plan.accepts(inputs)
+        and columns.difference(view.schema or "", found.schema) is None
+    )

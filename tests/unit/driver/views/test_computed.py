@@ -12,6 +12,7 @@ from checkpoint import replicated
 from checkpoint.epoch import list_manifests
 from checkpoint.follow import confirm
 from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.standby import following
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.standby.replica import Replica
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
@@ -20,7 +21,7 @@ from jobserver.model import AttemptRef
 from jobserver.model.derived import ScheduleClause
 from tests.fakes.files import MemoryFiles
 from tests.fakes.named_objects import LIMIT, in_thread
-from tests.fakes.segments import CONTEXT, SECRET, JsonShelf
+from tests.fakes.segments import CONTEXT, SECRET, JsonShelf, schema_of
 from tests.fakes.views import FakeEngine, TableWithViews
 
 
@@ -35,11 +36,11 @@ class Reader:
         )
         self.replica = Replica(self.standby, self.storage.folder, lambda: SECRET, ComputedViews(self.engine))
 
-    def frames(self, *words, attempt=None):
+    def frames(self, *words, attempt=None, manifest=None):
         attempt = attempt or RunningAttempt(AttemptRef(str(threading.get_ident()), 1), "job", "interactive")
         work_for(attempt)
         try:
-            self.replica.pin(attempt, self.owner.journal.last_commit, words)
+            self.replica.pin(attempt, manifest or self.owner.journal.last_commit, words)
             return attempt.query.frames
         finally:
             work_for(None)
@@ -115,6 +116,41 @@ def test_a_query_gets_its_views_and_tables_from_one_manifest(owner, reader):
         "outer": [12],
     }
     assert reader.read("total", "outer") == {"total": [116], "outer": [112]}
+
+
+def test_a_query_that_has_waited_shares_rows_that_were_computed_after_it_began(owner, reader):
+    owner.append([5])
+    began = owner.journal.last_commit
+    owner.append([6])
+    reader.read("total")
+    owner.append([7])
+    reader.standby.poll()
+    assert reader.storage.rows(reader.frames("total", manifest=began)["total"]) == [21]
+    assert reader.work() == [("total", 2)]
+    assert reader.read("total") == {"total": [28]}
+
+
+def test_an_earlier_plan_is_not_used_after_a_refresh_has_changed_the_columns(owner, reader):
+    owner.append([5])
+    reader.read("total")
+    owner.engine.schema = schema_of(renamed="string")
+    owner.refresh("total")
+    owner.append([6])
+    with pytest.raises(JobFailed, match="could not compute"):
+        reader.read("total")
+    reader.engine.schema = owner.engine.schema
+    assert reader.read("total") == {"total": [21]}
+
+
+def test_a_poll_survives_a_query_that_restores_a_source_meanwhile(owner, reader, monkeypatch):
+    monkeypatch.setattr(following, "PREPARED", 1)
+    owner.append([5])
+    owner.put("newest", [1])
+    results = []
+    reader.storage.try_out = lambda held: results.append(reader.read("total"))
+    reader.standby.poll()
+    assert results == [{"total": [15]}]
+    assert reader.standby.progress()["manifest"] == owner.journal.last_commit
 
 
 def test_only_the_latest_rows_stay_in_memory_until_the_owner_refreshes_the_view(owner, reader):
