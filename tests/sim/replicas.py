@@ -261,7 +261,7 @@ class ReplicaDriver(SimDriver):
         ended = partial(AttemptOutcome, ref.job_id, ref.attempt)
         if task.cancelled():
             outcome = ended(OutcomeKind.KILLED, error=ErrorInfo("killed"))
-        elif isinstance(error := task.exception(), CheckpointError | JobFailed | ObjectDamaged):
+        elif isinstance(error := task.exception(), CheckpointError | JobFailed):
             outcome = ended(OutcomeKind.FAILED, error=ErrorInfo(str(error)))
         else:
             outcome = ended(OutcomeKind.FINISHED, task.result())

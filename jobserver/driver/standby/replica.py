@@ -27,6 +27,7 @@ from jobserver.model import ErrorInfo
 from jobserver.model.cells import SAVED
 from jobserver.model.derived import ViewFailed
 from jobserver.model.replicas import BEHIND
+from sparkjobserver.api import ObjectDamaged
 
 
 @dataclass(slots=True, eq=False)
@@ -50,7 +51,7 @@ class Replica:
         return base.name if replicated_frames(base.objects, words) else None
 
     def pin(self, attempt: RunningAttempt, manifest: str, words: Collection[str]) -> dict[str, LiveVersion]:
-        """Gives the attempt its DataFrames, as of `manifest` or later. Raises JobFailed or ObjectDamaged."""
+        """Gives the attempt its DataFrames, as of `manifest` or later. Raises JobFailed."""
         try:
             base = self.standby.advance(partial(self._at_least, manifest))
             with self.views.turn(base.objects, words):
@@ -60,8 +61,8 @@ class Replica:
                 }
         except CheckpointError as error:
             raise JobFailed(ErrorInfo("it could not read the checkpoint store", BEHIND)) from error
-        except ViewFailed as error:  # its cause may quote hidden rows, and the job's log would show it
-            raise JobFailed(ErrorInfo("it could not compute a materialized view")) from error
+        except (ViewFailed, ObjectDamaged) as error:  # the job's log must not show hidden rows or sources
+            raise JobFailed(ErrorInfo("it could not compute a view or restore a DataFrame")) from error
         attempt.query.confine(found, manifest)
         return found
 
