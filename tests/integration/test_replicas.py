@@ -138,7 +138,9 @@ def rows(reply):
 
 
 def unordered(reply):
-    return sorted(map(json.dumps, rows(reply))), reply["result"]["schema"]
+    """The rows, and the names and types of the columns. All columns of a view are nullable, unlike those of its definition."""
+    columns = [(column["name"], column["type"]) for column in reply["result"]["schema"]]
+    return sorted(map(json.dumps, rows(reply))), columns
 
 
 def until_on_replica(live, text, expected, server=None):
