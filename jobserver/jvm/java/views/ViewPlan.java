@@ -107,7 +107,8 @@ public final class ViewPlan {
         if (this.state != null && !this.rowPerGroup) {
             rows = this.above(this.simplified, rows);
         }
-        List columns = SessionParts.list(rows.output()).subList(0, this.definition.schema().length());
+        List columns = SessionParts.list(rows.output())
+                .subList(0, this.definition.schema().length());
         return this.bound(new Project(NamedTables.seq(columns), rows));
     }
 
