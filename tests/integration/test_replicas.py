@@ -74,6 +74,12 @@ def live(start_cluster, tmp_path_factory) -> Iterator[Live]:
         live.context(CONTEXT, replicas=1, **{"idle-timeout": "off"})
         live.upload(CODE, name="tables")
         load(live, "sales", 1000)
+        # A replica that is warming up gets queries only while the owner is slow, and the tests' load would delay the warm-up.
+        live.eventually(
+            lambda: live.get(f"/contexts/{CONTEXT}")["standbys"],
+            lambda standbys: any(each.get("rehearsed") for each in standbys),
+            TIMEOUT,
+        )
         live.eventually(
             lambda: sql(live, "select count(*) from sales"), lambda reply: "replica" in reply, TIMEOUT
         )
