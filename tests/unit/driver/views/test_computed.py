@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import random
 import threading
 import weakref
 
@@ -11,6 +12,7 @@ import pytest
 from checkpoint import replicated
 from checkpoint.epoch import list_manifests
 from checkpoint.follow import confirm
+from checkpoint.records import Retention
 from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.standby import following
 from jobserver.driver.standby.following import Standby
@@ -22,7 +24,7 @@ from jobserver.model.derived import ScheduleClause
 from tests.fakes.files import MemoryFiles
 from tests.fakes.named_objects import LIMIT, in_thread
 from tests.fakes.segments import CONTEXT, SECRET, JsonShelf, schema_of
-from tests.fakes.views import FakeEngine, TableWithViews
+from tests.fakes.views import OPERATIONS, FakeEngine, TableWithViews
 
 
 class Reader:
@@ -207,3 +209,51 @@ def test_a_refresh_is_due_after_many_new_rows_or_an_overwrite(owner, monkeypatch
         lambda: owner.update([1]),
     )
     assert [(step(), is_due())[1] for step in steps] == [False, True, False, True]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_random_views_equal_their_definitions_after_every_kind_of_change(seed):
+    chance, owner = random.Random(seed), TableWithViews(MemoryFiles())
+    names, queries, older = ["events", "other", "a", "b", "c", "d"], {}, []
+    views = names[2:]
+
+    def rows():
+        return [chance.randrange(100) for _ in range(chance.randint(1, 3))]
+
+    def define(name):
+        sources = chance.sample(names[: names.index(name)], chance.choice([1, 1, 2]))
+        queries[name] = [chance.choice(["even", "even", "total", "sorted"]), *sources]
+        owner.create(name, " ".join(queries[name]))
+
+    def expected(name):
+        if name not in queries:
+            return owner.read(name)
+        operation, *sources = queries[name]
+        return OPERATIONS[operation]([row for source in sources for row in expected(source)])
+
+    def expire():
+        owner.appends.set_retention("events", Retention("at", 10), 10)
+        owner.maintenance.expire("events", chance.randrange(100))
+
+    owner.update(rows())
+    owner.put("other", rows())
+    for name in views:
+        define(name)
+    reader = Reader(owner)
+    steps = (
+        *[lambda: owner.append(rows())] * 8,
+        *[lambda: owner.read(chance.choice(views))] * 3,
+        lambda: owner.update(rows()),
+        lambda: owner.put("other", rows()),
+        lambda: owner.registry.put_back(older[-2:][0]),
+        lambda: owner.refresh(chance.choice(views)),
+        lambda: define(chance.choice(views)),
+        owner.compact,
+        expire,
+        reader.standby.poll,
+    )
+    for _ in range(80):
+        older.append(owner.record)
+        chance.choice(steps)()
+        for name, found in reader.read(*chance.sample(views, 2)).items():
+            assert sorted(found) == sorted(expected(name)), queries
