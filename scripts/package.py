@@ -31,6 +31,9 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from jobserver import __version__
+from jobserver.jvm.build import BUNDLED, accelerator_jar, api_jars, driver_jar, libraries
+from jobserver.local.java import find_java
+from scripts.sbom import sbom_file
 
 ROOT = Path(__file__).parent.parent
 PYTHON = f"{sys.version_info[0]}.{sys.version_info[1]}"
@@ -40,11 +43,8 @@ PACKED = (".jar", ".zip", ".gz")
 """The suffixes of files that are already compressed. Recompressing them would double the build time and save only 5%."""
 NOTES = ("INSTALLER", "RECORD", "REQUESTED", "WHEEL")
 """The metadata files that pip writes during an installation. They are omitted, because they differ between machines."""
-STATIC_ONLY = ("django-ace", "mkdocs-swagger-ui-tag")
-"""Packages that are never imported, because the server only serves their static files. Their dependencies are omitted.
-
-Only releases up to 0.3.0 depend on django-ace.
-"""
+STATIC_ONLY = ("mkdocs-swagger-ui-tag",)
+"""Packages that are never imported, because the server only serves their static files. Their dependencies are omitted."""
 
 Files = Mapping[str, Path | bytes]
 """Maps each name in the archive to the file to copy, or to its content."""
@@ -85,7 +85,7 @@ def main() -> None:
     files = {name: file for part in parts.values() for name, file in part.items()}
     files |= {**with_version(own, version), "VERSION": described(release, commit, bundled)}
     files |= compiled_jars()
-    files |= sbom(files, project["project"]["name"], version, commit.seconds)
+    files |= sbom_file(files, project["project"]["name"], version, commit.seconds)
     archive = given.to / f"{release}-py{PYTHON}-{platform.machine()}.tar.gz"
     write(archive, release, {**files, **compiled(files)}, commit.seconds)
     print(archive)
@@ -185,12 +185,6 @@ def ours(root: Path, packages: Iterable[str]) -> Files:
 
 def compiled_jars() -> Files:
     """Returns the jars of `jobserver/jvm` and the Scala API's dependencies, so that no host has to compile or download them."""
-    # This script also packages earlier releases, which have no `jvm` folder and build their jars on first use.
-    if not (ROOT / "jobserver" / "jvm").is_dir():
-        return {}
-    from jobserver.jvm.build import BUNDLED, accelerator_jar, api_jars, driver_jar, libraries
-    from jobserver.local.java import find_java
-
     java = find_java().command
     jars = [*api_jars(java), driver_jar(java), accelerator_jar(java)]
     folder = f"lib/{BUNDLED.relative_to(ROOT)}"
@@ -199,15 +193,6 @@ def compiled_jars() -> Files:
         f"{':'.join(library)} is under the Apache License 2.0; see LICENSE.\n" for library in libraries()
     )
     return {**files, f"{folder}/{jars[0].parent.name}/NOTICE": notice.encode()}
-
-
-def sbom(files: Files, name: str, version: str, seconds: int) -> Files:
-    """Returns the software bill of materials. Releases up to 0.3.0, which this script also packages, have none."""
-    if not (ROOT / "scripts" / "sbom.py").exists():
-        return {}
-    from scripts.sbom import sbom_file
-
-    return sbom_file(files, name, version, seconds)
 
 
 def described(release: str, commit: Commit, bundled: Iterable[Distribution]) -> bytes:
