@@ -50,13 +50,13 @@ class FakePlan:
         storage = self._engine.storage
         if increment is None:
             rows = self._apply(view.name, [row for held in inputs.values() for row in storage.rows(held)], [])
-            return Computed(Frame(rows), len(rows))
+            return Computed(Frame(rows), len(rows), len(rows))
         new = storage.rows(inputs[increment.source])[increment.seen :]
         new += increment.in_memory.rows if increment.in_memory else []
         rows = self._apply(view.name, new, storage.rows(view) if self.analysis.state else [])
         if self.analysis.state:
-            return Computed(Frame(rows), len(rows))
-        return Computed(Frame(storage.rows(view) + rows), len(rows), Frame(rows))
+            return Computed(Frame(rows), len(rows), len(rows))
+        return Computed(Frame(storage.rows(view) + rows), len(rows), len(rows), Frame(rows))
 
     def close(self):
         """There are no connections."""

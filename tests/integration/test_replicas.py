@@ -236,6 +236,23 @@ def test_a_replica_passes_on_a_view_that_fails_or_is_too_large_for_its_memory(li
         assert "replica" not in reply
 
 
+def test_a_replica_passes_on_a_sorted_view_with_few_but_wide_rows(live, busy_owner):
+    load(live, "widths", 1)
+    rows_of_2_kb = (
+        "select id, n, repeat('x', 2000) text from widths lateral view explode(sequence(1, 40000)) as n"
+    )
+    sql(live, f"create materialized view wide as {rows_of_2_kb} where id = 7 order by n")
+    ids = iter(range(7, 1000))
+
+    def ask():
+        sql(live, f"insert into widths values ({next(ids)}, 0)")
+        reply = submit(live, "select count(*) from wide").json
+        assert (rows(reply), reply.get("replica")) == ([[40_000]], None)
+        return live.job(live.get("/jobs?limit=1")[0]["jobId"])
+
+    live.eventually(ask, lambda job: "returnedAttempts" in job)
+
+
 def test_the_owner_refreshes_a_view_that_is_far_behind(live, busy_owner):
     load(live, "clicks", 1)
     sql(live, "create materialized view total as select count(*) n from clicks")

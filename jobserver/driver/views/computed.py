@@ -27,6 +27,8 @@ from jobserver.driver.views.threads import holding, run
 from jobserver.model import AttemptRef
 
 Records = Mapping[str, NamedObject]
+MAX_KEPT_BYTES = 128 * 2**20
+"""The heap for the results of all views. Beyond it, the oldest ones are dropped, and computed again when a query needs them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,7 @@ class _Rows:
 
     held: LiveVersion
     position: Position
+    size: int = 0
     added: Any = None
 
 
@@ -94,8 +97,17 @@ class ComputedViews:
         if result is None or result.positions != now:
             work = partial(self._compute, self._definition(objects, record), record, pinned, sources, now)
             rows = run(self._engine, record.name, work).result()
-            result = self._results[stored] = _Result(base.name or "", now, rows)
+            self._keep(stored, result := _Result(base.name or "", now, rows))
         return result.rows
+
+    def _keep(self, stored: LiveVersion, result: _Result) -> None:
+        with self._lock:
+            self._results.pop(stored, None)
+            total = result.rows.size
+            for other, older in reversed(list(self._results.items())):
+                if (total := total + older.rows.size) > MAX_KEPT_BYTES:
+                    del self._results[other]
+            self._results[stored] = result
 
     def _definition(self, objects: Records, record: NamedObject) -> _Definition:
         with self._lock:
@@ -133,8 +145,8 @@ class ComputedViews:
             stored.name, stored.kind, stored.version, result.frame, stored.options, strategy="none", schema=stored.schema
         )  # fmt: skip
         if result.added is None or record.rows is None:
-            return _Rows(held, Position(f"computed {held.serial}"))
-        return _Rows(held, Position(record.lineage_id, record.rows + result.count), result.added)
+            return _Rows(held, Position(f"computed {held.serial}"), result.size)
+        return _Rows(held, Position(record.lineage_id, record.rows + result.count), result.size, result.added)
 
     def _analyze(self, definition: Definition, inputs: Inputs, group: str) -> ViewPlan:
         """Spark finds only the DataFrames of the attempt that has the thread's job group, so the analysis gets its own."""

@@ -41,10 +41,14 @@ class Increment:
 
 @dataclass(frozen=True, slots=True)
 class Computed:
-    """A DataFrame of all rows of a view, of which `count` are in memory. If those follow the stored rows, they are `added`."""
+    """A DataFrame of all rows of a view, of which `count` are in memory and take `size` bytes.
+
+    If those follow the stored rows, they are `added`.
+    """
 
     frame: Any
     count: int
+    size: int
     added: Any = None
 
 

@@ -41,8 +41,11 @@ _ONE_TASK = {
     "parquet.enable.dictionary": "false",
 }
 """Features that cost a small update without joins more time than they save. All are on by default."""
-_COLLECTING = {"spark.jobserver.maxCollectSize": "64m"}
-"""Limits the heap that a replica uses for the rows of one view."""
+_COLLECTING = {
+    "spark.jobserver.maxCollectSize": "64m",
+    "spark.sql.execution.topKSortFallbackThreshold": str(MAX_COMPUTED_ROWS),
+}
+"""Limits the heap that a replica uses for the rows of one view. A final top-k sort would collect them without that limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,9 +135,10 @@ class SparkViewPlan:
         if (count := local.data().size()) > MAX_COMPUTED_ROWS:
             raise ValueError(f"it has more than {MAX_COMPUTED_ROWS} rows to keep in memory")
         frame = DataFrame(spark.java.rows_of(handles.java_session(spark.root), local), spark.root)
+        size = self.java.heapSize(local)
         if increment is None or self.analysis.state is not None:
-            return Computed(frame, count)
-        return Computed(view.value.union(frame), count, frame)
+            return Computed(frame, count, size)
+        return Computed(view.value.union(frame), count, size, frame)
 
     def close(self) -> None:
         if self.analysis.other_input is not None:

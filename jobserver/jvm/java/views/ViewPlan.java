@@ -9,6 +9,7 @@ package jobserver;
 
 import java.util.*;
 import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.catalyst.expressions.UnsafeRow;
 import org.apache.spark.sql.catalyst.optimizer.*;
 import org.apache.spark.sql.catalyst.plans.logical.*;
 import org.apache.spark.sql.catalyst.types.DataTypeUtils;
@@ -18,6 +19,7 @@ import org.apache.spark.sql.execution.SQLExecution$;
 import org.apache.spark.sql.internal.SQLConf$;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.StructType;
+import org.apache.spark.util.SizeEstimator;
 
 public final class ViewPlan {
     private static final String ROW_BY_ROW =
@@ -122,6 +124,18 @@ public final class ViewPlan {
         return CaseClasses.create(LocalRelation.class, new Object[] {
             DataTypeUtils.toAttributes(schema), NamedTables.seq(Arrays.asList((Object[]) rows))
         });
+    }
+
+    /** The approximate bytes of the rows that `collect` returned. */
+    public long heapSize(LocalRelation collected) {
+        long size = 0L;
+        for (Iterator rows = SessionParts.list(collected.data()).iterator(); rows.hasNext(); ) {
+            Object row = rows.next();
+            size += row instanceof UnsafeRow
+                    ? ((UnsafeRow) row).getSizeInBytes() + CollectLimit.ROW_OVERHEAD
+                    : SizeEstimator.estimate(row);
+        }
+        return size;
     }
 
     private LogicalPlan planned(final String source, final boolean single) {

@@ -18,6 +18,7 @@ from jobserver.driver.standby import following
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.standby.replica import Replica
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
+from jobserver.driver.views import computed
 from jobserver.driver.views.computed import ComputedViews
 from jobserver.model import AttemptRef
 from jobserver.model.derived import ScheduleClause
@@ -91,6 +92,15 @@ def test_a_view_of_a_view_gets_the_stored_and_the_computed_new_rows_but_the_quer
     owner.read("even")
     owner.append([7, 8])
     assert (reader.read("outer"), reader.work()) == ({"outer": [20]}, [("even", 2), ("outer", 2)])
+
+
+def test_the_oldest_result_is_dropped_if_all_together_are_too_large(owner, reader, monkeypatch):
+    monkeypatch.setattr(computed, "MAX_KEPT_BYTES", 2)  # a row takes one byte
+    owner.append([5, 6, 8])
+    assert (reader.read("total"), reader.read("even")) == ({"total": [29]}, {"even": [2, 4, 6, 8]})
+    reader.work()
+    assert (reader.read("even"), reader.work()) == ({"even": [2, 4, 6, 8]}, [])
+    assert (reader.read("total"), reader.work()) == ({"total": [29]}, [("total", 3)])
 
 
 def test_other_changes_recompute_a_view_except_a_snapshot(owner, reader):
