@@ -38,7 +38,7 @@ class TableChecksums:
             markers = persist(lambda: store.files.names(store.path(MARKERS)))
             self._written = {name for name, table in self._tables.items() if table.marker not in markers}
             java.watch(",".join(self._tables))
-            self.notice(damage.reports(store.files, store.context_id))
+            self._suspect(damage.reports(store.files, store.context_id))
 
     def before_write(self, name: str, *, deletes: bool) -> None:
         with self._lock:
@@ -56,6 +56,13 @@ class TableChecksums:
                 raise self._store.error(table, certain)
 
     def notice(self, reports: Iterable[damage.Report]) -> None:
+        """Verifies each newly reported table. This withdraws the report if a write has replaced the damaged files since."""
+        self._suspect(reports)
+        for name, read in list(self._suspects.items()):
+            if read is None and (table := self._tables.get(name)):
+                self._check(table)
+
+    def _suspect(self, reports: Iterable[damage.Report]) -> None:
         """Makes the next query of each newly reported table verify it."""
         current = {one for one in reports if one.path.startswith(f"{layout.TABLES}/")}
         for report in current:

@@ -4,6 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from checkpoint import damage
 from checkpoint.files import digest_of
 from checkpoint.manifest import FileEntry
 from checkpoint.stores.local import LocalFiles
@@ -50,6 +51,31 @@ def test_a_save_reads_only_the_new_files_of_written_tables(tmp_path):
     checksums.before_write("default.t", deletes=True)
     assert not checksums.records(set())
     assert not files.names("c/table-markers")
+
+
+@pytest.mark.parametrize("noticed_by", ["the same driver", "a new driver"])
+@pytest.mark.parametrize("overwritten", [True, False])
+def test_a_report_is_withdrawn_without_a_query_if_an_overwrite_came_before_the_driver_saw_it(
+    tmp_path, noticed_by, overwritten
+):
+    files, java = LocalFiles(tmp_path), Mock(isWriting=lambda name: False)
+    checksums = TableChecksums(store := TableFiles(files, "c"), java, [])
+
+    def overwrite(old, new):
+        checksums.before_write("default.t", deletes=True)
+        files.remove(f"c/warehouse/tables/t/{FILE.format(old)}")
+        files.write_new(f"c/warehouse/tables/t/{FILE.format(new)}", b"1")
+        return list(checksums.records({"default.t"}).values())
+
+    table = Table.decode((records := overwrite(0, 1))[0])
+    (tmp_path / "c/warehouse/tables/t" / FILE.format(1)).write_bytes(b"2")
+    damage.report(files, "c", store.error(table, store.faults(table, None)))
+    if overwritten:
+        records = overwrite(1, 2)
+    if noticed_by == "a new driver":
+        checksums = TableChecksums(store, java, records)
+    checksums.notice(damage.reports(files, "c"))
+    assert len(damage.reports(files, "c")) == (not overwritten)
 
 
 def test_the_first_format_stays_readable():
