@@ -224,8 +224,8 @@ def test_an_unprepared_rollback_of_a_local_cluster_loses_nothing(
     with up(before, cluster, port, cache):
         assert wait_until(lambda: complaint in (cluster / "s1" / "server.log").read_text(), READY, 0.5)
         assert rows("restored", "select count(*) from sales") == [[6]]
-        failed = client.run(Work(sql="table receipts", context="restored"), seconds=READY)
-        assert "TABLE_OR_VIEW_NOT_FOUND" in failed.error["message"]
+        with pytest.raises(Refused, match="TABLE_OR_VIEW_NOT_FOUND"):
+            rows("restored", "table receipts")
 
     with up(today, cluster, port, cache):
         assert rows(CONTEXT, query) == [[result]]
