@@ -355,8 +355,8 @@ def test_the_driver_and_executors_of_a_team_use_its_service_account_and_pod_valu
                 "exec", name_of(server), "--", "sed", "-i", script, "/var/lib/jobserver/users.yaml"
             )
 
-    def every_server_knows_the_team():
-        return all("sales" in json.dumps(one.read("/me")) for one in servers)
+    def know_the_team():
+        return ["sales" in json.dumps(one.read("/me")) for one in servers]
 
     team = {"serviceAccount": "sales", "pods": {"env": [{"name": "TEAM", "value": "sales"}]}}
     installation.upgrade({"drivers": {"teams": {"sales": team}}})
@@ -364,13 +364,14 @@ def test_the_driver_and_executors_of_a_team_use_its_service_account_and_pod_valu
     servers = [installation.client(url=one["url"]) for one in installation.client().cluster()["servers"]]
     edit_users(f"1i teams: {{sales: {{members: [{USER}]}}}}\\nusers:")
     try:
-        eventually(every_server_knows_the_team)
+        eventually(know_the_team, all)
         pod = driver_pod(installation, installation.client(), context("of-sales"))
         specs = [one["spec"] for one in (pod, *executors_of(installation, pod))]
         assert [spec["serviceAccountName"] for spec in specs] == ["sales", "sales"]
         assert all(team["pods"]["env"][0] in spec["containers"][0]["env"] for spec in specs)
     finally:
         edit_users("1,2d")
+        eventually(know_the_team, lambda known: not any(known))  # until then, new pods need the account
         installation.kubectl("delete", "serviceaccount", "sales")
 
 
