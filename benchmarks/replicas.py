@@ -115,6 +115,11 @@ def _throughput(
         for _ in range(4):
             seconds = median(answer.seconds for answer in single.repeat("s1", span, effort.times(10, 2)))
             span = min(max(int(span * LONG_SECONDS / seconds), SHORT), rows)
+        # Some seconds after the owner has recorded a new query, the replica repeats it on Spark, which briefly takes a core.
+        with replicated.load(bench.server_ids, span):
+            time.sleep(effort.times(20, 0))
+        if not effort.quick:
+            bench.wait_rehearsed()
         alone.values += (answer.seconds for answer in single.repeat("s1", span, effort.times(20, 2)))
         for _ in range(effort.rounds_of(3)):
             for queries, series in ((single, without), (replicated, with_one)):
