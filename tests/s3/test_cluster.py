@@ -12,6 +12,7 @@ from live_cluster import Live
 
 from checkpoint import catalog, layout
 from jobserver.daemon.from_settings import checkpoint_files
+from jobserver.driver.objects.journal import SWEEP_EVERY
 from jobserver.local.processes import end_all, session_of
 from jobserver.model.errors import LocalPartFailed
 from jobserver.settings import load
@@ -117,8 +118,14 @@ def test_the_sweep_removes_old_versions(live: Live, jobs: str, context: str, fil
         live.value(jobs, "job:frame", context, {"name": "swept", "n": rows})
     folder = f"{layout.objects_folder(live.seen(context)['id'])}/swept"
     newest = files.names(folder)[-1]
-    live.value(jobs, "job:put", context, {"values": list(range(70))})
-    live.eventually(lambda: files.names(folder), lambda versions: versions == [newest])
+
+    def versions_after_more_commits() -> list[str]:
+        live.value(jobs, "job:put", context, {"values": list(range(SWEEP_EVERY))})
+        return files.names(folder)
+
+    # Only commits cause cleanups. How many it takes varies, because the version stays until the JVM has collected its plans,
+    # and the driver limits how often it requests a collection.
+    live.eventually(versions_after_more_commits, lambda versions: versions == [newest])
     assert live.value(jobs, "job:count", context, {"name": "swept"}) == 2
 
 
