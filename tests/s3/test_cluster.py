@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -174,7 +175,8 @@ def test_credentials_are_in_no_file_command_line_or_response(
         Bucket=BUCKET, Prefix=live.cluster.layout.root.name
     ):
         for key in (entry["Key"] for entry in page["Contents"] if "/probe" not in entry["Key"]):
-            places[key] = client.get_object(Bucket=BUCKET, Key=key)["Body"].read()
+            with contextlib.suppress(client.exceptions.NoSuchKey):  # the running cluster has deleted it since
+                places[key] = client.get_object(Bucket=BUCKET, Key=key)["Body"].read()
     assert any("/manifest/" in place for place in places)
     assert [
         place for place, data in places.items() if SECRET_KEY.encode() in data or ACCESS_KEY.encode() in data
