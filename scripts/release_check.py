@@ -53,7 +53,7 @@ SUITES = {
     "deployment": Suite(("FROM=$(RELEASED)",)),
     "matrix": Suite((_ONE_PROCESS,)),
     "kubernetes": Suite(),
-    "parity": Suite(),
+    "s3": Suite(),
     "postgres": Suite(),
     "clients": Suite(),
     "fences": Suite(),
@@ -73,7 +73,8 @@ SUITES = {
     "login": Suite(),
     "spark-ui": Suite(),
     "demo": Suite(),
-    "s3": Suite(),
+    # This suite runs beside the soak test's warm-up. A drill would time out there, because standbys start at a low priority.
+    "parity": Suite(),
     # The soak test judges latencies after its warm-up. It is last, so that it has the machine to itself by then.
     "soak": Suite(_SEED, ("MINUTES=46",)),
 }
