@@ -73,7 +73,7 @@ SUITES = {
     "login": Suite(),
     "spark-ui": Suite(),
     "demo": Suite(),
-    # This suite runs beside the soak test's warm-up. A drill would time out there, because standbys start at a low priority.
+    # This suite runs beside the soak test's warm-up. A drill could time out there, because standbys start at a low priority.
     "parity": Suite(),
     # The soak test judges latencies after its warm-up. It is last, so that it has the machine to itself by then.
     "soak": Suite(_SEED, ("MINUTES=46",)),
