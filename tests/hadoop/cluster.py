@@ -274,5 +274,7 @@ class SecureHadoop:
             "yarn.nodemanager.resource.memory-mb": 8192,
             "yarn.nodemanager.vmem-check-enabled": "false",
             "yarn.nodemanager.disk-health-checker.enable": "false",
+            # Even without the checker, a NodeManager that starts on a disk that is 90% full runs no containers.
+            "yarn.nodemanager.disk-health-checker.max-disk-utilization-per-disk-percentage": 100,
             "yarn.scheduler.minimum-allocation-mb": 256,
         }
