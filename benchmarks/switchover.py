@@ -53,6 +53,10 @@ class _Load:
         """The longest latency, in seconds, of any request that was in progress between `since` and `until`."""
         return max(took for began, took in self.answers if began < until and began + took > since)
 
+    def longest_before(self, moment: float) -> float:
+        """The longest latency of the requests that ended before `moment`, which a move at that time cannot have delayed."""
+        return max(took for began, took in self.answers if began + took < moment)
+
 
 def run(effort: Effort) -> Section:
     """Measures the duration of a move, and the longest latency with and without a move."""
@@ -114,7 +118,7 @@ def _move(
     longest.values.append(load.longest(began, ended))
     after.values.append(load.longest(ended, ended + SETTLE))
     gate.values.append(bench.context(CONTEXT)["last_failover"]["seconds"])
-    calm.values.append(load.longest(began - SETTLE, began))
+    calm.values.append(load.longest_before(began))
     return load
 
 
