@@ -1,4 +1,4 @@
-"""`python -m tests.differential`: runs the suite, prints its counts, and exits with 1 if a difference is unexplained."""
+"""`python -m tests.differential`: runs the suite, prints its counts, and exits with 1 unless its report has passed."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ from tests.differential.report import Report
 PARTS = {
     "functions": (functions.compare, None, "examples of SQL functions (default: all)"),
     "doctests": (programs.compare_doctests, 60, "docstrings of PySpark (default: %(default)s)"),
-    "examples": (programs.compare_examples, 8, "example programs of PySpark (default: %(default)s)"),
+    "examples": (
+        programs.compare_examples,
+        8,
+        "example programs of PySpark whose output is compared (default: %(default)s)",
+    ),
     "appends": (appends.compare, 2, "random writes through each interface (default: %(default)s)"),
     "sequences": (replay.compare, 2, "generated sequences (default: %(default)s)"),
 }
@@ -31,7 +35,7 @@ def main() -> int:
         parser.add_argument(f"--{part}", type=int, default=size, metavar="N", help=f"the number of {what}")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that both sides are stopped
-    folder, report = Path(tempfile.mkdtemp(prefix="differential-")), Report()
+    folder, report = Path(tempfile.mkdtemp(prefix="differential-")), Report(options.only)
     print(f"Seed {options.seed}. The logs are in {folder}, which is removed if the run passes.", flush=True)
     with sides.started(folder) as both, ExitStack() as at_exit:
         at_exit.callback(lambda: print(f"\n{report.summary()}"))  # also if a part fails or is interrupted

@@ -17,7 +17,7 @@ import pyspark
 
 from tests.differential import doctests
 from tests.differential.known import Known
-from tests.differential.report import EQUAL, Report, Verdict, different, known, not_judged
+from tests.differential.report import EQUAL, Kind, Report, Verdict, different, known, not_judged
 from tests.differential.sides import HERE, SPARK, Sides
 from tests.differential.ways import Outcome, Ways
 
@@ -207,7 +207,7 @@ def judge_doctest(plain: list[list[str]], seen: list[list[str]]) -> Verdict:
 
 
 def compare_examples(sides: Sides, report: Report, seed: int, size: int) -> None:
-    """Runs each example program as a script, and compares what it prints. The sample is drawn from those that can run here."""
+    """Runs random example programs that can run here as scripts, until the output of `size` of them has been judged."""
     by_folder = defaultdict(list)
     for file in sorted(file for file in EXAMPLES.rglob("*.py") if file.name != "__init__.py"):
         name = file.relative_to(EXAMPLES).as_posix()
@@ -215,11 +215,16 @@ def compare_examples(sides: Sides, report: Report, seed: int, size: int) -> None
             report.add("examples", "left out", name, not_judged(reason))
         else:
             by_folder[file.parent].append(name)
-    print(f"PySpark has {sum(map(len, by_folder.values()))} example programs that can run here.", flush=True)
+    available = sum(map(len, by_folder.values()))
+    print(f"PySpark has {available} example programs that can run here.", flush=True)
     with sides.applications(**SAME_ROUNDING) as context:
-        ways = Ways(sides, context)
-        for name in sample(list(by_folder.values()), seed, size):
-            report.add("examples", "script", name, _compare_example(sides, ways, name))
+        ways, judged = Ways(sides, context), 0
+        for name in sample(list(by_folder.values()), seed, available):
+            if judged >= size:
+                break
+            verdict = _compare_example(sides, ways, name)
+            report.add("examples", "script", name, verdict)
+            judged += verdict.kind is not Kind.NOT_JUDGED
 
 
 def _code(source: str) -> str:

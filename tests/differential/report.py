@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import re
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from tests.differential.known import Known
@@ -57,14 +58,17 @@ def of_errors(plain: dict, seen: dict) -> Verdict:
 
 
 class Report:
-    """Prints each unexplained difference when it is added."""
+    """Collects the verdicts of `parts`, and prints each unexplained difference when it is added."""
 
-    def __init__(self) -> None:
+    def __init__(self, parts: Iterable[str]) -> None:
+        self._without_equal_case = set(parts)
         self._counts: dict[str, Counter[Kind]] = {}
         self._notes: Counter[tuple[Verdict, str]] = Counter()
 
     def add(self, part: str, way: str, case: str, verdict: Verdict) -> None:
         self._counts.setdefault(f"{part}, {way}", Counter())[verdict.kind] += 1
+        if verdict.kind is Kind.EQUAL:
+            self._without_equal_case.discard(part)
         if verdict.kind is Kind.DIFFERENT:
             print(f"DIFFERENT ({part}, {way}): {case}\n    {verdict.note}", flush=True)
         elif verdict.note:
@@ -72,9 +76,9 @@ class Report:
 
     @property
     def passed(self) -> bool:
-        """Whether something was compared, and nothing differs without an explanation."""
+        """Whether every part has a case with equal results, and nothing differs without an explanation."""
         total = sum(self._counts.values(), Counter())
-        return total[Kind.EQUAL] > 0 and total[Kind.DIFFERENT] == 0
+        return not self._without_equal_case and total[Kind.DIFFERENT] == 0
 
     def summary(self) -> str:
         rows = {**self._counts, "total": sum(self._counts.values(), Counter())}
@@ -91,4 +95,9 @@ class Report:
             ]
             lines += [f"\n{title}:"] * bool(notes)
             lines += [f"{count:6}  {part}: {note}" for part, note, count in sorted(notes)]
+        if self._without_equal_case:
+            parts = ", ".join(sorted(self._without_equal_case))
+            lines.append(
+                f"\nNo case had equal results in: {parts}. Use a larger sample, or leave these parts out."
+            )
         return "\n".join(lines)

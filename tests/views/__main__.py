@@ -1,4 +1,4 @@
-"""`python -m tests.views`: runs sequences, prints the counts, and exits with 1 if a view differs from its definition."""
+"""`python -m tests.views`: runs sequences, prints the counts, and exits with 1 unless its report has passed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from jobserver.local.up import LocalCluster
 from tests.differential import sides
 from tests.differential.report import Report
 from tests.integration.live_cluster import Live
-from tests.views.comparison import Comparison
+from tests.views.comparison import PARTS, Comparison
 from tests.views.sequences import random_steps
 
 
@@ -27,7 +27,7 @@ def main() -> int:
     parser.add_argument("--views", type=int, default=15, help="the number of views in each sequence")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that both sides are stopped
-    folder, report = Path(tempfile.mkdtemp(prefix="views-")), Report()
+    folder, report = Path(tempfile.mkdtemp(prefix="views-")), Report(PARTS)
     print(f"The logs are in {folder}, which is removed if the run passes.", flush=True)
     with ExitStack() as stack:
         cluster = stack.enter_context(

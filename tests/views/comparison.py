@@ -17,6 +17,8 @@ from tests.views.definitions import View, random_views
 from tests.views.sequences import ONLY_APPENDS, STEPS, Action, Compact, Expire, Kill, Replace, Write
 from tests.views.tables import TABLES, has_expired, is_extreme, query_of, random_rows
 
+PARTS = ("modes", "views", "refreshes")
+"""The parts of the report."""
 _OVERFLOW = re.compile(r"ARITHMETIC_OVERFLOW|NUMERIC_VALUE_OUT_OF_RANGE|CAST_OVERFLOW")
 """Which of these Spark raises depends on the partitioning, and on which expression it evaluates first."""
 _LARGE_SUM = re.compile(r"(sum|avg)\((\(|abs)*huge")

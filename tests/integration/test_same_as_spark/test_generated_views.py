@@ -4,7 +4,7 @@ import pytest
 
 from tests.differential.report import Report
 from tests.differential.sides import beside
-from tests.views.comparison import Comparison
+from tests.views.comparison import PARTS, Comparison
 
 STEPS = (
     "append to both tables",
@@ -18,7 +18,7 @@ STEPS = (
 
 @pytest.mark.sample
 def test_generated_views_equal_their_definitions_on_plain_spark_after_every_step(live, context, tmp_path):
-    report = Report()
+    report = Report(PARTS)
     with beside(live, tmp_path) as sides:
         Comparison(sides, context, report, seed=1, count=5).run(STEPS, {})
     assert report.passed, report.summary()

@@ -105,10 +105,13 @@ def test_a_seed_determines_a_sequence_with_kills_and_every_way_in():
     assert {step.way for step in steps if step != sequences.Kill()} == {*sequences.JOBS, *sequences.SESSIONS}
 
 
-def test_a_run_passes_only_if_it_compared_something_and_nothing_differs():
-    report = Report()
+def test_a_run_passes_only_if_every_part_compared_something_and_nothing_differs():
+    report = Report(["part", "other"])
+    assert "No case had equal results in: other, part." in report.summary()
+    report.add("other", "way", "case", EQUAL)
     report.add("part", "way", "case", not_judged("it never ends"))
     assert not report.passed
+    assert "No case had equal results in: part." in report.summary()
     report.add("part", "way", "case", EQUAL)
     assert report.passed
     assert "1  part: it never ends" in report.summary()
