@@ -1,4 +1,4 @@
-"""`python -m tests.differential`: runs the suite, prints its counts, and exits with 1 unless its report has passed."""
+"""`python -m tests.differential`: runs the suite, and fails if a difference is unexplained or a part compared nothing."""
 
 from __future__ import annotations
 

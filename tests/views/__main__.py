@@ -1,4 +1,4 @@
-"""`python -m tests.views`: runs sequences, prints the counts, and exits with 1 unless its report has passed."""
+"""`python -m tests.views`: runs sequences, and fails if a view differs from its definition or a part compared nothing."""
 
 from __future__ import annotations
 
