@@ -1,4 +1,4 @@
-"""Copies the saved catalog and the files of its tables for `transplant`. `driver/sessions/store.py` defines the saved state.
+"""Copies the saved catalog and the files of its tables for `transplant`. `driver/catalog/state_store.py` defines the saved state.
 
 Names that contain an epoch are renumbered into epoch 0, so that nothing that the new context writes can collide with them.
 """

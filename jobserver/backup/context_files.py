@@ -161,7 +161,7 @@ def _locations_in(definition: bytes, qualified_name: str) -> Iterator[str]:
 
 
 def _states(base: Base) -> dict[str, Any]:
-    """The manifest's entries for the saved catalog and sessions, by folder. `driver/sessions/store.py` has their format."""
+    """The manifest's entries for the saved catalog and sessions, by folder. `driver/catalog/state_store.py` has their format."""
     return {
         layout.cells_path(key.removeprefix(SAVED)): state
         for key, entry in base.progress.items()

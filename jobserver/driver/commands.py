@@ -15,13 +15,13 @@ from checkpoint import driver_logs
 from jobserver.driver.binding import BindingRefused
 from jobserver.driver.driver import Driver
 from jobserver.driver.jobs.attempts import AttemptRefused
-from jobserver.driver.jobs.orders import run_order
 from jobserver.driver.listener import Connection
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.orders import ObjectOrderRefused, carry_out
+from jobserver.driver.offers import Offers
+from jobserver.driver.orders import run_order
 from jobserver.driver.sessions.endpoints import EndpointRefused
 from jobserver.driver.spark import ui
-from jobserver.driver.standby.offers import Offers
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import AttemptRef, ObjectRequest
 from jobserver.model.key_transfer import decrypt_keys

@@ -14,8 +14,9 @@ from checkpoint.writer import CheckpointWriter
 from jobserver.driver import binding, s3a
 from jobserver.driver.binding import BindingRefused
 from jobserver.driver.config import DriverConfig
+from jobserver.driver.hot_standby import HotStandby
 from jobserver.driver.job_factory import ActiveContext, JobFactory
-from jobserver.driver.jobs.services import JobServices
+from jobserver.driver.job_services import JobServices
 from jobserver.driver.jvm.yielding import DriverPriority
 from jobserver.driver.lifetime import Lifetime
 from jobserver.driver.listener import Connection
@@ -28,7 +29,6 @@ from jobserver.driver.ownership import Ownership
 from jobserver.driver.spark import stored_rows, unsaved
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.session_pool import SessionPool
-from jobserver.driver.standby.hot_standby import HotStandby
 from jobserver.driver.standby.query_warm_up import QueryWarmUp
 from jobserver.driver.standby.recorded_queries import QueryNotes
 from jobserver.driver.store_access import StoreAccess

@@ -12,7 +12,6 @@ from typing import Any
 
 from checkpoint.errors import Missing
 from checkpoint.manifest import Kind
-from jobserver.driver import query_check
 from jobserver.driver.accelerator.accelerator import Accelerator
 from jobserver.driver.accelerator.shapes import ShapedQuery
 from jobserver.driver.catalog.names import Names
@@ -27,13 +26,11 @@ from jobserver.driver.jobs.environment import JobNamedObjects, recipe_of, sealer
 from jobserver.driver.jobs.jar_jobs import JarJobs
 from jobserver.driver.jobs.jvm_requests import JvmServices
 from jobserver.driver.jobs.load_jobs import LoadJobs, loaded_name
-from jobserver.driver.jobs.orders import RunnableJob, RunOrder
 from jobserver.driver.jobs.processes import JobProcess, JobProcesses
 from jobserver.driver.jobs.python_jobs import PythonJobs, facts_of
 from jobserver.driver.jobs.rebuilding import ProcessRebuilder, Rebuilds
 from jobserver.driver.jobs.refresh_jobs import RefreshJob
 from jobserver.driver.jobs.requests import Requests, RequestServices
-from jobserver.driver.jobs.sql_jobs import CachedSqlJob, ResultCaching, SqlJob, result_cache_memory
 from jobserver.driver.jobs.streaming import StreamingJobs
 from jobserver.driver.objects.exchange import SESSION, Exchange, JavaRdd
 from jobserver.driver.objects.held import LiveVersion
@@ -43,6 +40,10 @@ from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.progress import JobProgress
 from jobserver.driver.objects.segments import SegmentPool
 from jobserver.driver.objects.storage import SparkObjectStorage
+from jobserver.driver.orders import RunnableJob, RunOrder
+from jobserver.driver.queries import query_check
+from jobserver.driver.queries.sql_jobs import CachedSqlJob, ResultCaching, SqlJob, result_cache_memory
+from jobserver.driver.replica.replica import Replica
 from jobserver.driver.result_cache.eligibility import EligibilityCheck
 from jobserver.driver.result_cache.entries import CacheKey, ResultCache
 from jobserver.driver.result_cache.hit_counts import HitCounts
@@ -53,13 +54,11 @@ from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.spark.session_pool import SessionPool
 from jobserver.driver.spark.sessions import JobSession, shared_session
 from jobserver.driver.spark.shipping import Shipping
-from jobserver.driver.standby.replica import Replica
 from jobserver.driver.threads.jobthreads import RunningAttempt, entered, set_entered
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.driver.views.views import Views
 from jobserver.job_process.channel import Channel
-from jobserver.job_process.statements import names_in, words_in
 from jobserver.model import BinaryType, ResultFormat, SqlQuery
 from jobserver.model.access.table_names import Tables
 from jobserver.model.applications import APPLICATION
@@ -70,6 +69,7 @@ from jobserver.model.derived_statements import Refresh, is_derived
 from jobserver.model.loads import LOAD
 from jobserver.model.operations import ENDPOINTS, operation_of
 from jobserver.model.refreshes import REFRESH_JOB
+from jobserver.model.sql_names import names_in, words_in
 from jobserver.pyspark_compat import handles
 from sparkjobserver.api import JobEnvironment
 

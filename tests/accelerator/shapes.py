@@ -24,8 +24,8 @@ from pyspark.sql import SparkSession
 
 from jobserver.driver.accelerator.literals import Args, Role, split
 from jobserver.driver.accelerator.shapes import ShapedQuery, Shapes
-from jobserver.driver.jobs.sql_jobs import SqlJob
 from jobserver.driver.jvm import java_classes
+from jobserver.driver.queries.sql_jobs import SqlJob
 from jobserver.driver.result_cache.eligibility import java_judge
 from jobserver.driver.sessions.jdbc import JdbcQuery, text_of
 from jobserver.driver.sessions.jdbc_session import JdbcSession

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from jobserver.driver.jobs.orders import RunOrder, run_order
+from jobserver.driver.orders import RunOrder, run_order
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind
 from jobserver.model.contexts.accelerator import EngineUse
 from jobserver.model.messages.events import AttemptFinished

@@ -52,7 +52,7 @@ def holds_are_ignored():
 
 
 def freshness_is_not_checked():
-    from jobserver.driver.standby.replica import Replica
+    from jobserver.driver.replica.replica import Replica
 
     Replica._at_least = lambda self, manifest, known: known
 

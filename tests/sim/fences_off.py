@@ -14,7 +14,7 @@ from ha.coordination import ServerInfo
 from ha.peerlinks import LinkReport
 from jobserver.driver.binding import Binding
 from jobserver.driver.jobs.attempts import AttemptRefused
-from jobserver.driver.standby.replica import Replica
+from jobserver.driver.replica.replica import Replica
 from jobserver.model import AttemptOutcome, AttemptRef, Fence, JobRecord
 from tests.sim.driver import SimDriver
 from tests.sim.links import SimLinks

@@ -23,14 +23,14 @@ from checkpoint.follow import confirm
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.writer import CheckpointWriter
 from jobserver.driver.binding import Role
-from jobserver.driver.jobs.orders import JobFailed, RunOrder
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.driver.objects.options import ObjectOptions
+from jobserver.driver.offers import Offers
+from jobserver.driver.orders import JobFailed, RunOrder
+from jobserver.driver.replica.computed import ComputedViews
+from jobserver.driver.replica.replica import Replica
 from jobserver.driver.standby.following import FOLLOW_EVERY, Standby
-from jobserver.driver.standby.offers import Offers
-from jobserver.driver.standby.replica import Replica
-from jobserver.driver.views.computed import ComputedViews
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.messages.events import AttemptAccepted, AttemptFinished

@@ -22,10 +22,10 @@ from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.catalog.statements import outline
 from jobserver.driver.catalog.writes import NamedWrites
 from jobserver.driver.jobs.environment import JobNamedObjects
-from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.orders import JobFailed
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.threads.jobthreads import (

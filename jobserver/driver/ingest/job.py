@@ -15,7 +15,7 @@ from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
 from jobserver.driver.ingest.files import MALFORMED
 from jobserver.driver.ingest.query import TableQuery
 from jobserver.driver.ingest.tables import StreamingTables
-from jobserver.driver.jobs.orders import JobFailed, RunOrder
+from jobserver.driver.orders import JobFailed, RunOrder
 from jobserver.driver.spark.root import prepare_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.loading import error_info

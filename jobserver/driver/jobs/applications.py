@@ -24,11 +24,11 @@ from pyspark.errors import PySparkException
 from jobserver.driver import s3a
 from jobserver.driver.code.uploads import DriverBinary
 from jobserver.driver.config import DriverConfig, properties_text, spark_settings
-from jobserver.driver.jobs.orders import RunOrder
 from jobserver.driver.jvm import archive
 from jobserver.driver.jvm.argument_files import without_secrets
 from jobserver.driver.jvm.java import command, find_java
 from jobserver.driver.masking import SECRETS
+from jobserver.driver.orders import RunOrder
 from jobserver.driver.spark import yarn_files
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.startup import jvm_environment, write_private

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from jobserver.driver.jobs.orders import RunOrder
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.options import DEFAULT_LEVEL, ObjectOptions
 from jobserver.driver.objects.origins import Recipe, Upload
 from jobserver.driver.objects.progress import JobProgress
+from jobserver.driver.orders import RunOrder
 from jobserver.model import AttemptRef, BinaryType
 from sparkjobserver.api import NamedObjects
 

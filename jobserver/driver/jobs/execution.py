@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Protocol
 
 from jobserver.driver.jobs.attempts import Attempts
-from jobserver.driver.jobs.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.jobs.profile_document import OTHER, QUERY
 from jobserver.driver.masking import SECRETS
+from jobserver.driver.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.threads.attempt_state import StreamUse
 from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.driver.threads.killing import Killer

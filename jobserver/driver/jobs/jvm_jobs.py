@@ -16,7 +16,7 @@ from typing import Any
 from py4j.protocol import Py4JError
 from pyspark.sql import DataFrame
 
-from jobserver.driver.jobs.orders import JobFailed, RunOrder
+from jobserver.driver.orders import JobFailed, RunOrder
 from jobserver.driver.spark.root import Spark, note_jvm_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.loading import LoadRefused

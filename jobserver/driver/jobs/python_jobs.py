@@ -9,8 +9,8 @@ from functools import partial
 from typing import Any
 
 from jobserver.driver.code.uploads import Uploads
-from jobserver.driver.jobs.orders import JobFailed, RunOrder
 from jobserver.driver.jobs.processes import JobProcess, JobProcesses
+from jobserver.driver.orders import JobFailed, RunOrder
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.channel import ChannelClosed, Message
 from jobserver.job_process.loading import LoadRefused, main_class

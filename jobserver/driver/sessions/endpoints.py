@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from jobserver.driver.catalog.names import Names
-from jobserver.driver.jobs.orders import RunOrder
+from jobserver.driver.orders import RunOrder
 from jobserver.driver.sessions.connect import ConnectEndpoint
 from jobserver.driver.sessions.forwarded import Endpoint, Forwarded, PortEndpoint
 from jobserver.driver.sessions.jdbc import ON_REPLICA, FindShape, JdbcEndpoint

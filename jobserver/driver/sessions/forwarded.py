@@ -13,7 +13,7 @@ from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from typing import Any, Protocol
 
-from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.orders import JobFailed
 from jobserver.driver.threads.jobthreads import RunningAttempt, add_alias
 from jobserver.model import ErrorInfo
 from jobserver.model.operations import Operation

@@ -20,9 +20,9 @@ from jobserver.driver.accelerator import values
 from jobserver.driver.accelerator.literals import Args
 from jobserver.driver.accelerator.shapes import ShapedQuery
 from jobserver.driver.catalog.names import Names
-from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.jvm import java_classes
-from jobserver.driver.query_check import check_session
+from jobserver.driver.orders import JobFailed
+from jobserver.driver.queries.query_check import check_session
 from jobserver.driver.sessions.jdbc_metadata import catalog_listing, listing
 from jobserver.driver.sessions.jdbc_session import JdbcSession
 from jobserver.driver.sessions.session_cache import SessionCache

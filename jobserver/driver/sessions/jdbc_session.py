@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from jobserver.driver.query_check import check_session, restricted_sql
+from jobserver.driver.queries.query_check import check_session, restricted_sql
 from jobserver.driver.sessions.shape_scope import has_known_effect, scope_of
 from jobserver.driver.sessions.state import SPARK_ERRORS, SessionState, State, message_of
 from jobserver.driver.spark.root import Spark

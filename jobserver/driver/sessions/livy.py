@@ -16,13 +16,13 @@ from py4j.protocol import Py4JError
 from checkpoint.errors import CheckpointError
 from jobserver.driver.accelerator.accelerator import Accelerator
 from jobserver.driver.catalog.saved import KEY, Catalog
+from jobserver.driver.catalog.state_store import StateStore
 from jobserver.driver.config import DriverConfig
-from jobserver.driver.jobs.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.jobs.processes import JobProcesses
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.sessions.livy_session import CANCEL_CHECK_INTERVAL, CLOSED, Session, Shared
-from jobserver.driver.sessions.store import StateStore
 from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.channel import Message

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 
 from checkpoint.errors import CheckpointError
 from jobserver.driver.catalog.saved import Catalog
-from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.catalog.state_store import StateStore
 from jobserver.driver.jobs.processes import JobProcess, JobProcesses
-from jobserver.driver.sessions.store import StateStore
+from jobserver.driver.orders import JobFailed
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.channel import ChannelClosed, Message
 from jobserver.job_process.livy.saved import NAME, saved_of

@@ -13,10 +13,10 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Any
 
-from jobserver.job_process.statements import words_in
 from jobserver.model.access.table_names import Tables
 from jobserver.model.derived_statements import is_derived
 from jobserver.model.sql_effects import Effect, effect_of
+from jobserver.model.sql_names import words_in
 from jobserver.model.sql_text import words
 
 _HEAD_TOKENS = 12

@@ -2,7 +2,7 @@
 
 A version of a named object is immutable, so the restored object stays valid for any later manifest that lists the same version.
 At most `PREPARED` objects, the newest ones, are restored in advance. The others are restored on first use. If the standby is a
-replica, its queries also advance the state and restore the DataFrames that they read (`replica.py`).
+replica, its queries also advance the state and restore the DataFrames that they read (`replica/`).
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ import pyspark
 import pytest
 from driver_client import eventually, numbers
 
-from jobserver.driver import query_check
+from jobserver.driver.queries import query_check
 from jobserver.model import SqlQuery
 from jobserver.model.access.table_names import ALL_TABLES, parse_tables
 from jobserver.model.operations import JDBC, Operation
@@ -32,7 +32,7 @@ CLEANUP = [
 ]
 JOB = """
 import re
-from jobserver.driver.query_check import FUNCTIONS, restricted_sql
+from jobserver.driver.queries.query_check import FUNCTIONS, restricted_sql
 
 def create(spark, env, config):
     for name in ("granted", "secret"):

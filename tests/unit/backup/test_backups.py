@@ -29,7 +29,7 @@ from jobserver.backup.targets import open_target
 from jobserver.backup.workers import Workers
 from jobserver.daemon import incarnation
 from jobserver.daemon.retention import Limits, Pace, Pruner
-from jobserver.driver.sessions.store import StateStore
+from jobserver.driver.catalog.state_store import StateStore
 from jobserver.job_process.livy.saved import SnapshotBuilder
 from jobserver.model import ContextState, JobState
 from jobserver.model.access.grants import Kind, Level, Ownership

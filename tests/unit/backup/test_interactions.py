@@ -14,7 +14,7 @@ from jobserver.backup import creation
 from jobserver.backup.repository import Repository
 from jobserver.backup.restoration import Restoration
 from jobserver.backup.targets import open_target
-from jobserver.driver.sessions.store import StateStore
+from jobserver.driver.catalog.state_store import StateStore
 from jobserver.model import ContextState
 from jobserver.model.access.grants import Kind, Ownership
 from jobserver.model.access.tokens import TokenRecord, token_bytes

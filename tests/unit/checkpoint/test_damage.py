@@ -20,8 +20,8 @@ from checkpoint.stores.local import LocalFiles
 from jobserver.cli import checkpoint as tool
 from jobserver.cli import repair as command
 from jobserver.cli.db import upgrade_url
+from jobserver.driver.catalog.state_store import StateStore
 from jobserver.driver.objects.appends import AppendRefused
-from jobserver.driver.sessions.store import StateStore
 from jobserver.job_process.livy.saved import Loss, Saved
 from jobserver.model import ContextRecord, ContextState
 from sparkjobserver.api import ObjectDamaged

@@ -10,8 +10,8 @@ from checkpoint.relocation import KEY, FormerFolder, Relocation, placeholders, s
 from checkpoint.stores.local import LocalFiles
 from checkpoint.transplant import Source, load_source, transplant
 from checkpoint.writer import CheckpointWriter
+from jobserver.driver.catalog.state_store import StateStore
 from jobserver.driver.objects.journal import Journal
-from jobserver.driver.sessions.store import StateStore
 from jobserver.job_process.livy.saved import SnapshotBuilder
 from tests.fakes import segments
 from tests.fakes.files import MemoryFiles

@@ -18,12 +18,13 @@ from checkpoint.epoch import begin_epoch
 from checkpoint.errors import StoreUnavailable
 from checkpoint.stores.local import LocalFiles
 from checkpoint.writer import CheckpointWriter
+from jobserver.driver.catalog import state_store as store
+from jobserver.driver.catalog.state_store import StateStore
 from jobserver.driver.jobs import processes
-from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.objects.journal import Journal
-from jobserver.driver.sessions import livy_session, store
+from jobserver.driver.orders import JobFailed
+from jobserver.driver.sessions import livy_session
 from jobserver.driver.sessions.livy_session import Session, Shared
-from jobserver.driver.sessions.store import StateStore
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.livy.losses import Losses, NameLost
 from jobserver.job_process.livy.saved import Loss

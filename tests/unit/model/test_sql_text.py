@@ -4,7 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from jobserver.job_process.statements import paths_in, words_in
+from jobserver.job_process.statements import paths_in
+from jobserver.model.sql_names import words_in
 from jobserver.model.sql_text import assignments, executed
 
 ASSIGNMENTS = {

@@ -1,5 +1,5 @@
 /*
- * Runs SQL for users with the access level `query`. Everything that is not on a list (driver/query_check.py) is refused.
+ * Runs SQL for users with the access level `query`. Everything that is not on a list (driver/queries/query_check.py) is refused.
  *
  * The analyzed plan decides, because it tells what each name means. But analysis already has effects: it lists files, evaluates
  * constants and runs commands. So the parsed plan must pass first. It is taken from Spark's own call of the parser, after
@@ -53,7 +53,7 @@ public final class QueryCheck {
     /** Qualifiers of table names that are known not to be data sources such as `parquet`. Looking one up takes milliseconds. */
     final Map notSources = new ConcurrentHashMap();
 
-    /** The arguments are described in driver/query_check.py. Names are separated by blanks. */
+    /** The arguments are described in driver/queries/query_check.py. Names are separated by blanks. */
     public QueryCheck(String functions, String classes, String settings, Map argumentLimits) {
         this.lists = new PlanJudge(functions, classes);
         this.settings = new HashSet(Arrays.asList(settings.split(" ")));

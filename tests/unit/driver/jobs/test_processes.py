@@ -19,11 +19,11 @@ from unittest.mock import MagicMock
 import pytest
 
 from jobserver.driver.jobs import processes
-from jobserver.driver.jobs.orders import JobFailed, RunOrder
 from jobserver.driver.jobs.processes import JobProcesses, Kills
 from jobserver.driver.jobs.python_jobs import PythonJobs, facts_of
 from jobserver.driver.jobs.rebuilding import makes
 from jobserver.driver.jobs.requests import Requests
+from jobserver.driver.orders import JobFailed, RunOrder
 from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.driver.threads.killing import Killer
 from jobserver.job_process.loading import LoadRefused

@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from jobserver.driver.jobs import refresh_jobs
-from jobserver.driver.jobs.orders import JobFailed, RunOrder
 from jobserver.driver.jobs.rebuilding import Rebuilds
 from jobserver.driver.objects.origins import Origin, Recipe, Source
+from jobserver.driver.orders import JobFailed, RunOrder
 from jobserver.model import AttemptRef, ObjectAction, ObjectRequest, Pool
 from jobserver.model.refreshes import REFRESH_JOB
 from tests.fakes.named_objects import LIMIT, SYNC, Context

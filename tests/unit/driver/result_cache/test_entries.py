@@ -9,7 +9,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from jobserver.driver.jobs.sql_jobs import result_cache_memory
+from jobserver.driver.queries.sql_jobs import result_cache_memory
 from jobserver.driver.result_cache import hit_counts
 from jobserver.driver.result_cache.entries import ENTRY_SIZE_DIVISOR, CacheKey, ResultCache
 from jobserver.driver.threads.jobthreads import RunningAttempt

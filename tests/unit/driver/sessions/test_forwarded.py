@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.listener import Listener
+from jobserver.driver.orders import JobFailed
 from jobserver.driver.sessions.forwarded import ABANDONED, Forwarded
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.launch.link import DriverLink

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.orders import JobFailed
 from jobserver.driver.sessions import livy
 
 

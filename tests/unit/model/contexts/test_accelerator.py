@@ -15,7 +15,7 @@ from jobserver.client import EndedJob, Work
 from jobserver.client.core import Conversations
 from jobserver.daemon.predefined_contexts import check_predefined
 from jobserver.driver.jobs.execution import Runner
-from jobserver.driver.jobs.orders import RunOrder
+from jobserver.driver.orders import RunOrder
 from jobserver.model import AttemptOutcome, AttemptRef, OutcomeKind, Pool
 from jobserver.model.contexts.accelerator import EngineUse
 from jobserver.model.contexts.settings import ContextSettings

@@ -13,13 +13,13 @@ from checkpoint import replicated
 from checkpoint.epoch import list_manifests
 from checkpoint.follow import confirm
 from checkpoint.records import Retention
-from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.orders import JobFailed
+from jobserver.driver.replica import computed
+from jobserver.driver.replica.computed import ComputedViews
+from jobserver.driver.replica.replica import Replica
 from jobserver.driver.standby import following
 from jobserver.driver.standby.following import Standby
-from jobserver.driver.standby.replica import Replica
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
-from jobserver.driver.views import computed
-from jobserver.driver.views.computed import ComputedViews
 from jobserver.model import AttemptRef
 from jobserver.model.derived import ScheduleClause
 from tests.fakes.files import MemoryFiles

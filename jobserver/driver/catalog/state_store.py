@@ -22,8 +22,8 @@ from checkpoint import damage, layout, relocation, reserve, tables
 from checkpoint.contents import Changes
 from checkpoint.errors import CheckpointError, Corrupt, Damaged, Missing
 from checkpoint.sealing import persist, seal
-from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.objects.journal import ContextFolder, Journal
+from jobserver.driver.orders import JobFailed
 from jobserver.job_process.livy.saved import ALL, Loss, Saved, saved_of
 from jobserver.model import ErrorInfo
 from jobserver.model.cells import OLDER_RELEASE, SAVED

@@ -11,8 +11,8 @@ from checkpoint.replicated import is_refresh_due, replicated_frames
 from jobserver.driver.binding import Role
 from jobserver.driver.driver import Driver
 from jobserver.driver.jobs.attempts import AttemptRefused
-from jobserver.driver.jobs.orders import run_order
 from jobserver.driver.listener import Connection
+from jobserver.driver.orders import run_order
 from jobserver.model.contexts.changes import driver_digest
 from jobserver.model.messages.replies import Offer
 from jobserver.model.messages.requests import OfferQuery, RunOnReplica

@@ -7,13 +7,13 @@ import pytest
 from checkpoint.errors import StoreFailure, StoreUnavailable
 from checkpoint.follow import confirm
 from checkpoint.manifest import Kind
-from jobserver.driver.jobs.orders import JobFailed
 from jobserver.driver.objects import journal, versions
 from jobserver.driver.objects.options import ObjectOptions
+from jobserver.driver.orders import JobFailed
+from jobserver.driver.replica.computed import ComputedViews
+from jobserver.driver.replica.replica import Replica
 from jobserver.driver.standby.following import Standby
-from jobserver.driver.standby.replica import Replica
 from jobserver.driver.threads.jobthreads import RunningAttempt
-from jobserver.driver.views.computed import ComputedViews
 from jobserver.model import AttemptRef
 from tests.fakes.files import Fault, FaultyFiles
 from tests.fakes.named_objects import LIMIT, Context, PlainShelf, in_thread

@@ -10,16 +10,16 @@ from jobserver.driver.job_factory import JobFactory
 from jobserver.driver.jobs.attempts import Attempts
 from jobserver.driver.jobs.execution import Runner
 from jobserver.driver.jobs.job_log import JobLogs
-from jobserver.driver.jobs.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.jobs.processes import Kills
 from jobserver.driver.jobs.profiler import Profiler
 from jobserver.driver.jobs.progress_board import ProgressBoard
 from jobserver.driver.jobs.result_store import keep_result
 from jobserver.driver.listener import Connection
 from jobserver.driver.objects.retried_appends import retry_refusal
+from jobserver.driver.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.ownership import Ownership
+from jobserver.driver.replica.answered import AnsweredQueries
 from jobserver.driver.spark.root import Spark, spark_ended
-from jobserver.driver.standby.answered import AnsweredQueries
 from jobserver.driver.store_access import StoreAccess
 from jobserver.driver.streams.monitor import StreamMonitor
 from jobserver.driver.threads.jobthreads import RunningAttempt

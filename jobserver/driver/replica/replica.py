@@ -16,13 +16,13 @@ from checkpoint.follow import confirm, resume
 from checkpoint.keys import Secret
 from checkpoint.replicated import replicated_frames
 from jobserver.driver.catalog.saved import KEY as CATALOG
-from jobserver.driver.jobs.orders import JobFailed
+from jobserver.driver.catalog.state_store import saved_names
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.journal import ContextFolder
-from jobserver.driver.sessions.store import saved_names
+from jobserver.driver.orders import JobFailed
+from jobserver.driver.replica.computed import ComputedViews
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.threads.jobthreads import RunningAttempt
-from jobserver.driver.views.computed import ComputedViews
 from jobserver.model import ErrorInfo
 from jobserver.model.cells import SAVED
 from jobserver.model.derived import ViewFailed

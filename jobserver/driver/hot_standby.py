@@ -15,15 +15,15 @@ from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.ownership import Ownership
+from jobserver.driver.replica.computed import ComputedViews
+from jobserver.driver.replica.replica import Replica
 from jobserver.driver.spark.root import Spark, warm_up_parquet
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.standby.query_warm_up import QueryWarmUp
 from jobserver.driver.standby.recorded_queries import NotedQueries
-from jobserver.driver.standby.replica import Replica
 from jobserver.driver.standby.stream_warm_up import StreamWarmUp
 from jobserver.driver.store_access import StoreAccess
 from jobserver.driver.threads.unkillable import UnkillableThreads
-from jobserver.driver.views.computed import ComputedViews
 from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.messages.values import ContextRef

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 
-from jobserver.driver.jobs.orders import RunOrder
+from jobserver.driver.orders import RunOrder
 from jobserver.model import AttemptOutcome, AttemptRef, OutcomeKind
 from jobserver.model.operations import JDBC, operation_of
 from jobserver.model.replica_status import RecentCount

@@ -15,7 +15,7 @@ from pyspark.sql import DataFrame
 from jobserver.driver.accelerator import values
 from jobserver.driver.accelerator.literals import Args
 from jobserver.driver.accelerator.shapes import ShapedQuery
-from jobserver.driver.query_check import restricted_sql
+from jobserver.driver.queries.query_check import restricted_sql
 from jobserver.driver.result_cache.eligibility import EligibilityCheck
 from jobserver.driver.result_cache.entries import CacheKey, ResultCache
 from jobserver.driver.result_cache.hit_counts import MAX_WARM_UP_DURATION, HitCounts
