@@ -93,7 +93,7 @@ fences: setup
 # The procedures of docs/disaster-recovery.md on real clusters: backups, damaged files, full disks, and changed secrets and
 # settings. One part: PART="-k backup"
 recovery: setup
-	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/recovery $(PART)
+	$(LONG_PYTEST) tests/recovery $(PART)
 
 # Scala and Java jobs, their named objects and Scala sessions.
 scala: setup
@@ -191,7 +191,7 @@ sim: setup
 # Runs the result cache tests of `make test` with more queries.
 QUERIES ?= 100
 reuse: setup
-	REUSE_QUERIES=$(QUERIES) REUSE_SEED=$(FIRST) $(LONG_PYTEST) tests/integration/test_job_kinds/test_reuse*.py
+	REUSE_QUERIES=$(QUERIES) REUSE_SEED=$(FIRST) $(LONG_PYTEST) tests/integration/job_kinds/test_reuse*.py
 
 # Runs a mixed load with random faults on three servers, and fails on resource growth or on a lost or duplicated row.
 MINUTES ?= 60
@@ -202,11 +202,11 @@ soak: setup
 # the commit from which they upgrade, such as 171e5a0 for 0.2.0. To run only the upgrades and rollbacks: PART="-k rolling"
 FROM ?= $(RELEASED)
 deployment: setup build/$(FROM)/dist
-	FROM=$(FROM) $(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/deployment $(PART)
+	FROM=$(FROM) $(LONG_PYTEST) tests/deployment $(PART)
 
 # A cluster with its checkpoints on MinIO: driver kills, outages and all drills. The first run downloads 700 MB of jars.
 s3: setup
-	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/s3 $(PART)
+	$(LONG_PYTEST) tests/s3 $(PART)
 
 # The store's contract tests, faults, migrations, export and import, and all drills on PostgreSQL. If PostgreSQL or PgBouncer is
 # not installed, Debian's package is downloaded. To leave out the drills: PART="-k 'not drill'"
@@ -215,15 +215,15 @@ postgres: setup
 
 # Company login with a real Keycloak, OpenLDAP and Chromium. It needs Maven; the first run downloads 160 MB.
 login: setup
-	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/login $(PART)
+	$(LONG_PYTEST) tests/login $(PART)
 
 # The Spark UI and driver logs with real Spark and Chromium. On Spark 3.5: VENV=.venv-spark35 SPARK=3.5.9
 spark-ui: setup
-	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/spark_ui $(PART)
+	$(LONG_PYTEST) tests/spark_ui $(PART)
 
 # deploy/monitoring with a real Prometheus, which scrapes drills on a local cluster.
 monitoring: setup
-	$(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/monitoring $(PART)
+	$(LONG_PYTEST) tests/monitoring $(PART)
 
 # The cluster of docs/machines.md with Spark and HDFS, on hosts that are simulated with Linux namespaces. It needs root.
 hosts: setup
@@ -232,7 +232,7 @@ hosts: setup
 # Builds the image, installs the Helm chart on a new single-node cluster, and runs jobs and faults there. It needs root, Debian,
 # cgroup v1 and micromamba. tests/kubernetes/run.sh explains how to use your own cluster. One part: PART="-k scala"
 kubernetes: setup-jre
-	tests/kubernetes/run.sh $(LONG_PYTEST) -o "pythonpath=. tests/integration" tests/kubernetes $(PART)
+	tests/kubernetes/run.sh $(LONG_PYTEST) tests/kubernetes $(PART)
 
 # A KDC, Kerberized HDFS and YARN on the loopback address, with two-minute tickets and tokens. It needs a JDK, a C compiler, curl
 # and the Debian packages krb5-kdc, krb5-admin-server, krb5-user and libkrb5-dev. One part: PART="-k webhdfs"
@@ -325,7 +325,7 @@ settings: setup
 
 # cluster.png is not updated: it is a screenshot of `jobserver up`, because the test clusters have an unrealistic memory budget.
 pictures: setup
-	PAGE_PICTURES=build/pictures $(PYTEST) tests/integration/test_page
+	PAGE_PICTURES=build/pictures $(PYTEST) tests/integration/web_ui
 	cp $(addprefix build/pictures/,ask.png load.png operators.png job.png profile.png streams.png) docs/pictures
 
 clean:

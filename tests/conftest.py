@@ -86,12 +86,12 @@ def position_of(item: pytest.Item) -> tuple[int, int]:
 
 
 def group_of(item: pytest.Item) -> str:
-    """Names the tests that run in the same process. The files of a folder that is named like a test share fixtures."""
+    """Names the tests that run in the same process."""
     if item.get_closest_marker("busy"):
         return "busy"
     if group := item.get_closest_marker("xdist_group"):
         return group.args[0]
-    return str(item.path.parent if item.path.parent.name.startswith("test_") else item.path)
+    return str(item.path)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

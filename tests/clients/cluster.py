@@ -7,8 +7,8 @@ from base64 import b64encode
 
 from jobserver.local.processes import identify
 from jobserver.model.access.users import PasswordHash
-from tests.integration.conftest import QUICK_JVM, REHEARSAL_ROUNDS
-from tests.integration.live_cluster import Live
+from tests.integration.harness.live_cluster import Live
+from tests.integration.harness.settings import QUICK_JVM, REHEARSAL_ROUNDS
 
 PASSWORD = "secret"
 USERS = {"admin": ["*"], "ann": ["jobs", "contexts"], "bob": ["jobs", "contexts"], "reader": ["jobs:read"]}

@@ -11,7 +11,7 @@ from tests.clients.balancer import Balancer
 from tests.clients.cluster import DRIVER, PATIENCE, SALES, Shared, users_file
 from tests.clients.environments import program
 from tests.clients.interpreter import Interpreter
-from tests.integration.leftovers import no_process_left
+from tests.integration.harness.leftovers import no_process_left
 
 SERVERS = 2
 

@@ -11,7 +11,7 @@ from tests.clients.balancer import Fault
 from tests.clients.cluster import PASSWORD, PATIENCE
 from tests.clients.gate import Gate
 from tests.clients.interpreter import ClientError
-from tests.integration.jars_by_hand import jar
+from tests.integration.harness.jars_by_hand import jar
 
 WORKER = """
 import asyncio, types

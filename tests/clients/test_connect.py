@@ -11,7 +11,7 @@ from jobserver.local.up import LocalCluster, Plan
 from tests.clients.cluster import DRIVER, PATIENCE
 from tests.clients.interpreter import ClientError
 from tests.fakes.proxy import Proxies
-from tests.integration.live_cluster import Live
+from tests.integration.harness.live_cluster import Live
 
 BEGIN = """
     import os, time

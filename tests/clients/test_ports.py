@@ -18,8 +18,8 @@ from tests.clients.cluster import PASSWORD
 from tests.clients.interpreter import ClientError
 from tests.clients.test_jdbc import hive_jdbc
 from tests.fakes.spark_connect import plan_of
-from tests.integration.test_jdbc_on_fake_drivers import ROWS, cluster  # noqa: F401 - fixtures
-from tests.integration.test_thrift_port import encryption, ports  # noqa: F401 - fixtures
+from tests.integration.protocols.test_jdbc_on_fake_drivers import ROWS, cluster  # noqa: F401 - fixtures
+from tests.integration.protocols.test_thrift_port import encryption, ports  # noqa: F401 - fixtures
 from tests.unit.protocols.connect.test_handlers import shop  # noqa: F401 - a fixture
 
 MIB = 2**20

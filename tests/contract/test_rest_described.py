@@ -1,7 +1,8 @@
 """The API answers what its own description says: requests made from `/openapi.json`, good ones and broken ones, fixed seeds.
 
 Here against the behind service, with things behind the names that the description gives as examples;
-`tests/integration/test_rest_on_fake_drivers.py` asks a real cluster the same. DESCRIBED_EXAMPLES makes the tests look longer.
+`tests/integration/protocols/test_rest_on_fake_drivers.py` asks a real cluster the same.
+DESCRIBED_EXAMPLES makes the tests look longer.
 """
 
 from __future__ import annotations

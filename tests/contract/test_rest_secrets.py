@@ -1,6 +1,6 @@
 """A different secret is planted in every input, and every GET route and the log are searched for it.
 
-Drivers mask errors and job output, so `tests/integration/test_job_kinds/test_secrets.py` covers those.
+Drivers mask errors and job output, so `tests/integration/job_kinds/test_secrets.py` covers those.
 """
 
 from __future__ import annotations

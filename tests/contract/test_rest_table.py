@@ -1,6 +1,6 @@
 """Sends each row of `contract_table.py` to one server, and compares each line of `contract.md` with these rows.
 
-`tests/integration/test_main_job.py` and `test_rest_on_fake_drivers.py` send the rows to real clusters.
+`tests/integration/end_to_end/test_main_job.py` and `test_rest_on_fake_drivers.py` send the rows to real clusters.
 """
 
 from __future__ import annotations

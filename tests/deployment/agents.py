@@ -16,7 +16,6 @@ import time
 from pathlib import Path
 
 import yaml
-from live_cluster import Live, NoAnswer
 
 from jobserver.jars.locations import archive_cache
 from jobserver.local import zookeeper as zk
@@ -25,6 +24,7 @@ from jobserver.local.mariadb import MariaDbServer, unpacked
 from jobserver.local.ports import free_ports
 from jobserver.local.processes import end_all, naming, wait_until
 from tests.deployment.releases import READY, SLOW, Release, driver_settings
+from tests.integration.harness.live_cluster import Live, NoAnswer
 from tests.mesos_task import MesosTask
 
 DEPLOY = Path(__file__).parents[2] / "deploy"

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from live_cluster import Live
-from load import Load
 
 from tests.deployment.agents import APP, HOSTS, Agents
 from tests.deployment.releases import Release
+from tests.integration.harness.live_cluster import Live
+from tests.integration.harness.load import Load
 
 ROOT = Path(__file__).parents[2]
 PREVIOUS = ROOT / "build" / os.environ.get("FROM", "")

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from jobserver.jars.locations import archive_cache
-from tests.integration.conftest import SHORT_LIVED
+from tests.integration.harness.settings import SHORT_LIVED
 
 SLOW = "3m"
 """The timeout for the start of a driver. It is long because all servers share one machine."""

@@ -15,8 +15,8 @@ from jobserver.client import Credentials, EndedJob, JobClient, Work
 from jobserver.local.processes import end_all, identify, naming, wait_until
 from tests.deployment.conftest import CONTEXT
 from tests.deployment.releases import READY, SLOW, Release, driver_settings
-from tests.integration.conftest import MEMORY
-from tests.integration.test_push import Machines
+from tests.integration.harness.settings import MEMORY
+from tests.integration.installation.test_push import Machines
 
 USER = Credentials("ann", "her-password")
 SECRET = "the-first-secret"

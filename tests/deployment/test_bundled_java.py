@@ -9,10 +9,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from driver_client import DriverProcess, Running
 
 from jobserver.jars.locations import spark_jars
 from jobserver.local.java import modules_of
+from tests.integration.harness.driver_client import DriverProcess, Running
 
 JOB = """
 def run(spark, env, config):

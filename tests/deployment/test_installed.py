@@ -20,8 +20,8 @@ from jobserver.local.up import healthy
 from tests.deployment.conftest import ROOT
 from tests.deployment.releases import READY
 from tests.integration.conftest import _row_of_ports
-from tests.integration.test_documents import Reader, examples
-from tests.integration.test_package import check_web_ui, command
+from tests.integration.end_to_end.test_documents import Reader, examples
+from tests.integration.installation.test_package import check_web_ui, command
 
 PACKAGES = ("jobserver", "ha", "checkpoint", "sparkjobserver")
 

@@ -15,10 +15,10 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from driver_client import DriverProcess, Running
 
 from jobserver.daemon import from_settings
 from jobserver.local.processes import end_children, start, wait_gone
+from tests.integration.harness.driver_client import DriverProcess, Running
 from tests.unit.deploy.test_files import of_kind, settings_in
 
 SERVER_POD = {

@@ -8,8 +8,6 @@ from datetime import datetime
 from typing import Any
 
 import pytest
-from live_cluster import Live
-from load import Load
 
 from jobserver.client import JobClient
 from jobserver.drills.checker import RetryReason
@@ -17,6 +15,8 @@ from jobserver.local.processes import identify, wait_until
 from tests.deployment.agents import APP, DEPLOY, HOSTS, Agents
 from tests.deployment.conftest import BINARY, CONTEXT
 from tests.deployment.releases import READY, Release
+from tests.integration.harness.live_cluster import Live
+from tests.integration.harness.load import Load
 from tests.mesos_task import signalled
 
 LONG = 10

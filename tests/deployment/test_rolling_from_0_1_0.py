@@ -8,7 +8,6 @@ from types import SimpleNamespace
 
 import pytest
 import yaml
-from live_cluster import Live
 
 from jobserver.cli import db
 from jobserver.local.processes import end_all, naming
@@ -17,7 +16,8 @@ from tests.deployment.conftest import CONTEXT, create_context, under_load
 from tests.deployment.releases import SLOW, Release
 from tests.deployment.test_mesos import judge, own
 from tests.integration.conftest import java, zookeeper  # noqa: F401
-from tests.integration.test_push import Machines, machines  # noqa: F401
+from tests.integration.harness.live_cluster import Live
+from tests.integration.installation.test_push import Machines, machines  # noqa: F401
 from tests.mariadb import Databases
 
 pytestmark = pytest.mark.usefixtures("python")

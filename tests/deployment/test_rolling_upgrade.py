@@ -20,7 +20,7 @@ from tests.deployment.releases import READY, SLOW, Release, driver_settings
 from tests.deployment.rollout import SECRET, Rollout
 from tests.deployment.workloads import LiveData, deploy_application, ids_in
 from tests.integration.conftest import _row_of_ports, java, zookeeper  # noqa: F401 - fixtures
-from tests.integration.test_push import Machines, machines  # noqa: F401 - fixtures
+from tests.integration.installation.test_push import Machines, machines  # noqa: F401 - fixtures
 from tests.mariadb import Databases
 
 pytestmark = pytest.mark.usefixtures("python")

@@ -22,8 +22,8 @@ from jobserver.local.ports import LOOPBACK, free_ports, free_row
 from jobserver.local.up import LocalCluster, Plan
 from tests.clients.environments import program
 from tests.clients.interpreter import Interpreter
-from tests.integration.jars_by_hand import jar
-from tests.integration.live_cluster import Live
+from tests.integration.harness.jars_by_hand import jar
+from tests.integration.harness.live_cluster import Live
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]

@@ -14,7 +14,7 @@ from pyspark.sql.types import StructType
 
 from tests.differential import statements
 from tests.differential.sides import PATIENCE, Sides
-from tests.integration.live_cluster import Reply
+from tests.integration.harness.live_cluster import Reply
 
 Outcome = dict[str, Any]
 ARROW = "application/vnd.apache.arrow.stream"

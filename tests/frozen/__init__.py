@@ -1,7 +1,7 @@
 """What releases leave to later ones: samples of what they stored, and the statements that they run beside them.
 
 A sample is a file `<release>.tar.xz`: all files of a small cluster that `jobserver up` ran. Tests open copies of each with the
-code of today: `tests/unit/project/test_frozen_samples.py` and `tests/integration/test_frozen_cluster.py`.
+code of today: `tests/unit/project/test_frozen_samples.py` and `tests/integration/checkpoints/test_frozen_cluster.py`.
 
 | Commit or tag | Version | Manifest | Schema | Other samples of formats that it introduced                                      |
 |---------------|---------|----------|--------|----------------------------------------------------------------------------------|
@@ -37,7 +37,7 @@ A checkpoint with the aggregation states of materialized views is in `views_1.ta
 A manifest that records a job's appends is in `manifest_appended_1.json`.
 The spec of a restricted SQL job, a `query` grant, and that job as it is forwarded to its owner are in `query_level_1.jsonl`.
 The spec of a job that may repeat its appends is in `job_spec_rerun_1.json`, and that of a CSV export in `job_spec_csv_1.json`.
-Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/test_scala/test_frozen.py`).
+Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/scala/test_frozen.py`).
 The definition of a streaming table is in `streaming_table_1.json`.
 An unconfirmed upkeep entry of a manifest, and the schedule of a materialized view, are in `upkeep_1.json`.
 The saved end of a driver's logs is in `driver_log_1.json`.

@@ -31,8 +31,8 @@ from jobserver.local.ports import free_ports
 from jobserver.local.up import LocalCluster, Plan
 from jobserver.settings.document import default_file
 from tests.frozen import FOLDER, MADE_AT
-from tests.integration.bundles_by_hand import EGG, WHEEL, ZIP, egg, wheel, zipped
-from tests.integration.jars_by_hand import jar
+from tests.integration.harness.bundles_by_hand import EGG, WHEEL, ZIP, egg, wheel, zipped
+from tests.integration.harness.jars_by_hand import jar
 from tests.mariadb import of_server
 
 ROOT = Path(MADE_AT)

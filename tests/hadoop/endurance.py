@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from jobserver.local.processes import end_all, session_of
 from tests.hadoop.cluster import Lifetimes, SecureHadoop
-from tests.integration.live_cluster import Live
+from tests.integration.harness.live_cluster import Live
 
 JOBS = """
 def append(spark, env, config):

@@ -13,8 +13,8 @@ from jobserver.cli.db import upgrade_url
 from jobserver.local.ports import free_row
 from jobserver.local.up import LocalCluster, Plan
 from tests.hadoop.cluster import SecureHadoop
-from tests.integration.conftest import REHEARSAL_ROUNDS, SHORT_LIVED
-from tests.integration.live_cluster import Live
+from tests.integration.harness.live_cluster import Live
+from tests.integration.harness.settings import REHEARSAL_ROUNDS, SHORT_LIVED
 
 DEFAULTS = {
     "driver": {"rehearsal_rounds": REHEARSAL_ROUNDS, "spark_conf": SHORT_LIVED},

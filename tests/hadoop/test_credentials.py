@@ -13,7 +13,7 @@ from tests.hadoop.cluster import PRINCIPAL, PROXY_USER, Lifetimes, SecureHadoop
 from tests.hadoop.endurance import PAUSE, Updates
 from tests.hadoop.kdc import CLOCK_SKEW, REALM
 from tests.hadoop.servers import job_servers
-from tests.integration.live_cluster import Live
+from tests.integration.harness.live_cluster import Live
 
 TICKET_CACHE = {"kerberos": {"principal": None, "keytab": None}, "webhdfs": {"auth": "kerberos"}}
 PROXIED = {"spark.proxy.user": PROXY_USER}

@@ -18,7 +18,7 @@ from jobserver.yarn.applications import UNFINISHED, cluster_tag, driver_tag, ser
 from tests.hadoop.cluster import PROXY_USER, USER
 from tests.hadoop.endurance import outlive_credentials
 from tests.hadoop.servers import job_servers
-from tests.integration.jars_by_hand import jar
+from tests.integration.harness.jars_by_hand import jar
 
 TIMEOUT = 200
 """Seconds for a start. With `ORPHAN_TIMEOUT` it is less than two token lifetimes, so adopted drivers outlast the grace period."""

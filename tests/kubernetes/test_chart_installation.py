@@ -9,13 +9,13 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from test_scala.building import EXAMPLES, compiled
 
 from jobserver.client import Work
 from jobserver.local import certificates
 from jobserver.local.java import find_java
 from tests import sbom
 from tests.fakes.hive_binary_client import BinaryClient
+from tests.integration.harness.scala_jars import EXAMPLES, compiled
 from tests.kubernetes.installation import RELEASE, USER, eventually, send_without_retries
 
 CONTEXT = "work"

@@ -13,9 +13,9 @@ from jobserver.local.ports import LOOPBACK, busy_ports, free_ports, free_row
 from jobserver.local.processes import end_children, start, wait_until
 from jobserver.local.up import LocalCluster, Plan
 from tests import minio
-from tests.integration import test_documents
-from tests.integration.conftest import SHORT_LIVED
-from tests.integration.leftovers import no_process_left
+from tests.integration.end_to_end import test_documents
+from tests.integration.harness.leftovers import no_process_left
+from tests.integration.harness.settings import SHORT_LIVED
 from tests.lake.recipes import PATIENCE, Lake
 
 SMALL_DATA = {"spark.sql.shuffle.partitions": "2", "spark.databricks.delta.snapshotPartitions": "1"}

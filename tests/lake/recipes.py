@@ -4,8 +4,8 @@ import json
 import os
 import signal
 
-from tests.integration.live_cluster import Live
-from tests.integration.test_documents import FENCE, ROOT, Example, Reader, conversation
+from tests.integration.end_to_end.test_documents import FENCE, ROOT, Example, Reader, conversation
+from tests.integration.harness.live_cluster import Live
 
 PAGE = ROOT / "docs/data-sources.md"
 PATIENCE = 600

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from benchmarks.failover_delta import DELTA
-from tests.integration.lake_tables import ROWS, TOTALS, TableChecks, applications
+from tests.integration.harness.lake_tables import ROWS, TOTALS, TableChecks, applications
 from tests.lake.conftest import SMALL_DATA
 
 ICEBERG = "org.apache.iceberg.spark"

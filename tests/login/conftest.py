@@ -1,11 +1,11 @@
 """Keycloak, OpenLDAP, and three real servers that use both."""
 
 import pytest
-from leftovers import no_process_left
-from test_page.conftest import browser, new_tab  # noqa: F401
 
 from tests import openldap
 from tests.integration.conftest import start_cluster  # noqa: F401
+from tests.integration.harness.leftovers import no_process_left
+from tests.integration.web_ui.conftest import browser, new_tab  # noqa: F401
 from tests.login.keycloak import AUDIENCE, CLIENT, CLIENT_SECRET, PASSWORD, Keycloak, realm
 
 USERS_FILE = """

@@ -6,9 +6,9 @@ import sys
 
 import psutil
 import requests
-from test_page.tab import shows
 
 from jobserver.local.processes import end_children
+from tests.integration.harness.tab import shows
 from tests.login.keycloak import PASSWORD
 
 SSO = "Log in with single sign-on"

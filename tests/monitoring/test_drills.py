@@ -19,7 +19,6 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from live_cluster import Live
 
 from jobserver.cli import drill
 from jobserver.cli.demo import sections
@@ -30,6 +29,7 @@ from jobserver.local.ports import free_row
 from jobserver.local.processes import send
 from jobserver.local.up import Plan
 from jobserver.model.drills import CONTEXT
+from tests.integration.harness.live_cluster import Live
 from tests.prometheus import MONITORING, Prometheus, promtool, scraping
 
 DASHBOARD = json.loads((MONITORING / "dashboard.json").read_text())

@@ -11,13 +11,12 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from live_cluster import Live
-
 from jobserver.cli.db import upgrade_url
 from jobserver.local import layout
 from jobserver.local.java import find_java
 from jobserver.local.ports import LOOPBACK, free_ports, free_row
 from jobserver.local.up import LocalCluster, Plan, child_environment
+from tests.integration.harness.live_cluster import Live
 
 TIMEOUT = 240
 USER, PASSWORD = "admin", "a made-up password"

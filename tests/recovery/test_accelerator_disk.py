@@ -9,10 +9,10 @@ from pathlib import Path
 import psutil
 import pyspark
 import pytest
-from driver_client import CONTEXT, DriverProcess, Running, eventually
 
 from jobserver.local import small_disk
 from jobserver.local.ports import busy_ports
+from tests.integration.harness.driver_client import CONTEXT, DriverProcess, Running, eventually
 
 JOB = """
 def update(spark, env, config):

@@ -14,9 +14,9 @@ from datetime import datetime
 from types import SimpleNamespace
 
 import pytest
-from log_summary import LogSummary
 
 from jobserver.local.processes import end_children
+from tests.integration.harness.log_summary import LogSummary
 from tests.recovery.backup_site import CODE, PASSWORD, TIMEOUT, USER, Feed, Site, repeating
 
 pytestmark = pytest.mark.timeout(1800)

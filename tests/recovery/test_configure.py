@@ -13,9 +13,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from live_cluster import Live
 
 from tests.integration.conftest import start_cluster  # noqa: F401
+from tests.integration.harness.live_cluster import Live
 
 pytestmark = pytest.mark.busy
 

@@ -15,8 +15,6 @@ from pathlib import Path
 
 import pyspark
 import pytest
-from live_cluster import Live
-from test_scala.building import JAR, compiled, package
 
 from jobserver.cli.db import upgrade_url
 from jobserver.jvm.build import scala_version
@@ -24,6 +22,8 @@ from jobserver.local.java import find_java
 from jobserver.local.ports import free_row
 from jobserver.local.processes import send
 from jobserver.local.up import LocalCluster, Plan
+from tests.integration.harness.live_cluster import Live
+from tests.integration.harness.scala_jars import JAR, compiled, package
 from tests.recovery.backup_site import Feed
 
 pytestmark = pytest.mark.timeout(900)

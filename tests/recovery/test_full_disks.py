@@ -34,7 +34,7 @@ from tests.clients.cluster import DRIVER
 from tests.clients.environments import program
 from tests.clients.interpreter import Interpreter
 from tests.fakes.hive_client import HiveClient
-from tests.integration.live_cluster import Live
+from tests.integration.harness.live_cluster import Live
 
 ROWS = "select xxhash64(id) as id from range(0, 30000, 1, 1)"
 JOBS = """

@@ -12,7 +12,6 @@ import sys
 from pathlib import Path
 
 import pytest
-from live_cluster import Live
 
 from checkpoint import layout
 from jobserver.cli.db import upgrade_url
@@ -20,6 +19,7 @@ from jobserver.local.ports import free_row
 from jobserver.local.processes import end_children, send
 from jobserver.local.up import LocalCluster, Plan
 from tests.fakes.hive_client import HiveClient
+from tests.integration.harness.live_cluster import Live
 
 pytestmark = pytest.mark.timeout(900)
 

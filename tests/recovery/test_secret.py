@@ -24,7 +24,7 @@ from jobserver.local.up import LocalCluster, Plan
 from jobserver.peers.http import SECRET_HEADER
 from jobserver.service.signed_files import Signature, scan
 from jobserver.settings.cluster_secret import keys_in
-from tests.integration.live_cluster import Live
+from tests.integration.harness.live_cluster import Live
 
 MANUAL = Path(__file__).parents[2] / "docs/secrets.md"
 pytestmark = pytest.mark.timeout(900)

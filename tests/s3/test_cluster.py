@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from live_cluster import Live
 
 from checkpoint import catalog, layout
 from jobserver.daemon.from_settings import checkpoint_files
@@ -18,6 +17,7 @@ from jobserver.local.processes import end_all, session_of
 from jobserver.model.errors import LocalPartFailed
 from jobserver.settings import load
 from tests.fakes.s3_proxy import ignore_precondition, proxied
+from tests.integration.harness.live_cluster import Live
 from tests.minio import ACCESS_KEY, BUCKET, SECRET_KEY, Minio
 from tests.s3.conftest import ClusterOnMinio
 

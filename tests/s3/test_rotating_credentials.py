@@ -21,11 +21,11 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from live_cluster import Live
 
 from jobserver.jars.s3a import hadoop_version
 from jobserver.local.processes import end_all, session_of
 from tests import minio as real
+from tests.integration.harness.live_cluster import Live
 from tests.login.keycloak import Keycloak, realm
 from tests.minio import BUCKET, REGION, Minio
 from tests.s3.conftest import ClusterOnMinio

@@ -3,8 +3,8 @@
 import json
 from base64 import b64decode
 
-from driver_client import DriverProcess, Running
-from test_cells_on_spark import Sessions
+from tests.integration.harness.driver_client import DriverProcess, Running
+from tests.integration.protocols.test_cells_on_spark import Sessions
 
 VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
 SAVED = """

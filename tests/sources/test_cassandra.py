@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from jobserver.local.ports import LOOPBACK, free_ports
-from tests.integration.test_documents import Reader
+from tests.integration.end_to_end.test_documents import Reader
 from tests.lake.recipes import PATIENCE, recipe
 from tests.sources import servers
 

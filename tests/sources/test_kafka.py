@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from jobserver.local.ports import LOOPBACK, free_ports
-from tests.integration.test_documents import Reader
-from tests.integration.test_job_kinds.test_streaming_tables import EXAMPLES
+from tests.integration.end_to_end.test_documents import Reader
+from tests.integration.job_kinds.test_streaming_tables import EXAMPLES
 from tests.lake.recipes import PATIENCE, recipe
 from tests.sources import servers
 

@@ -5,12 +5,12 @@ import os
 from importlib.metadata import version
 
 import pytest
-from leftovers import no_process_left
-from test_page.conftest import AsAdmin, browser  # noqa: F401
-from test_page.tab import PASSWORD
 
 from jobserver.model.access.users import PasswordHash
 from tests.integration.conftest import row_of_ports, start_cluster  # noqa: F401
+from tests.integration.harness.leftovers import no_process_left
+from tests.integration.harness.tab import PASSWORD
+from tests.integration.web_ui.conftest import AsAdmin, browser  # noqa: F401
 
 YARN_FILTER = (
     "org.apache.hadoop.yarn.server.webproxy.amfilter.AmIpFilter"

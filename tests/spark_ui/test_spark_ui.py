@@ -11,10 +11,10 @@ from base64 import b64encode
 from importlib.metadata import version
 
 import pytest
-from test_page.tab import PASSWORD, PATIENCE, shows
 
 from jobserver.model.redaction import MASK
 from tests.fakes.spark_connect import Client
+from tests.integration.harness.tab import PASSWORD, PATIENCE, shows
 from tests.spark_ui.conftest import YARN_FILTER
 
 SECRET = {"password": "opensesame"}

@@ -15,7 +15,7 @@ from jobserver.cli.db import upgrade_url
 from jobserver.local.up import LocalCluster
 from tests.differential import sides
 from tests.differential.report import Report
-from tests.integration.live_cluster import Live
+from tests.integration.harness.live_cluster import Live
 from tests.views.comparison import PARTS, Comparison
 from tests.views.sequences import random_steps
 

@@ -1,7 +1,7 @@
 """The SQL functions of Spark 3.5 and 4, classified by what their values depend on. Pure data.
 
 Only `REPEATABLE` affects caching. `DEPENDING_ON` lists all other functions, so that a test can detect an unclassified function in
-a new Spark release (`tests/integration/test_job_kinds/test_reuse_rules.py`).
+a new Spark release (`tests/integration/job_kinds/test_reuse_rules.py`).
 """
 
 DEPENDING_ON = {

@@ -1,4 +1,4 @@
-"""IPv6 addresses in settings, URLs and listeners. tests/integration/test_ipv6_cluster.py runs a cluster on one."""
+"""IPv6 addresses in settings, URLs and listeners. tests/integration/installation/test_ipv6_cluster.py runs a cluster on one."""
 
 import socket
 from pathlib import Path

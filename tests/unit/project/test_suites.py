@@ -98,8 +98,8 @@ def test_busy_tests_start_first_and_run_in_one_process_in_the_order_of_their_ran
     files = {
         "integration/test_a.py": "",
         "integration/test_b.py": "mark.busy, mark.rank(3)",
-        "integration/test_folder/__init__.py": "mark.busy, mark.rank(2)",
-        "integration/test_folder/test_c.py": "",
+        "integration/folder/__init__.py": "mark.busy, mark.rank(2)",
+        "integration/folder/test_c.py": "",
         "integration/test_d.py": "mark.busy, mark.rank(1)",
     }
     output = run_in_parallel(tmp_path, files).stdout

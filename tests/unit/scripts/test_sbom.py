@@ -1,4 +1,4 @@
-"""The bill of materials without Syft. tests/integration/test_package.py checks the one in a real archive."""
+"""The bill of materials without Syft. tests/integration/installation/test_package.py checks the one in a real archive."""
 
 from scripts.sbom import sbom_file
 

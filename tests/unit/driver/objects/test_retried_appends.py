@@ -1,4 +1,4 @@
-"""A job that is retried or killed stores no rows twice. `test_same_as_spark/test_writes.py` kills a real driver."""
+"""A job that is retried or killed stores no rows twice. `same_as_spark/test_writes.py` kills a real driver."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""Tests of several components together, in folders by subject. `harness` has their shared code."""

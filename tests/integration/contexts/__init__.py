@@ -1,0 +1,1 @@
+"""The life cycle and settings of contexts, and where their executors run."""

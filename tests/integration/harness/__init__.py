@@ -1,0 +1,1 @@
+"""Clusters, clients and test data that the integration tests and other suites share."""

@@ -1,0 +1,1 @@
+"""The life cycle of jobs: submission, limits and retries."""

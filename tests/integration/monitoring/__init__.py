@@ -1,0 +1,1 @@
+"""Metrics, health checks and alert rules."""

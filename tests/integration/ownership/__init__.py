@@ -1,0 +1,1 @@
+"""Takeovers, switchovers, drains and network faults between servers."""

@@ -1,0 +1,1 @@
+"""REST, JDBC, sessions and `jobserver sql`, and the memory limits of requests."""

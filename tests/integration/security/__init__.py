@@ -1,0 +1,1 @@
+"""TLS, ZooKeeper access control and the cluster secret."""

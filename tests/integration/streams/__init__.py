@@ -1,0 +1,1 @@
+"""Streaming queries: their status, restarts and failovers."""

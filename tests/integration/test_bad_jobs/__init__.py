@@ -1,3 +1,0 @@
-import pytest
-
-pytestmark = [pytest.mark.spark, pytest.mark.rank(4)]

@@ -1,3 +1,0 @@
-import pytest
-
-pytestmark = [pytest.mark.spark, pytest.mark.spark35, pytest.mark.rank(7)]

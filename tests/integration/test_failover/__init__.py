@@ -1,3 +1,0 @@
-import pytest
-
-pytestmark = [pytest.mark.spark35_all, pytest.mark.busy, pytest.mark.rank(2)]

@@ -1,5 +1,0 @@
-"""Company login against a real OpenLDAP and a fake OpenID Connect provider, on servers with fake drivers."""
-
-import pytest
-
-pytestmark = pytest.mark.external
