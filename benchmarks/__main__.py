@@ -115,9 +115,10 @@ def main() -> None:
     if failed := [name for name in runs if name not in measured]:
         sys.exit(f"These benchmarks failed, so no page was updated: {', '.join(failed)}")
     if not chosen.names:
-        figures = headline.markdown(measured, environment)
-        console.print(figures, markup=False)
+        console.print(headline.markdown(measured, environment), markup=False)
         for page in [] if chosen.quick else chosen.page:
+            # The goals would make the README's table too wide.
+            figures = headline.markdown(measured, environment, with_goals=page.name != "README.md")
             page.write_text(headline.with_table(page.read_text(), figures))
 
 

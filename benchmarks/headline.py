@@ -1,4 +1,4 @@
-"""The headline figures: the benchmark runs that measure them, and their Markdown table. Pure.
+"""The headline figures: the benchmark runs that measure them, their goals, and their Markdown table. Pure.
 
 In the documentation, the table is between the lines `<!-- measured -->` and `<!-- end -->`.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Literal
 
 from benchmarks.measure import Section, Series, percentile
 from benchmarks.report import quantity
@@ -93,15 +94,63 @@ FIGURES = (
     Figure("Result cache hits, 64 clients", "queries", "group-by, cache hit, 64 clients", rate=True),
     Figure("First query of a sleeping context", "waking", "group-by that wakes its context", "when awake"),
 )
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A goal for the percentile `share` of a figure. In `text`, `{}` stands for the limit.
+
+    The limit is a minimum for a rate or a speedup, and otherwise a maximum. Times are in seconds. Unlike `measure.Goal`, a target
+    always compares with the median that the table shows: that of the series `peer`, or else that of the figure's baseline.
+    """
+
+    text: str
+    kind: Literal["time", "rate", "difference", "ratio", "speedup"]
+    limit: float
+    share: float = 0.5
+    peer: str = ""
+
+
+TARGETS = {
+    "Dashboard query on a million rows": [
+        Target("At least {} as fast as PySpark", "speedup", 20),
+        Target("At most {} more than DuckDB", "difference", 0.003, peer="mean, warm, DuckDB alone"),
+    ],
+    "Dashboard queries, 8 clients": [Target("At least {} the throughput", "speedup", 30)],
+    "First requests of 27 queries on ten million rows, in total": [
+        Target("At most {} as long as DuckDB", "ratio", 1.3, peer="all rows: total, DuckDB in memory"),
+        Target("Faster than Sail", "speedup", 1, peer="all rows: total, Sail"),
+    ],
+    "Appending 1,000 rows to ten million": [Target("At most {} as long", "ratio", 2)],
+    "Failover: server killed": [Target("The p95 adds at most {}", "difference", 0.15, share=0.95)],
+    "Failover: driver killed, hot standby": [
+        Target("The p95 adds at most {}", "difference", 0.25, share=0.95)
+    ],
+    "Failover: driver killed, warm standby": [Target("The p95 is at most {}", "time", 3, share=0.95)],
+    "Switchover: longest response": [Target("At most {} in every round", "time", 0.5, share=1)],
+    "Trivial Python job": [Target("At most {}", "time", 0.003)],
+    "Python query that Spark executes": [Target("At most {} more", "difference", 0.003)],
+    "Scala query that Spark executes": [Target("At most {} more", "difference", 0.006)],
+    "Result cache hit": [Target("At most {}", "time", 0.003)],
+    "Result cache hits, 64 clients": [Target("At least {}", "rate", 1000)],
+    "First query of a sleeping context": [Target("At most {} more", "difference", 1.5)],
+}
+"""Maps the label of each figure to its goals."""
 FAILED_REQUESTS = ("switchover", "failed requests per move")
 _BLOCK = re.compile(r"(?<=<!-- measured -->\n).*?(?=<!-- end -->)", re.DOTALL)
 
 
-def markdown(measured: Mapping[str, Section], environment: str) -> str:
+def markdown(measured: Mapping[str, Section], environment: str, *, with_goals: bool = True) -> str:
     """Returns the Markdown table of figures, followed by the text `environment`. Raises ValueError if a figure is missing."""
     rows = [_row(figure, measured) for figure in FIGURES]
     failed = sum(_series(measured, *FAILED_REQUESTS).values)
     head = ["| Measurement | Median | p95 | Baseline (median) |", "|---|---|---|---|"]
+    if with_goals:
+        head = [f"{head[0]} Goal and result |", f"{head[1]}---|"]
+        cells = (
+            "<br>".join(_result(one, figure, measured) for one in TARGETS[figure.label]) for figure in FIGURES
+        )
+        rows = [f"{row} {cell} |" for row, cell in zip(rows, cells, strict=True)]
     return "\n".join(
         [*head, *rows, "", f"Failed requests during the switchovers: {failed:.0f}.", environment, ""]
     )
@@ -120,6 +169,28 @@ def _series(measured: Mapping[str, Section], benchmark: str, name: str) -> Serie
         if series.name == name and series.values:
             return series
     raise ValueError(f"the benchmark {benchmark} did not measure {name!r}")
+
+
+def _result(target: Target, figure: Figure, measured: Mapping[str, Section]) -> str:
+    """Formats a goal, the measured value, and whether the unrounded value meets the goal."""
+    ours = _series(measured, figure.benchmark, figure.series)
+    value = percentile(ours.values, target.share)
+    if target.kind == "rate":
+        value = 1 / value
+    elif target.kind != "time":
+        other = _series(measured, figure.benchmark, target.peer) if target.peer else ours.baseline
+        if other is None:
+            raise ValueError(f"the benchmark {figure.benchmark} did not measure a baseline for {ours.name!r}")
+        base = percentile(other.values, 0.5)
+        value = {"difference": value - base, "ratio": value / base, "speedup": base / value}[target.kind]
+
+    def shown(number: float) -> str:
+        if target.kind in ("time", "difference"):
+            return f"{number:.3g} s" if abs(number) >= 0.9995 else f"{number * 1000:.3g} ms"
+        return f"{number:,.0f}/s" if target.kind == "rate" else f"{number:.3g} times"
+
+    met = value >= target.limit if target.kind in ("rate", "speedup") else value <= target.limit
+    return f"{target.text.format(shown(target.limit))}: {'met' if met else '**missed**'} ({shown(value)})"
 
 
 def _row(figure: Figure, measured: Mapping[str, Section]) -> str:

@@ -43,13 +43,30 @@ def test_the_default_run_replaces_only_the_table(run, tmp_path):
     run(section)
     text = (tmp_path / "page.md").read_text()
     assert text.startswith("# Page\n\n<!-- measured -->\n| Measurement |")
-    assert "| Failover: server killed | 0.500 ms | 2.00 s | 100 ms without a failure |\n" in text
+    assert "| Failover: server killed | 0.500 ms | 2.00 s | 100 ms without a failure |" in text
     assert "64 clients | 2,000/s | 0.5/s | - |" in text
     assert "| 100 ms in plain PySpark, 20.0 ms in Sail, 20.0 ms in DuckDB alone |" in text
     assert (
         "| 20.0 ms when repeated without the result cache, 20.0 ms in DuckDB alone, 20.0 ms in Sail |" in text
     )
     assert text.endswith("during the switchovers: 3.\nMeasured here.\n<!-- end -->\n\nText.\n")
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "At least 20 times as fast as PySpark: met (200 times)<br>At most 3 ms more than DuckDB: met (-19.5 ms)",
+        "At most 1.3 times as long as DuckDB: met (0.025 times)<br>Faster than Sail: met (40 times)",
+        "The p95 adds at most 150 ms: **missed** (1.9 s)",
+        "At most 500 ms in every round: **missed** (2 s)",
+        "At least 1,000/s: met (2,000/s)",
+    ],
+)
+def test_the_last_column_says_whether_each_goal_is_met(run, tmp_path, cell):
+    (readme := tmp_path / "README.md").write_text(PAGE)
+    run(section, "--page", str(readme))
+    assert f"| {cell} |\n" in (tmp_path / "page.md").read_text()
+    assert "| Baseline (median) |\n" in readme.read_text()
 
 
 @pytest.mark.parametrize("word", ["--quick", "queries"])
