@@ -80,6 +80,7 @@ nav:
   - Administration:
       - cluster.md
       - disaster-recovery.md
+      - damaged-data.md
       - memory.md
       - limits.md
       - high-availability.md
