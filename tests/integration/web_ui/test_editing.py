@@ -5,15 +5,8 @@ import asyncio
 import pytest
 
 from tests.integration.harness.tab import shows, there_are
+from tests.sql_scripts import SCRIPTS
 
-SCRIPTS = {
-    "select 1; select 2;;\n": ["select 1", "select 2"],
-    'select \';\', "\\";", `a;b` -- ;\n; -- only a comment': ['select \';\', "\\";", `a;b` -- ;'],
-    r"select r'\'; select 2": [r"select r'\'", "select 2"],
-    "/* a /* ; */ ; */ select '😀'; select 2": ["/* a /* ; */ ; */ select '😀'", "select 2"],
-    "use a; begin select 1; select 2; end": ["use a", "begin select 1; select 2; end"],
-    "select 'open; select 2": ["select 'open; select 2"],
-}
 SPLIT = """async (scripts) => {
     const { statementsIn } = await import("/html/statements.js");
     return scripts.map((script) => statementsIn(script).map(({ sql }) => sql));
@@ -31,8 +24,14 @@ def tab(query_view):
     return query_view
 
 
-async def test_sql_is_split_and_colored_as_spark_reads_it(tab):
-    assert await tab.page.evaluate(SPLIT, list(SCRIPTS)) == list(SCRIPTS.values())
+async def test_a_script_is_split_as_in_the_sql_shell_but_keeps_leading_comments(tab):
+    scripts = SCRIPTS | {
+        "/* a /* ; */ ; */ select '😀'; select 2": ["/* a /* ; */ ; */ select '😀'", "select 2"]
+    }
+    assert await tab.page.evaluate(SPLIT, list(scripts)) == list(scripts.values())
+
+
+async def test_sql_is_colored_as_spark_reads_it(tab):
     await tab.ask(
         "SELECT sum(t.order), 'it\\'s <b>from</b>', `from`, x1, 2.5 -- from :a\nfrom t where y > :least"
     )

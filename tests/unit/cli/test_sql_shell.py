@@ -16,24 +16,7 @@ from jobserver.client.messages import Response
 from jobserver.client.sql_sessions import SessionStatement, SqlSession
 from jobserver.model.errors import Unavailable
 from jobserver.model.sql_scripts import split
-
-STATEMENTS = [
-    "select ';', \";\", `;`, 'it\\'s;', r'\\'",
-    "select /*+ coalesce(1) */ 1 /* a; /* b; */ c; */ + -- d;\n 2",
-    "select begin, end, case when a then begin else end end from t",
-    "(select 1)",
-    "select a:begin from t",
-    "begin",
-    "begin transaction",
-    "begin end",
-    "BEGIN ATOMIC select case when a then begin end; select end from t; END",
-    "outer: begin inner: begin select 1; end inner; select 2; end outer",
-    "begin if a then begin select 1; end; elseif b then select 2; else begin select 3; end; end if; end",
-    "begin case a when 1 then begin select 1; end; when 2 then select 2; end case; select 3; end",
-    "begin while a do begin select 1; end; end while; l: loop leave l; end loop l; end",
-    "begin repeat begin select 1; end; until a end repeat; for r as select 1 do select r; end for; end",
-    "begin declare exit handler for sqlexception begin select 1; end; select 2; end",
-]
+from tests.sql_scripts import SCRIPTS, STATEMENTS, UNFINISHED
 
 
 @given(
@@ -47,10 +30,12 @@ def test_a_script_is_split_into_its_statements_with_their_lines(parts):
     assert [(each.text, each.line, each.is_terminated) for each in split(script)] == expected
 
 
-@pytest.mark.parametrize(
-    "rest",
-    ["select 2", "select 2 -- a;", "select 2 -- a\\", "select 'a;", "/* a; select 2;", "begin select 2;"],
-)
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_a_script_is_split_as_in_the_web_ui(script):
+    assert [each.text for each in split(script)] == SCRIPTS[script]
+
+
+@pytest.mark.parametrize("rest", UNFINISHED)
 def test_an_unfinished_statement_is_kept(rest):
     assert [(each.text, each.is_terminated) for each in split(f"select 1;\n{rest}")] == [
         ("select 1", True),
