@@ -113,6 +113,20 @@ def test_the_manuals_table_keeps_malformed_records_and_stops_at_a_damaged_file_u
     site.streams(["RUNNING"])
 
 
+def test_files_that_are_written_under_a_hidden_name_and_then_renamed_are_stored_once(site):
+    query, drafts = "SELECT id FROM plays ORDER BY id", {1: site.folder / ".next", 2: site.folder / "_next"}
+    for day, draft in drafts.items():
+        draft.write_text(ids(day * 10, day * 10 + 5))
+    site.put("plays.json-20261231", ids(0, 10))
+    site.sql(site.create("format => 'json', schema => 'id long'"))
+    site.becomes(query, [[number] for number in range(10)])
+    for day, draft in drafts.items():
+        with draft.open("a") as file:
+            file.write(ids(day * 10 + 5, day * 10 + 10))
+        draft.rename(site.folder / f"plays.json-2027010{day}")
+        site.becomes(query, [[number] for number in range(day * 10 + 10)])
+
+
 def test_a_failed_stream_continues_after_the_statement_in_its_error(site):
     site.put("a.csv.bz2", bz2.compress('\ufeffid,name\r\n1,"a ""b"""\r\nx,y\r\n3,c,d\r\n'.encode()))
     site.put("it's 100%.csv", "name,id\n5,6\n")
