@@ -80,10 +80,10 @@ smoke: setup
 	@$(COMPILE)
 	$(PARALLEL_PYTEST) -m '$(SMOKE)' $(MARKED) $(PART)
 
-# The fixed samples that CI runs of parity, scala and clients, and the smoke test on Spark 3.5 as the sample of spark35.
+# The fixed samples that CI runs of parity, scala, clients and recovery, and the smoke test on Spark 3.5 as the sample of spark35.
 sample: setup
 	@$(COMPILE)
-	$(PARALLEL_PYTEST) -m sample $(MARKED) tests/clients
+	$(PARALLEL_PYTEST) -m sample $(MARKED) tests/clients tests/recovery
 	@$(MAKE) --no-print-directory smoke $(SPARK35)
 
 # Runs real clusters with one fence disabled, and checks that the drills detect it.
