@@ -333,7 +333,7 @@ class Commands:
         sender.connection.send_soon(Done().message(sender.number))
 
     def _look_up_result(self, sender: Sender, request: requests.LookUpResult) -> replies.CachedResult:
-        result = None if request.sql is None else self._jobs.cached_result(request.sql)
+        result = None if request.sql is None else self._jobs.queries.cached_result(request.sql)
         if result is not None:
             self._services.answered.add()
         return replies.CachedResult(result)

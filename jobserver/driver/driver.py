@@ -175,13 +175,16 @@ class Driver:
             )
             QueryNotes(
                 self.spark, served.folder, self._epoch, self.store.keys, self.jobs.uploads.sources
-            ).begin(self.jobs.repeats, self.jobs.accelerator.loaded_names)
+            ).begin(self.jobs.queries.hit_counts, self.jobs.accelerator.loaded_names)
 
     def data(self) -> dict[str, Any] | None:
         """Statistics about the named objects and the result cache. None while the driver has no context."""
         if self.jobs.registry is None:
             return None
-        caches = {"answers": self.jobs.result_cache_summary(), "accelerator": self.jobs.accelerator.summary()}
+        caches = {
+            "answers": self.jobs.queries.result_cache_summary(),
+            "accelerator": self.jobs.accelerator.summary(),
+        }
         return {**self.jobs.registry.summary(), **caches}
 
     def rest(self, limit: float) -> ReasonsToStay:

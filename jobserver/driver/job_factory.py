@@ -13,7 +13,6 @@ from typing import Any
 from checkpoint.errors import Missing
 from checkpoint.manifest import Kind
 from jobserver.driver.accelerator.accelerator import Accelerator
-from jobserver.driver.accelerator.shapes import ShapedQuery
 from jobserver.driver.catalog.names import Names
 from jobserver.driver.catalog.statements import Origin, Statements
 from jobserver.driver.catalog.writes import NamedWrites
@@ -33,7 +32,6 @@ from jobserver.driver.jobs.refresh_jobs import RefreshJob
 from jobserver.driver.jobs.requests import Requests, RequestServices
 from jobserver.driver.jobs.streaming import StreamingJobs
 from jobserver.driver.objects.exchange import SESSION, Exchange, JavaRdd
-from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.driver.objects.jvm_storage import JvmObjectStorage
 from jobserver.driver.objects.named_objects import Registry
@@ -42,11 +40,11 @@ from jobserver.driver.objects.segments import SegmentPool
 from jobserver.driver.objects.storage import SparkObjectStorage
 from jobserver.driver.orders import RunnableJob, RunOrder
 from jobserver.driver.queries import query_check
-from jobserver.driver.queries.sql_jobs import CachedSqlJob, ResultCaching, SqlJob, result_cache_memory
+from jobserver.driver.queries.inputs import ActiveInputs, ReplicaInputs
+from jobserver.driver.queries.router import QueryRouter
+from jobserver.driver.queries.sql_jobs import result_cache_memory
 from jobserver.driver.replica.replica import Replica
 from jobserver.driver.result_cache.eligibility import EligibilityCheck
-from jobserver.driver.result_cache.entries import CacheKey, ResultCache
-from jobserver.driver.result_cache.hit_counts import HitCounts
 from jobserver.driver.sessions.endpoints import Endpoints
 from jobserver.driver.sessions.livy import Sessions
 from jobserver.driver.spark import session_upkeep, unsaved
@@ -59,17 +57,15 @@ from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.driver.views.views import Views
 from jobserver.job_process.channel import Channel
-from jobserver.model import BinaryType, ResultFormat, SqlQuery
-from jobserver.model.access.table_names import Tables
+from jobserver.model import BinaryType
 from jobserver.model.applications import APPLICATION
 from jobserver.model.cells import CELL, CLOSING
 from jobserver.model.contexts.launch_spec import LOCAL
 from jobserver.model.derived import STREAM_JOB, DerivedKind
-from jobserver.model.derived_statements import Refresh, is_derived
+from jobserver.model.derived_statements import Refresh
 from jobserver.model.loads import LOAD
-from jobserver.model.operations import ENDPOINTS, operation_of
+from jobserver.model.operations import ENDPOINTS
 from jobserver.model.refreshes import REFRESH_JOB
-from jobserver.model.sql_names import names_in, words_in
 from jobserver.pyspark_compat import handles
 from sparkjobserver.api import JobEnvironment
 
@@ -123,12 +119,13 @@ class JobFactory:
         self.sessions: Sessions
         self.statements: Statements
         self.names = Names(spark, self._enter)
-        self.accelerator = Accelerator(spark, config, self._is_repeatable)
+        self.accelerator = Accelerator(spark, config, lambda *query: self.queries.is_repeatable(*query))
         self._segments = SegmentPool()
-        self._judge = EligibilityCheck(spark)
-        self._caching: ResultCaching | None = None
-        self.repeats = HitCounts()
-        self.endpoints = Endpoints(spark, self.names, config.result_limit, self._shaped_in_session)
+        self._eligibility = EligibilityCheck(spark)
+        self.queries: QueryRouter = QueryRouter(
+            self.accelerator.shapes, self._eligibility, self._sql_session, config.result_limit
+        )
+        self.endpoints = Endpoints(spark, self.names, config.result_limit, self.queries)
         self.kinds: dict[str, Callable[[RunningAttempt, RunOrder], RunnableJob]] = {}
         """Maps the main class of each built-in job to its factory. Built-in jobs have neither uploaded code nor a SQL query."""
         self.kinds |= dict.fromkeys(ENDPOINTS, self.endpoints.job)
@@ -166,7 +163,7 @@ class JobFactory:
     def prepare(self) -> None:
         """In the background, start a spare job process and load the result cache's eligibility check, for the first jobs."""
         self.processes.prepare()
-        self._sealers.submit(self._judge.load)
+        self._sealers.submit(self._eligibility.load)
 
     def serve(self, served: ActiveContext, settings: Mapping[str, Any]) -> None:
         """Start serving a context. `settings` are those that the context has now."""
@@ -195,46 +192,22 @@ class JobFactory:
         writes = NamedWrites(self._spark, served.registry, served.folder, self.streaming, self.statements)
         self.sessions.catalog.table_access = self.names.java.tableAccess()
         served.registry.integrity.on_reports = self.sessions.catalog.notice
-        self.names.serve(served.registry, self.sessions.catalog, writes)
+        self.inputs = ActiveInputs(served.registry, served.journal, shares_session=shared is not None)
+        self.names.serve(served.registry, self.inputs, self.sessions.catalog, writes)
         if self.replica is not None:
             self.names.forget_tables()
         self.kinds |= {CELL: self.sessions.cell, CLOSING: self.sessions.closing}
         self.accelerator.on_spark_read = served.registry.fill_deferred_cache
         if cleanup := served.registry.cleanup:
-            cleanup.plan_caches = [self.repeats.forget_outdated, self.accelerator.shapes.forget_outdated]
-        # Cache results only if each job has its own session. In a shared session, other jobs could change what a query means.
-        if shared is None:
-            self._start_caching(settings, served.folder)
+            cleanup.plan_caches = [self.queries.forget_outdated_plans]
+        self.queries.serve(self.inputs, served.folder, result_cache_memory(settings) if shared is None else 0)
 
     def replicate(self, replica: Replica, settings: Mapping[str, Any]) -> None:
         """Lets this hot standby run queries. Its result cache stays valid after an activation."""
-        self._start_caching(settings, replica.folder)
+        self.queries.serve(ReplicaInputs(replica.pin), replica.folder, result_cache_memory(settings))
         self.replica = replica
         self._sealers.submit(partial(query_check.load, self._spark.context))
-        self._sealers.submit(self._judge.load)
-
-    def _start_caching(self, settings: Mapping[str, Any], folder: ContextFolder | None) -> None:
-        if self._caching is None and (memory := result_cache_memory(settings)):
-            url = folder.url("objects") if folder else None
-            self._caching = ResultCaching(ResultCache(memory), self._judge, self.repeats, url)
-
-    def result_cache_summary(self) -> dict[str, int] | None:
-        """Statistics of the result cache, or None if the cache is disabled."""
-        return self._caching.results.summary() if self._caching else None
-
-    def cached_result(self, query: SqlQuery) -> str | None:
-        """A query's cached JSON result, or None if the result is missing or too long. Never runs queries or restores objects."""
-        reuse, registry = self._caching, self.served.registry
-        words = names_in(query.text, query.tables)
-        if reuse is None or registry.commits_of(words) or not (found := registry.frames_at_hand(words)):
-            return None
-        rows = reuse.results.lookup(
-            CacheKey(query, ResultFormat.JSON, frozenset(held.serial for held in found))
-        )
-        if rows is not None:
-            registry.count_use(found)
-            reuse.repeats.reused(query)
-        return rows
+        self._sealers.submit(self._eligibility.load)
 
     def storage(self, folder: ContextFolder | None) -> JvmObjectStorage:
         return JvmObjectStorage(
@@ -252,33 +225,25 @@ class JobFactory:
 
     def job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         """Load the requested job, or start it in its process. Raises LoadRefused."""
+        self.queries.admit(attempt, order)
         if order.manifest is not None:
-            return self._replica_job(attempt, order, order.manifest)
-        if (journal := self.served.journal) and journal.has_replicas and (query := _query_in(order)):
-            self.served.registry.await_commits(words_in(query[0]))
+            return (
+                self.queries.sql_job(attempt, order, order.sql)
+                if order.sql
+                else self.endpoints.job(attempt, order)
+            )
         if self.sessions.catalog_waits:
             self.sessions.restore_catalog()
         if not order.binaries and order.main_class in self.kinds:
             return self.kinds[order.main_class](attempt, order)
         return self.sessions.saving_catalog(self._ordinary_job(attempt, order), attempt, order)
 
-    def _replica_job(self, attempt: RunningAttempt, order: RunOrder, manifest: str) -> RunnableJob:
-        """The check for the access level `query` confines the statement to the pinned DataFrames and to built-in functions."""
-        query = _query_in(order)
-        assert self.replica is not None
-        assert query is not None
-        found = self.replica.pin(attempt, manifest, frozenset(names_in(*query)))
-        if order.sql is None:
-            return self.endpoints.job(attempt, order)
-        attempt.restricted = order.sql.tables is not None
-        return self._query_job(attempt, order, order.sql, found, is_current=_are_stored(found))
-
     def _ordinary_job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         served = self.served
         if served.shared is not None:
             session_upkeep.refresh(self._spark, served.shared)
         if order.sql is not None:
-            return self._sql_job(attempt, order, order.sql)
+            return self.queries.sql_job(attempt, order, order.sql)
         if not order.binaries and order.main_class.startswith(APPLICATION):
             order = as_script(order, self._config, self._spark)
         if any(binary.type is BinaryType.JAR for binary in order.binaries):
@@ -323,48 +288,6 @@ class JobFactory:
             text = f"a stored object requires the code of binary {source.digest}, which is no longer stored"
             raise RuntimeError(text) from error
 
-    def _sql_job(self, attempt: RunningAttempt, order: RunOrder, query: SqlQuery) -> RunnableJob:
-        attempt.restricted = query.tables is not None
-        # In a shared session, other jobs could change what a query means. A statement about a view must not read that view.
-        if self.served.shared is not None or is_derived(query.text):
-            return SqlJob(
-                partial(self._sql_session, attempt), query, order.result_format, self._config.result_limit
-            )
-        registry, words = self.served.registry, names_in(query.text, query.tables)
-        # A word need not be a table's name, so a stale view is left to Spark's lookup. The query then bypasses the caches.
-        find = registry.find_without_refresh if self._caching and order.reuse else registry.frame_in_memory
-        found = {word: held for word in words if (held := find(word))}
-        return self._query_job(
-            attempt, order, query, found, is_current=not any(map(registry.derived.is_stale, words))
-        )
-
-    def _query_job(
-        self,
-        attempt: RunningAttempt,
-        order: RunOrder,
-        query: SqlQuery,
-        found: dict[str, LiveVersion],
-        *,
-        is_current: bool,
-    ) -> RunnableJob:
-        reuse, form = self._caching if order.reuse else None, order.result_format
-        versions, shaped = frozenset(held.serial for held in found.values()), None
-        if order.accelerate and form is ResultFormat.JSON and is_current:
-            # A planned shape skips the access check, so only queries with the same granted tables may share it.
-            args, scope = json.loads(query.args) or {}, (query.limit, query.tables)
-            shaped = self.accelerator.shapes.find(attempt, query.text, args, scope, versions)
-        session = partial(self._sql_session, attempt)
-        job = SqlJob(session, query, form, self._config.result_limit, shaped, attempt.query.replica_tables)
-        # Keep using these versions of the named DataFrames, even if one is updated before Spark starts the query.
-        attempt.query.pin(found)
-        if reuse is None or (shaped and shaped.reads_clock):
-            return job
-        cache_key = CacheKey(query, form, versions)
-        written = all(
-            (held.strategy, held.options.durability) == ("materialize", "sync") for held in found.values()
-        )
-        return CachedSqlJob(job, cache_key, attempt, reuse, written=written) if found else job
-
     def _refresh_view(self, attempt: RunningAttempt, name: str) -> bool:
         views = self.statements.kinds.get(DerivedKind.VIEW)
         if views is None or views.describe(name) is None:
@@ -373,22 +296,6 @@ class JobFactory:
         origin = Origin(handles.java_session(self._spark.root), attempt.ref.job_id, attempt)
         views.refresh(Refresh(DerivedKind.VIEW, name), origin)
         return True
-
-    def _shaped_in_session(self, attempt: RunningAttempt, text: str, state: str) -> ShapedQuery | None:
-        if attempt.query.on_replica:
-            frames = attempt.query.frames or {}
-            serials = [held.serial for held in frames.values()] if _are_stored(frames) else []
-            return self.accelerator.shapes.find(attempt, text, {}, state, serials)
-        registry, words = self.served.registry, words_in(text)
-        registry.await_commits(words)
-        if any(map(registry.derived.is_stale, words)):
-            return None
-        found = map(registry.frame_in_memory, words)
-        return self.accelerator.shapes.find(attempt, text, {}, state, (held.serial for held in found if held))
-
-    def _is_repeatable(self, text: str, plans: Any) -> bool:
-        folder = self.replica.folder if self.replica else self.served.folder
-        return self._judge.allows(text, plans, folder.url("objects") if folder else None)
 
     def _sql_session(self, attempt: RunningAttempt) -> JobSession:
         session = attempt.session = JobSession(
@@ -426,18 +333,3 @@ class JobFactory:
         self._jars.register(attempt)
         self.processes.places.share(_SCALA_API, self._jars.scopes.api)
         return _SCALA_API
-
-
-def _are_stored(frames: Mapping[str, LiveVersion]) -> bool:
-    """False if a replica has computed one of them in memory. The accelerator cannot plan a shape on such rows."""
-    return all(held.record is not None for held in frames.values())
-
-
-def _query_in(order: RunOrder) -> tuple[str, Tables | None] | None:
-    """The text and the granted tables of a SQL job or a client's operation."""
-    if order.sql is not None:
-        return order.sql.text, order.sql.tables
-    if order.binaries or order.main_class not in ENDPOINTS:
-        return None
-    operation = operation_of(order.config)
-    return operation.text, operation.tables

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from checkpoint.errors import CheckpointError
-from checkpoint.replicated import is_refresh_due, replicated_frames
 from jobserver.driver.binding import Role
 from jobserver.driver.driver import Driver
 from jobserver.driver.jobs.attempts import AttemptRefused
 from jobserver.driver.listener import Connection
 from jobserver.driver.orders import run_order
+from jobserver.driver.queries.inputs import Confirmation
 from jobserver.model.contexts.changes import driver_digest
 from jobserver.model.messages.replies import Offer
 from jobserver.model.messages.requests import OfferQuery, RunOnReplica
@@ -33,40 +33,23 @@ class Offers:
 
     def offer(self, request: OfferQuery, *, may_block: bool) -> Offer | None:
         """Returns None if the reply has to wait for the store or a commit, and `may_block` is false."""
-        binding, words = self._ownership.binding, frozenset(request.words)
-        registry, journal, replica = self._jobs.registry, self._ownership.journal, self._jobs.replica
-        able, refresh_due, manifest = False, False, None
-        if binding.role is Role.ACTIVE and registry and journal and journal.has_replicas:
-            if not may_block and registry.commits_of(words):
-                return None
-            registry.await_commits(words)
-            frames = replicated_frames(objects := journal.objects(), words)
-            able, manifest = bool(frames), journal.last_commit
-            refresh_due = is_refresh_due(objects, frames.values())
-        elif binding.role is Role.STANDBY and replica and self._driver.spark.executors.there:
-            if request.from_store and not may_block:
-                return None
-            try:
-                manifest = (
-                    replica.confirm_in_store(words) if request.from_store else replica.standby.known.name
-                )
-            except CheckpointError as error:
-                log.info("the checkpoint store has not confirmed a manifest for a query: %s", error)
-            able = manifest is not None
+        binding = self._ownership.binding
+        if (confirmed := self._confirm(request, binding.role, may_block=may_block)) is None:
+            return None
         self._kill_orphans()
         return Offer(
             active=binding.role is Role.ACTIVE,
             running=sum(not attempt.streams.has_queries for attempt in self._services.runner.running),
             settings=self._settings(binding.context),
-            able=able,
-            refresh_due=refresh_due,
+            able=confirmed.is_readable,
+            refresh_due=confirmed.is_refresh_due,
             warm=not self._driver.warm_up.going_on,
-            manifest=manifest,
+            manifest=confirmed.manifest,
             epoch=binding.epoch,
             token=binding.token,
             jvm_silence=self._jvm_silence(),
             profiles=self._services.profiler.has_news(),
-            answered=None if words else self._services.answered.count(),
+            answered=None if request.words else self._services.answered.count(),
         )
 
     def run(self, connection: Connection, request: RunOnReplica) -> None:
@@ -83,6 +66,25 @@ class Offers:
             except AttemptRefused:
                 del services.requesters[order.ref]
                 raise
+
+    def _confirm(self, request: OfferQuery, role: Role, *, may_block: bool) -> Confirmation | None:
+        candidate_names, replica = frozenset(request.words), self._jobs.replica
+        if role is Role.ACTIVE:
+            return self._jobs.inputs.confirm(candidate_names, may_block=may_block)
+        if role is not Role.STANDBY or replica is None or not self._driver.spark.executors.there:
+            return Confirmation()
+        if request.from_store and not may_block:
+            return None
+        try:
+            manifest = (
+                replica.confirm_in_store(candidate_names)
+                if request.from_store
+                else replica.standby.known.name
+            )
+        except CheckpointError as error:
+            log.info("the checkpoint store has not confirmed a manifest for a query: %s", error)
+            return Confirmation()
+        return Confirmation(manifest, is_readable=manifest is not None)
 
     def _kill_orphans(self) -> None:
         """Nobody can record the result of a query whose server has disconnected."""

@@ -28,6 +28,7 @@ from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.offers import Offers
 from jobserver.driver.orders import JobFailed, RunOrder
+from jobserver.driver.queries.inputs import ActiveInputs
 from jobserver.driver.replica.computed import ComputedViews
 from jobserver.driver.replica.replica import Replica
 from jobserver.driver.standby.following import FOLLOW_EVERY, Standby
@@ -170,8 +171,8 @@ class ReplicaDriver(SimDriver):
         return self.named.journal
 
     @property
-    def registry(self) -> ReplicatedValues:
-        return self.named
+    def inputs(self) -> ActiveInputs:
+        return ActiveInputs(self.named, self.journal, shares_session=False)
 
     # As the active driver
 

@@ -26,6 +26,7 @@ from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.orders import JobFailed
+from jobserver.driver.queries.inputs import ActiveInputs, confined_versions
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.threads.jobthreads import (
@@ -66,6 +67,7 @@ class Names:
         self._spark = spark
         self._enter = enter
         self._registry: Registry
+        self._inputs: ActiveInputs
         self._catalog: Catalog
         self._writes: NamedWrites
         self._serving = False
@@ -82,9 +84,9 @@ class Names:
         self.java.install(spark.java.scala_context, handles.java_session(spark.root).extensions())
         threading.Thread(target=self._listen, name="names", daemon=True).start()
 
-    def serve(self, registry: Registry, catalog: Catalog, writes: NamedWrites) -> None:
+    def serve(self, registry: Registry, inputs: ActiveInputs, catalog: Catalog, writes: NamedWrites) -> None:
         """Start serving lookups from `registry` and `catalog`. Before this call, only a replica's queries find anything."""
-        self._registry, self._catalog, self._writes = registry, catalog, writes
+        self._registry, self._inputs, self._catalog, self._writes = registry, inputs, catalog, writes
         self._serving = True
 
     def forget_tables(self) -> None:
@@ -194,9 +196,11 @@ class Names:
         if what == "names":
             words = {name.lower() for name in self._registry.names()} if self._serving else ()
             return json.dumps([word for word in words if self._registry.frame_columns(word)])
-        if what in ("schema", "plan", "columns") and (confined := self._confined(requester)):
-            # A session may run several queries. The version of the newest manifest is new enough for all of them.
-            held = next((frames[word] for frames in confined if word in frames), None)
+        if (
+            what in ("schema", "plan", "columns")
+            and (confined := confined_versions(self._readers(requester)[0])) is not None
+        ):
+            held = confined.get(word)
             return held and (held.schema if what == "schema" else plan_of(held.value))
         if not self._serving:
             return None
@@ -212,20 +216,14 @@ class Names:
         if what == "write":
             self._write(requester, word, found)
             return None
-        if what == "plan":
-            return self._plan(word, attempts, found, self._registry.find_frame)
-        if what == "columns":
-            plan = self._plan(word, attempts, found, self._registry.frame_in_memory)
-            known = self._registry.frame_columns(word) if plan is None else None
-            return known[1] if known else plan
+        if what in ("plan", "columns"):
+            if version := self._inputs.for_spark(word, attempts, found, may_block=what == "plan"):
+                return plan_of(version.value)
+            known = self._registry.frame_columns(word) if what == "columns" else None
+            return known[1] if known else None
         if what == "updating":
             return any(self._registry.is_updated_by(word, attempt) for attempt in attempts) or None
         return None if requester == NO_JOB else self._note_use(what, attempts)
-
-    def _confined(self, requester: str) -> list[dict[str, LiveVersion]]:
-        """The DataFrames of the replica's queries that `requester` may stand for, newest first."""
-        queries = [one.query for one in self._readers(requester)[0] if one.query.on_replica]
-        return [query.frames or {} for query in sorted(queries, key=lambda each: each.manifest, reverse=True)]
 
     def _before_access(self, requester: str, what: str, table: str) -> None:
         if (checksums := self._catalog.checksums) is None:
@@ -284,22 +282,3 @@ class Names:
         with self._lock:
             busy = self._busy.get(requester) or _ActiveSession()
             return list(busy.attempts), busy.found
-
-    @staticmethod
-    def _plan(
-        word: str,
-        attempts: list[RunningAttempt],
-        found: dict[str, LiveVersion],
-        find: Callable[[str], LiveVersion | None],
-    ) -> Any:
-        """Return the plan of the DataFrame named `word`.
-
-        Spark does not identify the calling job, so every attempt in `attempts` is registered as using the DataFrame.
-        """
-        held = found.get(word)
-        if held is None:
-            held = None if attempts else find(word)
-            for attempt in attempts:
-                work_for(attempt)
-                held = find(word)
-        return None if held is None else plan_of(found.setdefault(word, held).value)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -16,7 +15,6 @@ from jobserver.driver.accelerator import values
 from jobserver.driver.accelerator.literals import Args
 from jobserver.driver.accelerator.shapes import ShapedQuery
 from jobserver.driver.queries.query_check import restricted_sql
-from jobserver.driver.result_cache.eligibility import EligibilityCheck
 from jobserver.driver.result_cache.entries import CacheKey, ResultCache
 from jobserver.driver.result_cache.hit_counts import MAX_WARM_UP_DURATION, HitCounts
 from jobserver.driver.threads.jobthreads import RunningAttempt
@@ -25,8 +23,6 @@ from jobserver.model.access.table_names import Tables
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.pyspark_compat import handles
 from jobserver.results.frames import Produced, json_head, json_result, rows_of
-
-log = logging.getLogger(__name__)
 
 
 class SqlJob:
@@ -104,12 +100,11 @@ class SqlJob:
 
 @dataclass(frozen=True, slots=True)
 class ResultCaching:
-    """The result cache and its helpers, shared by a context's queries. `folder` is the URL of the named objects' files."""
+    """The result cache and its helpers, shared by a context's queries. `is_repeatable` is as in `QueryRouter`."""
 
     results: ResultCache
-    judge: EligibilityCheck
-    repeats: HitCounts
-    folder: str | None
+    is_repeatable: Callable[[str, Any], bool]
+    hit_counts: HitCounts
 
 
 class CachedSqlJob:
@@ -124,16 +119,16 @@ class CachedSqlJob:
         job: SqlJob,
         cache_key: CacheKey,
         attempt: RunningAttempt,
-        reuse: ResultCaching,
+        caching: ResultCaching,
         *,
         written: bool,
     ) -> None:
         self._job = job
         self._cache_key = cache_key
         self._attempt = attempt
-        self._caching = reuse
+        self._caching = caching
         self._written = written
-        self._known = reuse.results.contains(cache_key, attempt)
+        self._known = caching.results.contains(cache_key, attempt)
 
     def validate(self) -> list[str]:
         """Validate the query. Skips the check if the result is cached or being computed, because the query is then valid."""
@@ -141,26 +136,24 @@ class CachedSqlJob:
 
     def run(self) -> Produced:
         """Return the cached result if there is one. Otherwise, run the query and cache its result if it is eligible."""
-        reuse, query = self._caching, self._cache_key.query
+        caching, query = self._caching, self._cache_key.query
         if not (self._known or self._job.is_planned or self._is_cacheable()):
             return self._job.run()
         began = time.monotonic()
-        produced = reuse.results.get_or_compute(self._cache_key, self._attempt, self._job.run)
+        produced = caching.results.get_or_compute(self._cache_key, self._attempt, self._job.run)
         if self._attempt.query.cached:
-            reuse.repeats.reused(query)
+            caching.hit_counts.reused(query)
         elif (
             self._written
             and not self._attempt.query.shaped
             and time.monotonic() - began < MAX_WARM_UP_DURATION
         ):
-            reuse.repeats.ran(query, self._job.plans().analyzed(), self._cache_key.versions)
+            caching.hit_counts.ran(query, self._job.plans().analyzed(), self._cache_key.versions)
         return produced
 
     def _is_cacheable(self) -> bool:
         """Whether the query is eligible for caching, and its cache key covers every named DataFrame that Spark has read."""
-        allowed = self._caching.judge.allows(
-            self._cache_key.query.text, self._job.plans(), self._caching.folder
-        )
+        allowed = self._caching.is_repeatable(self._cache_key.query.text, self._job.plans())
         return allowed and len(self._attempt.query.frames or ()) == len(self._cache_key.versions)
 
 

@@ -22,9 +22,9 @@ import pyspark
 
 from jobserver.driver.catalog.names import Names
 from jobserver.driver.masking import SECRETS
+from jobserver.driver.queries.router import QueryRouter
 from jobserver.driver.sessions.connect_shapes import ConnectQuery, RecentResults, Result, result_of
 from jobserver.driver.sessions.connect_workers import explain_failed_start
-from jobserver.driver.sessions.jdbc import FindShape
 from jobserver.driver.sessions.state import SPARK_ERRORS, SessionState
 from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import MAJOR, Spark, prepare_thread
@@ -72,7 +72,7 @@ class _Client:
 class ConnectEndpoint:
     """Starts Spark's own Spark Connect server and manages its sessions. Implements `forwarded.PortEndpoint`."""
 
-    def __init__(self, spark: Spark, secret: str, names: Names, find_shape: FindShape) -> None:
+    def __init__(self, spark: Spark, secret: str, names: Names, queries: QueryRouter) -> None:
         if MAJOR < 4:
             raise RuntimeError(
                 f"Spark Connect needs pyspark 4 on the servers, but this context runs Spark {pyspark.__version__}. "
@@ -85,7 +85,7 @@ class ConnectEndpoint:
             context.conf().set(key, value)
         self._spark = spark
         self._names = names
-        self._find_shape = find_shape
+        self._queries = queries
         self._results = RecentResults()
         # Each request has a new thread, which would have to open a new connection to the JVM.
         self._lookups = ThreadPoolExecutor(4, "connect-shapes")
@@ -161,7 +161,7 @@ class ConnectEndpoint:
         session, text = operation.session, operation.text
         if "plain" not in operation.details or (scope := self._scope(session)) is None:
             return False
-        if (shaped := self._find_shape(attempt, text, scope)) is None:
+        if (shaped := self._queries.session_shape(attempt, text, scope)) is None:
             return False
         query = ConnectQuery(
             handles.jvm(self._spark.context),
@@ -180,7 +180,7 @@ class ConnectEndpoint:
         if (scope := self._scope(session)) is None:
             return False
         lookup = RunningAttempt(AttemptRef("", 0), "", self._clients.get(session, _Client()).pool)
-        shaped = self._find_shape(lookup, text, scope)
+        shaped = self._queries.session_shape(lookup, text, scope)
         return shaped is not None and shaped.is_valid
 
     def _scope(self, session: str) -> str | None:

@@ -12,9 +12,10 @@ from typing import Any, TypeVar
 
 from jobserver.driver.catalog.names import Names
 from jobserver.driver.orders import RunOrder
+from jobserver.driver.queries.router import QueryRouter
 from jobserver.driver.sessions.connect import ConnectEndpoint
 from jobserver.driver.sessions.forwarded import Endpoint, Forwarded, PortEndpoint
-from jobserver.driver.sessions.jdbc import ON_REPLICA, FindShape, JdbcEndpoint
+from jobserver.driver.sessions.jdbc import ON_REPLICA, JdbcEndpoint
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import ResultFormat
@@ -26,7 +27,7 @@ from jobserver.results.frames import Columns, Produced
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-LISTENING: dict[str, Callable[[Spark, str, Names, FindShape], PortEndpoint]] = {CONNECT: ConnectEndpoint}
+LISTENING: dict[str, Callable[[Spark, str, Names, QueryRouter], PortEndpoint]] = {CONNECT: ConnectEndpoint}
 """Factories for the endpoints that have a port. The string argument is the secret that their clients must present."""
 
 
@@ -56,8 +57,8 @@ class OperationJob:
 class Endpoints:
     """The endpoints of one driver. Thread-safe."""
 
-    def __init__(self, spark: Spark, names: Names, result_limit: int, find_shape: FindShape) -> None:
-        self._find_shape = find_shape
+    def __init__(self, spark: Spark, names: Names, result_limit: int, queries: QueryRouter) -> None:
+        self._queries = queries
         self._result_limit = result_limit
         self._spark = spark
         self._names = names
@@ -72,7 +73,7 @@ class Endpoints:
 
     def _jdbc(self) -> JdbcEndpoint:
         return self._once(
-            JDBC, lambda: JdbcEndpoint(self._spark, self._names, self._result_limit, self._find_shape)
+            JDBC, lambda: JdbcEndpoint(self._spark, self._names, self._result_limit, self._queries)
         )
 
     def _with_port(self, name: str) -> PortEndpoint:
@@ -80,7 +81,7 @@ class Endpoints:
             raise EndpointRefused(f"this driver does not support the endpoint {name}")
         try:
             return self._once(
-                name, lambda: LISTENING[name](self._spark, self.secret, self._names, self._find_shape)
+                name, lambda: LISTENING[name](self._spark, self.secret, self._names, self._queries)
             )
         except Exception as error:  # Spark's errors have no common class
             log.exception("could not start endpoint %s", name)

@@ -18,11 +18,11 @@ from pyspark.sql import DataFrame
 
 from jobserver.driver.accelerator import values
 from jobserver.driver.accelerator.literals import Args
-from jobserver.driver.accelerator.shapes import ShapedQuery
 from jobserver.driver.catalog.names import Names
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.orders import JobFailed
 from jobserver.driver.queries.query_check import check_session
+from jobserver.driver.queries.router import QueryRouter
 from jobserver.driver.sessions.jdbc_metadata import catalog_listing, listing
 from jobserver.driver.sessions.jdbc_session import JdbcSession
 from jobserver.driver.sessions.session_cache import SessionCache
@@ -47,9 +47,6 @@ _LISTING = "catalog listing"
 ON_REPLICA = "replica "
 """The prefix of the key of a session that a replica has created."""
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
-
-FindShape = Callable[[RunningAttempt, str, str], ShapedQuery | None]
-"""Looks up the shape of an attempt's query, given its text and the user and state of its session."""
 
 
 @dataclass(slots=True)
@@ -85,8 +82,8 @@ class JdbcQuery:
 class JdbcEndpoint:
     """Runs the operations of JDBC connections. Thread-safe. Results are truncated at `result_limit` bytes."""
 
-    def __init__(self, spark: Spark, names: Names, result_limit: int, find_shape: FindShape) -> None:
-        self._find_shape = find_shape
+    def __init__(self, spark: Spark, names: Names, result_limit: int, queries: QueryRouter) -> None:
+        self._queries = queries
         self._result_limit = result_limit
         self._spark = spark
         self._names = names
@@ -159,7 +156,7 @@ class JdbcEndpoint:
                 scope = session.shape_scope(text, details["user"], operation.tables)
                 if scope is None or session.state["version"] != details["state"]["version"]:
                     return None
-                shaped = self._find_shape(attempt, text, scope)
+                shaped = self._queries.session_shape(attempt, text, scope)
                 query = JdbcQuery(
                     session, text, lambda: self._enter(attempt, session), is_alone, operation.tables
                 )

@@ -90,7 +90,7 @@ def test_a_thread_that_outlives_its_job_can_write_only_if_the_job_was_not_killed
     )
     served, errors, names = [], [], Names(None, None)
     names.serve(
-        None, None, SimpleNamespace(find=lambda _: request, serve=lambda *given: served.append(given))
+        None, None, None, SimpleNamespace(find=lambda _: request, serve=lambda *given: served.append(given))
     )
     names.java = SimpleNamespace(answer=lambda question, value, error: errors.append(error))
     names._respond("question", request.job(), "write", "id")

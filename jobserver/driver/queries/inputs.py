@@ -1,0 +1,190 @@
+"""Decides which versions of the named DataFrames a query reads, and when it must wait for them. Does not import Spark.
+
+A query sees every write that was acknowledged before it began, and every write that a replica has shown by then. So:
+
+* On the active driver, it waits for the commits to its DataFrames that a replica may have seen.
+* The result cache and planned shapes bypass Spark's lookups, so they never get the stored rows of a stale view.
+* On a replica, it reads only the versions that were pinned for it, even if the replica is activated meanwhile.
+
+The *candidate names* of a query are all words of its text that could name a table. One may be a column, so only a lookup by
+Spark refreshes a view (`DerivedFrames.read`). Outside `objects/`, only this module checks for commits and stale views.
+"""
+
+from __future__ import annotations
+
+from collections import ChainMap
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from checkpoint.replicated import is_refresh_due, replicated_frames
+from jobserver.driver.objects.held import LiveVersion
+from jobserver.driver.objects.journal import Journal
+from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.orders import RunOrder
+from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
+from jobserver.model import SqlQuery
+from jobserver.model.derived_statements import is_derived
+from jobserver.model.operations import ENDPOINTS, Operation, operation_of
+from jobserver.model.sql_names import names_in, words_in
+
+
+@dataclass(frozen=True, slots=True)
+class QueryInputs:
+    """The versions that a query reads, by lower-case name. On the active driver, Spark's lookups may add others."""
+
+    versions: Mapping[str, LiveVersion]
+    allows_shape: bool = False
+
+    @property
+    def allows_result_cache(self) -> bool:
+        """Whether the cache may have the result. A new result is stored only if Spark has added no version."""
+        return bool(self.versions)
+
+    @property
+    def serials(self) -> frozenset[int]:
+        """Identifies the versions in the keys of cached results and planned shapes."""
+        return frozenset(version.serial for version in self.versions.values())
+
+    @property
+    def are_in_files(self) -> bool:
+        """Whether Spark reads all versions from the checkpoint's files."""
+        return all(
+            (version.strategy, version.options.durability) == ("materialize", "sync")
+            for version in self.versions.values()
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Confirmation:
+    """A manifest with every write that a query must see. `is_readable` is true if a replica can answer the query from it."""
+
+    manifest: str | None = None
+    is_readable: bool = False
+    is_refresh_due: bool = False
+
+
+class InputSource(Protocol):
+    """Supplies the inputs of queries. Call it in the attempt's thread, so that the versions stay until the attempt ends."""
+
+    def admit(self, attempt: RunningAttempt, order: RunOrder) -> None:
+        """Waits until a job may read. Call it first. Raises TimeoutError or JobFailed."""
+
+    def for_job(self, attempt: RunningAttempt, query: SqlQuery, *, restore: bool) -> QueryInputs:
+        """The inputs of a SQL job, which Spark's lookups then get too. Without `restore`, they may omit unrestored DataFrames."""
+
+    def for_session(self, attempt: RunningAttempt, text: str) -> QueryInputs:
+        """The inputs for the shape of a JDBC or Spark Connect query. Restores nothing. Raises TimeoutError."""
+
+
+class ActiveInputs:
+    """The `InputSource` of the active driver. Thread-safe. `shares_session` is true if all jobs have one Spark session."""
+
+    def __init__(self, registry: Registry, journal: Journal | None, *, shares_session: bool) -> None:
+        self._registry = registry
+        self._journal = journal
+        self._shares_session = shares_session
+
+    def admit(self, attempt: RunningAttempt, order: RunOrder) -> None:
+        if self._journal and self._journal.has_replicas and (query := _query_in(order)):
+            self._registry.await_commits(words_in(query.text))
+
+    def for_job(self, attempt: RunningAttempt, query: SqlQuery, *, restore: bool) -> QueryInputs:
+        # In a shared session, other jobs could change what a query means. A statement about a view must not read that view.
+        if self._shares_session or is_derived(query.text):
+            return QueryInputs({})
+        candidate_names = names_in(query.text, query.tables)
+        find = self._registry.find_without_refresh if restore else self._registry.frame_in_memory
+        versions = _versions_of(candidate_names, find)
+        attempt.query.pin(versions)
+        return QueryInputs(versions, allows_shape=not self._has_stale_view(candidate_names))
+
+    def for_session(self, attempt: RunningAttempt, text: str) -> QueryInputs:
+        candidate_names = words_in(text)
+        self._registry.await_commits(candidate_names)  # Spark Connect also looks up shapes without a job
+        if self._has_stale_view(candidate_names):
+            return QueryInputs({})
+        return QueryInputs(_versions_of(candidate_names, self._registry.frame_in_memory), allows_shape=True)
+
+    def for_cache_lookup(self, query: SqlQuery) -> QueryInputs:
+        """The inputs of a query that is not a job yet. Empty if it would have to wait, restore or refresh. Never blocks."""
+        candidate_names = names_in(query.text, query.tables)
+        if self._registry.commits_of(candidate_names):
+            return QueryInputs({})
+        found = self._registry.frames_at_hand(candidate_names) or ()
+        return QueryInputs({version.name.lower(): version for version in found})
+
+    def count_cache_hit(self, inputs: QueryInputs) -> None:
+        """Counts the result of `for_cache_lookup` as used."""
+        self._registry.count_use(list(inputs.versions.values()))
+
+    def for_spark(
+        self, name: str, attempts: Sequence[RunningAttempt], seen: dict[str, LiveVersion], *, may_block: bool
+    ) -> LiveVersion | None:
+        """The version for a lookup by Spark. Without `may_block`, None if it would have to be restored or refreshed.
+
+        `seen` collects the caller's versions, so that a query never gets two of one name. Spark does not identify the calling
+        job, so each of `attempts` retains the version. The calling thread then works for the last of them.
+        """
+        if (version := seen.get(name)) is not None:
+            return version
+        find = self._registry.find_frame if may_block else self._registry.frame_in_memory
+        version = None if attempts else find(name)
+        for attempt in attempts:
+            work_for(attempt)
+            version = find(name)
+        return None if version is None else seen.setdefault(name, version)
+
+    def confirm(self, candidate_names: Collection[str], *, may_block: bool) -> Confirmation | None:
+        """Confirms a manifest for a replica's query. None if that must wait for a commit, and `may_block` is false."""
+        if self._journal is None or not self._journal.has_replicas:
+            return Confirmation()
+        if not may_block and self._registry.commits_of(candidate_names):
+            return None
+        self._registry.await_commits(candidate_names)
+        frames = replicated_frames(objects := self._journal.objects(), candidate_names)
+        return Confirmation(self._journal.last_commit, bool(frames), is_refresh_due(objects, frames.values()))
+
+    def _has_stale_view(self, candidate_names: Collection[str]) -> bool:
+        return any(map(self._registry.derived.is_stale, candidate_names))
+
+
+class ReplicaInputs:
+    """The `InputSource` of the queries that a driver has accepted as a replica. Thread-safe. `pin` is `Replica.pin`."""
+
+    def __init__(self, pin: Callable[[RunningAttempt, str, Collection[str]], object]) -> None:
+        self._pin = pin
+
+    def admit(self, attempt: RunningAttempt, order: RunOrder) -> None:
+        query = _query_in(order)
+        assert query is not None
+        assert order.manifest is not None
+        self._pin(attempt, order.manifest, frozenset(names_in(query.text, query.tables)))
+
+    def for_job(self, attempt: RunningAttempt, query: SqlQuery, *, restore: bool) -> QueryInputs:
+        return self.for_session(attempt, query.text)
+
+    def for_session(self, attempt: RunningAttempt, text: str) -> QueryInputs:
+        versions = attempt.query.frames or {}
+        # A view that was computed in memory has no record, and the accelerator cannot plan a shape on its rows.
+        return QueryInputs(versions, allows_shape=all(each.record is not None for each in versions.values()))
+
+
+def confined_versions(attempts: Sequence[RunningAttempt]) -> Mapping[str, LiveVersion] | None:
+    """The only versions that Spark's lookups may find for these attempts. None unless one is a replica's query.
+
+    A session may run several queries. The version of the newest manifest is new enough for all of them.
+    """
+    queries = [attempt.query for attempt in attempts if attempt.query.on_replica]
+    queries.sort(key=lambda query: query.manifest, reverse=True)
+    return ChainMap(*(query.frames or {} for query in queries)) if queries else None
+
+
+def _versions_of(names: Collection[str], find: Callable[[str], LiveVersion | None]) -> dict[str, LiveVersion]:
+    return {name: version for name in names if (version := find(name))}
+
+
+def _query_in(order: RunOrder) -> SqlQuery | Operation | None:
+    if order.sql is not None:
+        return order.sql
+    return None if order.binaries or order.main_class not in ENDPOINTS else operation_of(order.config)
