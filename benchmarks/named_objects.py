@@ -10,6 +10,7 @@ import hmac
 import os
 import tempfile
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -23,6 +24,7 @@ from checkpoint.writer import CheckpointWriter
 from jobserver.driver.accelerator.accelerator import Accelerator
 from jobserver.driver.objects import warming
 from jobserver.driver.objects.exchange import Exchange, ValueFile
+from jobserver.driver.objects.hooks import RegistryHooks
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.options import ObjectOptions
@@ -74,13 +76,22 @@ class _Context:
         assert base.name is not None
         base = load(files, "bench", base.name, SECRET)  # a real driver reloads the manifest by name
         writer = CheckpointWriter(files, "bench", epoch, f"t{epoch}", base, SECRET)
-        journal = Journal(files, "bench", writer, lambda _epoch: None, SECRET)
+        journal = Journal(
+            files, "bench", writer, lambda _epoch: None, lambda: self.registry.commit_hooks, SECRET
+        )
         spark: Any = None  # plain values do not use Spark
         self._exchange = Exchange(spark, lambda: None, folder.parent / "values")
         storage = _ValueStorage(
-            spark, self._exchange, journal.folder, SEALERS, Accelerator(spark, spark), SegmentPool()
+            spark,
+            self._exchange,
+            journal.folder,
+            SEALERS,
+            Accelerator(spark, spark, spark, spark),
+            SegmentPool(),
         )
-        self.registry = Registry(storage, journal, SEALERS, BACKGROUND)
+        hooks = RegistryHooks(spark, spark, nullcontext, spark, lambda _serials: None)
+        self.registry: Registry = Registry(storage, journal, hooks, SEALERS, BACKGROUND)
+        self.registry.start()
 
     def value(self, data: bytes) -> Callable[[], ValueFile]:
         """Returns a function that builds a named object from `data`. It writes `data` to a file, as a real job would."""

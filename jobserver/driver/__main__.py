@@ -193,7 +193,7 @@ def run(
     driver.install_extensions()
     driver.connect_store()
     if fork_server is not None:
-        driver.jobs.processes.use_fork_server(fork_server)
+        driver.runtime.processes.use_fork_server(fork_server)
     ending.last_word = driver.last_word
     silence = watch_spark(lambda: spark_runs(spark), ending.request)
     commands = Commands(driver, jvm.process.pid, Probes(silence, watch_storage(driver), watch_memory(driver)))

@@ -91,7 +91,7 @@ class Commands:
 
     def __init__(self, driver: Driver, jvm_pid: int, probes: Probes) -> None:
         self._driver = driver
-        self._ownership, self._services, self._jobs = driver.ownership, driver.services, driver.jobs
+        self._ownership, self._services, self._runtime = driver.ownership, driver.services, driver.runtime
         self._probes = probes
         self._offers = Offers(driver, probes.jvm_silence)
         # Ask the JVM only once, so that `hello` never waits for it.
@@ -185,7 +185,7 @@ class Commands:
     def _is_for_replica(self, kind: type, message: Message) -> bool:
         """Any server may kill and observe the queries of a replica."""
         if kind is requests.GetProfiles:
-            return self._jobs.replica is not None and not self._ownership.active
+            return self._runtime.replica is not None and not self._ownership.active
         if kind in (requests.Kill, requests.GetProgress) and self._services.requesters:
             return AttemptRef(message["job_id"], message["attempt"]) in self._services.requesters
         return False
@@ -270,7 +270,7 @@ class Commands:
         )
 
     def _ping(self, sender: Sender, request: requests.Ping) -> replies.Status:
-        driver, journal, registry = self._driver, self._ownership.journal, self._jobs.registry
+        driver, journal, registry = self._driver, self._ownership.journal, self._runtime.registry
         streams, stream_jobs = self._services.stream_monitor.report
         return replies.Status(
             epoch=self._ownership.binding.epoch,
@@ -290,15 +290,15 @@ class Commands:
             evicted=self.evicted,
             streams=streams,
             stream_jobs=stream_jobs,
-            upkeep=self._jobs.statements.upkeep.report() if registry else (),
+            upkeep=self._runtime.active.statements.upkeep.report() if registry else (),
         )
 
     def _confirm_upkeep(self, sender: Sender, request: requests.ConfirmUpkeep) -> Done:
-        self._jobs.statements.upkeep.confirm(request.key, request.error)
+        self._runtime.active.statements.upkeep.confirm(request.key, request.error)
         return Done()
 
     def _flush(self, sender: Sender, request: requests.Flush) -> replies.Flushed:
-        sealed, journal = self._jobs.served.registry.flush(request.seconds), self._ownership.journal
+        sealed, journal = self._runtime.active.registry.flush(request.seconds), self._ownership.journal
         appended = [job for job in journal.progress_keys() if journal.appended_by(job)] if journal else []
         return replies.Flushed(sealed, tuple(appended))
 
@@ -333,7 +333,7 @@ class Commands:
         sender.connection.send_soon(Done().message(sender.number))
 
     def _look_up_result(self, sender: Sender, request: requests.LookUpResult) -> replies.CachedResult:
-        result = None if request.sql is None else self._jobs.queries.cached_result(request.sql)
+        result = None if request.sql is None else self._runtime.queries.cached_result(request.sql)
         if result is not None:
             self._services.answered.add()
         return replies.CachedResult(result)
@@ -370,8 +370,8 @@ class Commands:
         return Done()
 
     def _objects(self, sender: Sender, request: requests.DescribeObjects) -> replies.ObjectList:
-        found = self._jobs.served.registry.describe()
-        return replies.ObjectList(tuple(map(self._jobs.statements.with_description, found)))
+        found = self._runtime.active.registry.describe()
+        return replies.ObjectList(tuple(map(self._runtime.active.statements.with_description, found)))
 
     def _object(self, sender: Sender, request: requests.ActOnObject) -> replies.ObjectDescription:
         order = ObjectRequest(
@@ -382,27 +382,27 @@ class Commands:
             request.retention,
             request.column,
         )
-        served = self._jobs.served
-        older_versions = served.journal.older_versions if served.journal else lambda name: []
-        shown = carry_out(served.registry, order, older_versions)
-        return replies.ObjectDescription(shown and self._jobs.statements.with_description(shown))
+        context = self._runtime.active
+        older_versions = context.journal.older_versions if context.journal else lambda name: []
+        shown = carry_out(context.registry, order, older_versions)
+        return replies.ObjectDescription(shown and self._runtime.active.statements.with_description(shown))
 
     def _endpoint(self, sender: Sender, request: requests.CallEndpoint) -> replies.EndpointResponse:
-        endpoint = self._jobs.endpoints.listening(request.endpoint)
+        endpoint = self._runtime.endpoints.listening(request.endpoint)
         response = None if request.question is None else endpoint.respond(request.question)
-        return replies.EndpointResponse(self._jobs.endpoints.secret, response)
+        return replies.EndpointResponse(self._runtime.endpoints.secret, response)
 
     def _tunnel(self, sender: Sender, request: requests.OpenTunnel) -> None:
-        port = self._jobs.endpoints.listening(request.endpoint).port
+        port = self._runtime.endpoints.listening(request.endpoint).port
         with socket.create_connection(("127.0.0.1", port)) as endpoint:
             sender.reply(Done())
             sender.connection.tunnel_to(endpoint)
 
     def _await_operation(self, sender: Sender, request: requests.AwaitOperation) -> replies.OperationState:
-        return replies.OperationState(self._jobs.endpoints.forwarded.runs(request.job_id, request.seconds))
+        return replies.OperationState(self._runtime.endpoints.forwarded.runs(request.job_id, request.seconds))
 
     def _end_operation(self, sender: Sender, request: requests.EndOperation) -> Done:
-        self._jobs.endpoints.forwarded.end(request.job_id, request.error)
+        self._runtime.endpoints.forwarded.end(request.job_id, request.error)
         return Done()
 
     def _log(self, sender: Sender, request: requests.GetLog) -> replies.LogTail:

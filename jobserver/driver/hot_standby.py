@@ -8,8 +8,6 @@ from typing import Any
 
 from checkpoint.follow import confirm, follow
 from jobserver.driver.binding import Role
-from jobserver.driver.config import DriverConfig
-from jobserver.driver.job_factory import JobFactory
 from jobserver.driver.jvm.yielding import DriverPriority
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.held import LiveVersion
@@ -17,13 +15,12 @@ from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.ownership import Ownership
 from jobserver.driver.replica.computed import ComputedViews
 from jobserver.driver.replica.replica import Replica
-from jobserver.driver.spark.root import Spark, warm_up_parquet
+from jobserver.driver.runtime import Runtime
+from jobserver.driver.spark.root import warm_up_parquet
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.standby.query_warm_up import QueryWarmUp
 from jobserver.driver.standby.recorded_queries import NotedQueries
 from jobserver.driver.standby.stream_warm_up import StreamWarmUp
-from jobserver.driver.store_access import StoreAccess
-from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.messages.values import ContextRef
@@ -39,25 +36,14 @@ class HotStandby:
     """The driver's life between `bind` and its activation. `follower` is None until it follows a context's manifests."""
 
     def __init__(
-        self,
-        config: DriverConfig,
-        spark: Spark,
-        ownership: Ownership,
-        store: StoreAccess,
-        jobs: JobFactory,
-        warm_up: QueryWarmUp,
-        priority: DriverPriority,
-        background: UnkillableThreads,
+        self, runtime: Runtime, ownership: Ownership, warm_up: QueryWarmUp, priority: DriverPriority
     ) -> None:
-        self._config = config
-        self._spark = spark
+        self._runtime = runtime
+        self._config, self._spark, self._store = runtime.config, runtime.spark, runtime.store
+        self._accelerator = runtime.accelerator
         self._ownership = ownership
-        self._store = store
-        self._jobs = jobs
-        self._accelerator = jobs.accelerator
         self._warm_up = warm_up
         self._priority = priority
-        self._background = background
         self.follower: Standby | None = None
 
     def bind(self, context: ContextRef) -> None:
@@ -72,7 +58,7 @@ class HotStandby:
             return
         self._accelerator.configure(context.settings)
         folder = ContextFolder(files, context.id)
-        storage = self._jobs.storage(folder)
+        storage = self._runtime.storage(folder)
         is_replica = ContextSettings.stored(context.settings).replicas > 0
         standby = Standby(
             lambda known: (confirm if is_replica else follow)(files, context.id, known, self._store.keys),
@@ -95,7 +81,7 @@ class HotStandby:
                     self._store.keys,
                     lambda: standby.prepared,
                     storage.others.sample,
-                    self._jobs.code_folder,
+                    self._runtime.code_folder,
                     self._accelerator.follow,
                 )
                 streams = StreamWarmUp(self._spark, self._config.dir, lambda: standby.known.objects)
@@ -105,7 +91,7 @@ class HotStandby:
                 self.follower = standby
                 if is_replica:
                     views = ComputedViews(SparkViewEngine(self._spark, folder))
-                    self._jobs.replicate(
+                    self._runtime.replicate(
                         Replica(standby, folder, lambda: self._store.keys, views), context.settings
                     )
                 standby.follow(fills=self._needs_caches)
@@ -114,7 +100,7 @@ class HotStandby:
 
     def _needs_caches(self) -> bool:
         """Whether this is a replica that runs queries on Spark, and so needs Spark's cache like the active driver."""
-        replica = self._jobs.replica
+        replica = self._runtime.replica
         return replica is not None and replica.uses_spark and self._spark.executors.there
 
     def fill(self) -> None:
@@ -129,15 +115,15 @@ class HotStandby:
                     standby.fill()  # the objects that are restored so far
                     if standby.wait_for_first_poll():
                         standby.fill()
-                        self._jobs.processes.prepare_for_move()
+                        self._runtime.processes.prepare_for_move()
             finally:
                 self._priority.awaited()
 
     def _filled_late(self, held: LiveVersion) -> None:
         with self._ownership.changing:  # waits until the activation is complete
-            registry = self._jobs.registry
+            registry = self._runtime.registry
         if registry is not None:
-            self._background.submit(lambda: registry.catch_up(held))
+            self._runtime.background.submit(lambda: registry.catch_up(held))
 
     def progress(self) -> dict[str, Any] | None:
         """This hot standby's progress in following the checkpoint and warming up. None if the driver is not a hot standby."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from checkpoint.contents import Changes
-from jobserver.driver.config import DriverConfig
 from jobserver.driver.job_factory import JobFactory
 from jobserver.driver.jobs.attempts import Attempts
 from jobserver.driver.jobs.execution import Runner
@@ -19,12 +18,11 @@ from jobserver.driver.objects.retried_appends import retry_refusal
 from jobserver.driver.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.ownership import Ownership
 from jobserver.driver.replica.answered import AnsweredQueries
-from jobserver.driver.spark.root import Spark, spark_ended
-from jobserver.driver.store_access import StoreAccess
+from jobserver.driver.runtime import Runtime
+from jobserver.driver.spark.root import spark_ended
 from jobserver.driver.streams.monitor import StreamMonitor
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.driver.threads.killing import Killer
-from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo
 from jobserver.model.cells import SAVED
 from jobserver.model.derived import UPKEEP
@@ -39,46 +37,34 @@ from jobserver.results.frames import Produced
 class JobServices:
     """Implements `execution.RunnerServices` for its `runner`. The callback `end` requests the driver's shutdown."""
 
-    def __init__(
-        self,
-        config: DriverConfig,
-        spark: Spark,
-        ownership: Ownership,
-        store: StoreAccess,
-        jobs: JobFactory,
-        background: UnkillableThreads,
-        end: Callable[[str], None],
-    ) -> None:
-        self._config = config
-        self._spark = spark
+    def __init__(self, runtime: Runtime, ownership: Ownership, end: Callable[[str], None]) -> None:
+        self._runtime = runtime
+        self._config = config = runtime.config
         self._ownership = ownership
-        self._store = store
-        self._jobs = jobs
-        self._background = background
+        self._factory = JobFactory(runtime, lambda: ownership.binding.epoch, self._report_progress)
         self._end = end
         self.attempts = Attempts()
         self.requesters: dict[AttemptRef, Connection] = {}
         """The queries that this driver runs as a replica, each with the connection that gets its events."""
         self.answered = AnsweredQueries()
-        self.logs = JobLogs(store.files, config.job_log_limit)
-        self.killer = Killer(Kills(spark, jobs.processes), config.kill_grace)
+        self.logs = JobLogs(runtime.store.files, config.job_log_limit)
+        self.killer = Killer(Kills(runtime.spark, runtime.processes), config.kill_grace)
         self.runner = Runner(self.attempts, self.killer, self, config.driver_id)
         self.profiler = Profiler()
         self.stream_monitor = StreamMonitor()
-        jobs.processes.gone = lambda: end("the fork server for job processes exited")
 
     def install(self) -> None:
         """Adds the listeners for profiles and streams to Spark."""
-        self.profiler.install(self._spark, self._config.driver_id)
-        self.stream_monitor.install(self._spark)
-        self._jobs.processes.profiles = self.profiler.java
+        self.profiler.install(self._runtime.spark, self._config.driver_id)
+        self.stream_monitor.install(self._runtime.spark)
+        self._runtime.processes.profiles = self.profiler.java
         executions.report_to(lambda: self.profiler.java)
 
     def spark_ended(self) -> bool:
         """Whether Spark or the fork server has exited unexpectedly. In that case, this driver exits too."""
-        if self._jobs.processes.lost:
+        if self._runtime.processes.lost:
             return True
-        ended = spark_ended(self._spark)
+        ended = spark_ended(self._runtime.spark)
         if ended:
             self._end("Spark stopped while jobs were running")
         return ended
@@ -108,12 +94,12 @@ class JobServices:
         if order.manifest is not None or (journal and journal.has_replicas):
             self.answered.started(order)
         if not order.accelerate:
-            self._jobs.accelerator.exclude(attempt)
-        return self._jobs.job(attempt, order)
+            self._runtime.accelerator.exclude(attempt)
+        return self._factory.job(attempt, order)
 
     def record_engine(self, attempt: RunningAttempt) -> None:
         """Record in `attempt.query.engine` whether the attempt's queries ran in DuckDB or on Spark. Makes a blocking JVM call."""
-        self._jobs.accelerator.record_engine(attempt)
+        self._runtime.accelerator.record_engine(attempt)
 
     def end_queries(self, attempt: RunningAttempt, outcome: AttemptOutcome) -> AttemptOutcome:
         return self.stream_monitor.attempt_ended(attempt, outcome)
@@ -122,7 +108,7 @@ class JobServices:
         """Return a small result as is. Store any other result, and return a reference to it."""
         if isinstance(produced, str) and len(produced) <= INLINE_LIMIT and produced.isascii():
             return produced
-        return keep_result(self._store.files(), ref, produced, self._config.result_limit)
+        return keep_result(self._runtime.store.files(), ref, produced, self._config.result_limit)
 
     def accepted(self, ref: AttemptRef, *, awaited: bool) -> None:
         """Notify the owner that the job has passed validation. The event is sent at once if a client is waiting (`awaited`)."""
@@ -150,9 +136,9 @@ class JobServices:
         if attempt.log is not None:  # an attempt that rebuilds a named object has no log
             self.logs.end(attempt.log)
         for free in attempt.leaving:
-            self._background.submit(free)
+            self._runtime.background.submit(free)
         attempt.leaving.clear()
-        if (registry := self._jobs.registry) is not None:
+        if (registry := self._runtime.registry) is not None:
             registry.released_by(attempt.ref)
 
     def rebuilt(self, attempt: RunningAttempt) -> None:
@@ -163,7 +149,7 @@ class JobServices:
     def give_back(self, attempt: RunningAttempt) -> None:
         """Return the attempt's job process to the pool. Blocks until the process has cleaned up."""
         if attempt.process is not None:
-            self._jobs.processes.give_back(attempt.process)
+            self._runtime.processes.give_back(attempt.process)
 
     def acknowledged(self, ref: AttemptRef, *, ended: bool) -> None:
         """Forget an outcome that the owner has committed. If the job will not be retried (`ended`), delete its saved progress."""
@@ -173,14 +159,14 @@ class JobServices:
         if ref.job_id.startswith((SAVED, UPKEEP)):
             return
         if ended and journal is not None and journal.progress_of(ref.job_id) is not None:
-            self._background.submit(lambda: journal.commit(Changes(forget=(ref.job_id,))))
+            self._runtime.background.submit(lambda: journal.commit(Changes(forget=(ref.job_id,))))
 
     def has_streams(self) -> bool:
         """Whether any streaming job is running."""
         _, attempts = self.stream_monitor.report
-        return self._jobs.streaming.any or bool(attempts)
+        return self._runtime.streaming.any or bool(attempts)
 
-    def report_progress(self, attempt: RunningAttempt, fraction: float | None, message: str) -> None:
+    def _report_progress(self, attempt: RunningAttempt, fraction: float | None, message: str) -> None:
         """Stores a job's progress report, for which the owner polls."""
         if message and attempt.secrets is not None:
             message = attempt.secrets.masker.text(message)

@@ -27,7 +27,7 @@ class Offers:
 
     def __init__(self, driver: Driver, jvm_silence: Callable[[], float]) -> None:
         self._driver = driver
-        self._ownership, self._services, self._jobs = driver.ownership, driver.services, driver.jobs
+        self._ownership, self._services, self._runtime = driver.ownership, driver.services, driver.runtime
         self._jvm_silence = jvm_silence
         self._digest: tuple[ContextRef | None, str] = (None, "")
 
@@ -56,7 +56,7 @@ class Offers:
         """Starts a query. Raises AttemptRefused."""
         order, services = replace(run_order(request.run), manifest=request.manifest), self._services
         with self._ownership.changing:
-            if self._ownership.binding.role is not Role.STANDBY or self._jobs.replica is None:
+            if self._ownership.binding.role is not Role.STANDBY or self._runtime.replica is None:
                 raise AttemptRefused(Refused.CANNOT, "it is no longer a replica")
             if len(services.runner.running) >= request.max_jobs:
                 raise AttemptRefused(Refused.CANNOT, f"it is running {request.max_jobs} queries")
@@ -68,9 +68,9 @@ class Offers:
                 raise
 
     def _confirm(self, request: OfferQuery, role: Role, *, may_block: bool) -> Confirmation | None:
-        candidate_names, replica = frozenset(request.words), self._jobs.replica
+        candidate_names, replica = frozenset(request.words), self._runtime.replica
         if role is Role.ACTIVE:
-            return self._jobs.inputs.confirm(candidate_names, may_block=may_block)
+            return self._runtime.active.inputs.confirm(candidate_names, may_block=may_block)
         if role is not Role.STANDBY or replica is None or not self._driver.spark.executors.there:
             return Confirmation()
         if request.from_store and not may_block:

@@ -6,7 +6,7 @@ import io
 import pickle
 import threading
 from collections import Counter
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from weakref import WeakKeyDictionary
 
@@ -19,6 +19,7 @@ from checkpoint.writer import CheckpointWriter
 from jobserver.driver.jobs.environment import JobNamedObjects, sealer
 from jobserver.driver.jobs.rebuilding import Rebuilds, RecipeFailed, makes
 from jobserver.driver.objects.held import LiveVersion
+from jobserver.driver.objects.hooks import CommitHooks, RegistryHooks
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.options import ObjectOptions
@@ -262,6 +263,16 @@ class PlainRebuilder:
             raise RecipeFailed(f"{recipe.main_class} returned without building {name!r}")
 
 
+def ignore(*_):
+    """Stands for a part of the driver that the test does not have."""
+
+
+NO_REGISTRY = CommitHooks(None, ignore, None)
+"""The hooks of a journal that commits no named objects."""
+NO_VIEWS = RegistryHooks(None, None, nullcontext, ignore, ignore)
+"""The hooks of a registry without views, a catalog or queries."""
+
+
 class SlowStore(LocalFiles):
     """Fails on demand."""
 
@@ -281,7 +292,9 @@ class Context:
         self.told = []
         base = begin_epoch(self.files, "ctx", epoch, f"t{epoch}", b"s")
         writer = CheckpointWriter(self.files, "ctx", epoch, f"t{epoch}", base, b"s")
-        self.journal = Journal(self.files, "ctx", writer, self.told.append, b"s")
+        self.journal = Journal(
+            self.files, "ctx", writer, self.told.append, lambda: self.registry.commit_hooks, b"s"
+        )
         self.storage = FiledShelf(self.journal.folder) if filed else PlainShelf()
         self.background = shared_threads("background", 1)
         self.rebuilder = PlainRebuilder()
@@ -289,6 +302,7 @@ class Context:
         self.registry = Registry(
             self.storage,
             self.journal,
+            NO_VIEWS,
             self.background,
             self.background,
             prepared,
@@ -297,6 +311,7 @@ class Context:
             fill_caches=fill_caches,
             later=lambda seconds, function: self.timers.append(function),
         )
+        self.registry.start()
 
     def make(self, name, value, strategy="recipe"):
         """As a job does whose recipe is `job-<name>`, and that would build the same again."""
@@ -312,7 +327,7 @@ class Context:
         """What an attempt of a job gets."""
         ref = AttemptRef(job, attempt)
         progress = JobProgress(
-            ref, self.journal, lambda *told: None, PlainValues(), lambda path: self.registry.hold(path, ref)
+            ref, self.journal, lambda *told: None, PlainValues(), lambda path: self.registry.hold(path, ref), ignore
         )  # fmt: skip
         return JobEnvironment(
             job, JobNamedObjects(self.registry), None, attempt=attempt, progress=progress,

@@ -18,7 +18,7 @@ from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.records import damaged, held_of, record_of
 from jobserver.driver.objects.segments import SegmentPool
-from tests.fakes.named_objects import EmptyHeap
+from tests.fakes.named_objects import NO_VIEWS, EmptyHeap, ignore
 
 CONTEXT = "ctx"
 SECRET = b"secret"
@@ -166,14 +166,18 @@ class Table:
         background=False,
         full_every=FULL_EVERY,
         context_id=CONTEXT,
+        hooks=NO_VIEWS,
     ):
         self.files, self.storage = files, storage or JsonShelf(files, context_id)
         base = begin_epoch(files, context_id, epoch, f"t{epoch}", SECRET)
         writer = CheckpointWriter(files, context_id, epoch, f"t{epoch}", base, SECRET, full_every)
-        self.journal = Journal(files, context_id, writer, self._superseded, SECRET)
+        self.journal = Journal(
+            files, context_id, writer, self._superseded, lambda: self.registry.commit_hooks, SECRET
+        )
         self.registry = Registry(
             self.storage,
             self.journal,
+            hooks,
             Inline(),
             Inline(),
             prepared,
@@ -182,7 +186,8 @@ class Table:
         )
         self.appends, self.maintenance = self.registry.appends, self.registry.maintenance
         if not background:
-            self.maintenance.request = self.appends.changed = self.registry._seals.expires = lambda *_: None
+            self.maintenance.request = ignore
+        self.registry.start()
 
     def _superseded(self, epoch):
         raise Fenced(epoch)

@@ -6,6 +6,7 @@ are incremental. `sorted a b` is not, and `clock a b` is a snapshot of all rows.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 from jobserver.driver.objects.held import LiveSegment
@@ -13,6 +14,7 @@ from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.views.plans import Analysis, Computed, first_unseen
 from jobserver.driver.views.views import Views
 from jobserver.model.derived import DerivedKind
+from tests.fakes.named_objects import NO_VIEWS
 from tests.fakes.segments import Frame, Table
 
 OPERATIONS = {
@@ -103,7 +105,12 @@ class TableWithViews(Table):
     """The DataFrame `events` and its views, in the driver of one epoch."""
 
     def __init__(self, *arguments, **options):
-        super().__init__(*arguments, **options)
+        hooks = replace(
+            NO_VIEWS,
+            catch_up_view=lambda name: self.views.catch_up(name),
+            recompute_view=lambda name: self.views.start_recompute(name),
+        )
+        super().__init__(*arguments, hooks=hooks, **options)
         self.engine = FakeEngine(self.storage)
         self.views = Views(self.registry, self.engine)
 

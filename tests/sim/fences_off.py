@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
@@ -14,6 +13,7 @@ from ha.coordination import ServerInfo
 from ha.peerlinks import LinkReport
 from jobserver.driver.binding import Binding
 from jobserver.driver.jobs.attempts import AttemptRefused
+from jobserver.driver.objects.hooks import CommitHooks
 from jobserver.driver.replica.replica import Replica
 from jobserver.model import AttemptOutcome, AttemptRef, Fence, JobRecord
 from tests.sim.driver import SimDriver
@@ -114,8 +114,8 @@ class NoFenceOnConfirmation(SimStore):
 
 
 class _ImpatientValues(ReplicatedValues):
-    def commits_of(self, words: Collection[str]) -> bool:
-        return False
+    def _hooks(self) -> CommitHooks:
+        return replace(super()._hooks(), exposing=lambda names: None)
 
 
 class ReadersDoNotWait(ReplicaDriver):

@@ -1,4 +1,7 @@
-"""A simulated driver for contexts with replicas. `Offers`, `Replica`, `Standby` and `Journal` are the real ones.
+"""A simulated driver for contexts with replicas.
+
+Its queries get their versions from the real `queries/inputs.py`, with a real `Registry`, `Journal`, `Offers`, `Replica` and
+`Standby`.
 
 The named value `TABLE` is stored as a DataFrame, so replicas can read it. "add t" appends a row, and "select t [<seconds>]"
 returns all rows after so many seconds. The oracle records both, and checks that they are linearizable.
@@ -10,7 +13,7 @@ import asyncio
 import contextlib
 import json
 import threading
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Mapping
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
@@ -20,25 +23,30 @@ from checkpoint.base import Base
 from checkpoint.contents import Changes
 from checkpoint.errors import CheckpointError
 from checkpoint.follow import confirm
-from checkpoint.manifest import Kind, NamedObject
+from checkpoint.manifest import Kind, NamedObject, Progress
 from checkpoint.writer import CheckpointWriter
 from jobserver.driver.binding import Role
 from jobserver.driver.objects.held import LiveVersion
+from jobserver.driver.objects.hooks import CommitHooks
 from jobserver.driver.objects.journal import ContextFolder, Journal
+from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.offers import Offers
 from jobserver.driver.orders import JobFailed, RunOrder
-from jobserver.driver.queries.inputs import ActiveInputs
+from jobserver.driver.queries.inputs import ActiveInputs, ReplicaInputs
 from jobserver.driver.replica.computed import ComputedViews
 from jobserver.driver.replica.replica import Replica
 from jobserver.driver.standby.following import FOLLOW_EVERY, Standby
-from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind
+from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind, Pool, SqlQuery
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.messages.events import AttemptAccepted, AttemptFinished
 from jobserver.model.messages.replies import Done
 from jobserver.model.messages.requests import Kill
 from jobserver.model.protocol import Message
 from sparkjobserver.api import ObjectDamaged
+from tests.fakes.named_objects import NO_VIEWS, EmptyHeap, ignore
+from tests.fakes.segments import Inline
 from tests.sim import blocking
 from tests.sim.driver import Call, SimDriver
 from tests.sim.files import SimFiles
@@ -59,36 +67,60 @@ class SimCondition(threading.Condition):
         return True
 
 
+class PolledCondition(SimCondition):
+    """For a caller that checks its condition in a loop, and whose timeout is in real time."""
+
+    def wait(self, timeout: float | None = None) -> bool:
+        return super().wait()
+
+
 class ReplicatedValues(NamedValues):
-    """Commits through a `Journal`. Also stands for the registry, whose readers wait for a commit that replicas may have seen."""
+    """Commits through a `Journal`, and publishes each version of the table in a `Registry`, from which queries read."""
 
     journal: Journal | None = None
     has_replicas = False
-    _committing = False
 
     def restore(self, context_id: str, writer: CheckpointWriter, base: Base) -> None:
         super().restore(context_id, writer, base)
         self.journal = Journal(
-            self._files, context_id, writer, self._superseded, SECRET, has_replicas=self.has_replicas
+            self._files,
+            context_id,
+            writer,
+            self._superseded,
+            self._hooks,
+            SECRET,
+            has_replicas=self.has_replicas,
         )
-        self.journal.exposing = lambda names: setattr(self, "_committing", True)
+        self.registry = Registry(TableStorage(self._files), self.journal, NO_VIEWS, Inline(), Inline())
+        self.inputs = ActiveInputs(self.registry, self.journal, shares_session=False)
+        self._versions = self.registry._versions
+        self._versions.changed = PolledCondition(self._versions.lock)
         self.journal._changed, writer._changed = SimCondition(), SimCondition(writer._lock)
+        if TABLE in self.values:
+            self._publish(self.values[TABLE])
 
-    def commits_of(self, words: Collection[str]) -> bool:
-        return self._committing and TABLE in words
-
-    def await_commits(self, words: Collection[str]) -> None:
-        while self.commits_of(words):
-            blocking.pause(POLL)
+    def _hooks(self) -> CommitHooks:
+        return replace(self.registry.commit_hooks, sweep_due=ignore)  # the simulation has its own cleanups
 
     async def update(self, name: str, entry: str, progress_of: AttemptRef | None = None) -> Any:
-        if name != TABLE:
+        with self._oracle.appending(self._context_id, entry) if name == TABLE else contextlib.nullcontext():
             return await super().update(name, entry, progress_of)
-        with self._oracle.appending(self._context_id, entry):
-            try:
-                return await super().update(name, entry, progress_of)
-            finally:
-                self._committing = False
+
+    async def _put(self, updates: Mapping[str, Values], progress: Mapping[str, Progress]) -> str:
+        if TABLE not in updates:
+            return await super()._put(updates, progress)
+        build_lock = self._versions.build_locks.begin(TABLE)
+        build_lock.thread = None  # readers do not wait for their own thread, and the simulation has only one
+        try:
+            sealed = await super()._put(updates, progress)
+            self._publish(updates[TABLE])
+            return sealed
+        finally:
+            self.registry.rebuild_ended(TABLE, build_lock, None)
+
+    def _publish(self, rows: Values) -> None:
+        with self._versions.lock:
+            self._versions.publish([_version(self.journal.objects()[TABLE], rows)])
 
     async def _written(self, name: str, version: str, values: Values) -> NamedObject:
         record = await super()._written(name, version, values)
@@ -105,25 +137,30 @@ class TablePrograms(Programs):
     _named: ReplicatedValues
 
     def start(self, ref: AttemptRef, main: str) -> Awaitable[Any]:
-        return self._query(main) if TABLE in _words(main) else super().start(ref, main)
+        return self._query(ref, main) if TABLE in _words(main) else super().start(ref, main)
 
     def cached_result(self, query: str) -> str | None:
         if TABLE not in _words(query):
             return super().cached_result(query)
-        rows = self._named.values.get(TABLE, ())
-        is_cached = self._kept.get(query) == len(rows) and not self._named.commits_of([TABLE])
-        return json.dumps({"rows": rows}) if is_cached else None
+        inputs = self._named.inputs.for_cache_lookup(SqlQuery(query))
+        is_cached = inputs.allows_result_cache and self._kept.get(query) == inputs.serials
+        return json.dumps({"rows": inputs.versions[TABLE].value}) if is_cached else None
 
-    async def _query(self, text: str) -> Any:
-        await blocking.run(self._named.await_commits, [TABLE])
-        rows = self._named.values.get(TABLE, ())
+    async def _query(self, ref: AttemptRef, text: str) -> Any:
+        attempt, order = (
+            RunningAttempt(ref, "", ""),
+            RunOrder(ref, "", (), "{}", Pool.INTERACTIVE, SqlQuery(text)),
+        )
+        await blocking.run(self._named.inputs.admit, attempt, order)
+        inputs = self._named.inputs.for_job(attempt, order.sql, restore=True)
+        rows = inputs.versions[TABLE].value if inputs.versions else ()
         await asyncio.sleep(_seconds(text))
-        self._kept[text] = len(rows)
+        self._kept[text] = inputs.serials
         return {"rows": rows}
 
 
-class TableStorage:
-    """A standby's `ObjectStorage`. A discarded version has no rows, so a query must not read it."""
+class TableStorage(EmptyHeap):
+    """An `ObjectStorage`. A discarded version has no rows, so a query must not read it."""
 
     def __init__(self, files: SimFiles) -> None:
         self._files = files
@@ -131,9 +168,7 @@ class TableStorage:
     def restore(self, record: NamedObject) -> LiveVersion:
         if (data := self._files.peek(f"{record.schema}/part")) is None:
             raise ObjectDamaged(f"the files of {record.name} have been deleted")
-        return LiveVersion(
-            record.name, record.kind, record.version, json.loads(data), ObjectOptions(), record
-        )
+        return _version(record, json.loads(data))
 
     def try_out(self, held: LiveVersion) -> None:
         """There is no code to warm up."""
@@ -162,7 +197,7 @@ class ReplicaDriver(SimDriver):
             answered=SimpleNamespace(count=lambda: None),
         )
         spark = SimpleNamespace(executors=SimpleNamespace(there=True))
-        parts = SimpleNamespace(ownership=self, jobs=self, services=self.services, spark=spark)
+        parts = SimpleNamespace(ownership=self, runtime=self, services=self.services, spark=spark)
         parts.warm_up = SimpleNamespace(going_on=False)
         self._offers = Offers(parts, lambda: 0.0)
 
@@ -171,8 +206,8 @@ class ReplicaDriver(SimDriver):
         return self.named.journal
 
     @property
-    def inputs(self) -> ActiveInputs:
-        return ActiveInputs(self.named, self.journal, shares_session=False)
+    def active(self) -> ReplicatedValues:
+        return self.named
 
     # As the active driver
 
@@ -243,19 +278,21 @@ class ReplicaDriver(SimDriver):
 
     async def _query(self, order: RunOrder) -> str:
         assert self.replica is not None
-        text, leaving = order.sql.text, list[Callable[[], None]]()
-        attempt = SimpleNamespace(
-            ref=order.ref, leaving=leaving, query=SimpleNamespace(confine=lambda *found: None, engine=None)
+        text, attempt, source = (
+            order.sql.text,
+            RunningAttempt(order.ref, "", ""),
+            ReplicaInputs(self.replica.pin),
         )
         try:
-            found = await blocking.run(self.replica.pin, attempt, order.manifest, _words(text))
+            await blocking.run(source.admit, attempt, order)
+            found = source.for_job(attempt, order.sql, restore=True).versions
             self.requesters[order.ref].send(AttemptAccepted(order.ref).message())
             await asyncio.sleep(self._random.uniform(0.0, 0.1) + _seconds(text))
             if found[TABLE].value is None:
                 self._oracle.breach(f"job {order.ref.job_id} read a version that its replica had discarded")
             return json.dumps({"rows": found[TABLE].value or []})
         finally:
-            for leave in leaving:
+            for leave in attempt.leaving:
                 leave()
 
     def _query_ended(self, ref: AttemptRef, task: asyncio.Task[str]) -> None:
@@ -270,6 +307,10 @@ class ReplicaDriver(SimDriver):
         self.attempts.end(outcome)
         self.attempts.ack(ref)
         self.requesters.pop(ref).send(AttemptFinished(outcome).message())
+
+
+def _version(record: NamedObject, rows: Any) -> LiveVersion:
+    return LiveVersion(record.name, record.kind, record.version, rows, ObjectOptions(), record)
 
 
 def _has_replicas(call: Call) -> bool:

@@ -15,17 +15,16 @@ import threading
 import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, Protocol
 
 from py4j.protocol import Py4JError
 from pyspark.sql import functions
 
-from checkpoint.manifest import Kind
+from checkpoint.manifest import Kind, NamedObject
 from jobserver.driver.accelerator.shapes import Shapes
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.jvm.java import find_java
-from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.spark.root import Spark, note_jvm_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt, attempt_in
 from jobserver.jvm.build import accelerator_jar, is_accelerator_built
@@ -49,6 +48,18 @@ _CONNECT_TAG = re.compile(r"SparkConnect_OperationTag_[^,]*_Operation_")
 """Matches the prefix of a Spark Connect job tag. The operation ID after it identifies the job (`sessions/forwarded.py`)."""
 
 
+class FrameVersion(Protocol):
+    """What the accelerator reads of a `LiveVersion`, which belongs to a higher layer."""
+
+    name: str
+    kind: str
+    version: str
+    serial: int
+    value: Any
+    record: NamedObject | None
+    segments: tuple[Any, ...]
+
+
 class Accelerator:
     """The driver's Python interface to the query accelerator in the JVM. Each driver has one instance. Thread-safe.
 
@@ -56,7 +67,11 @@ class Accelerator:
     """
 
     def __init__(
-        self, spark: Spark, config: DriverConfig, is_repeatable: Callable[[str, Any], bool] = lambda *_: False
+        self,
+        spark: Spark,
+        config: DriverConfig,
+        is_repeatable: Callable[[str, Any], bool],
+        on_spark_read: Callable[[str], None],
     ) -> None:
         self.shapes = Shapes(
             lambda *query: self._java.shape(*query),
@@ -65,7 +80,7 @@ class Accelerator:
         )
         self.read_by_spark: set[str] = set()
         """The named DataFrames on which Spark has run a query. `on_spark_read` is called within a second after each."""
-        self.on_spark_read: Callable[[str], None] = lambda name: None
+        self._on_spark_read = on_spark_read
         self._spark = spark
         self._config = config
         self._memory: int | None = 0
@@ -76,7 +91,7 @@ class Accelerator:
         self._strategy: Any = None
         self._rule: Any = None
         self._java: Any = None
-        self._pending: dict[int, LiveVersion] = {}
+        self._pending: dict[int, FrameVersion] = {}
         self._excluded: set[str] = set()
         self._warmed_up = False
         self._followed: Collection[str] = ()
@@ -108,7 +123,7 @@ class Accelerator:
             return None
         return {**summary, "accelerated": summary["accelerated"] + shaped, "repeated": shaped}
 
-    def register(self, held: LiveVersion) -> None:
+    def register(self, held: FrameVersion) -> None:
         """Allow queries on this DataFrame version to be accelerated. The first such query loads it.
 
         If this version appends rows to a version that is loaded and still registered, a background load adds only the new rows.
@@ -125,7 +140,7 @@ class Accelerator:
         elif not self._compiles:
             self._started.wait(START_TIMEOUT)
 
-    def release(self, held: LiveVersion) -> None:
+    def release(self, held: FrameVersion) -> None:
         """Free the accelerator's copy of a version that is no longer used."""
         with self._lock:
             java = self._java
@@ -133,7 +148,7 @@ class Accelerator:
         if java is not None and held.kind == Kind.DATAFRAME:
             java.release(held.serial, handles.java_frame(held.value))
 
-    def load(self, held: LiveVersion) -> str | None:
+    def load(self, held: FrameVersion) -> str | None:
         """Load a registered version into DuckDB, blocking until done. Returns None on success, or the reason for the failure."""
         if self.is_on:
             self._started.wait()
@@ -150,7 +165,7 @@ class Accelerator:
     def is_followed(self, name: str) -> bool:
         return name in self._followed
 
-    def preload(self, held: LiveVersion) -> None:
+    def preload(self, held: FrameVersion) -> None:
         """Load a DataFrame version into DuckDB in the background. Used by a hot standby."""
         if self.is_on and held.kind == Kind.DATAFRAME:
             threading.Thread(
@@ -240,7 +255,7 @@ class Accelerator:
                 summary = json.loads(self._java.summary())
                 for name in summary.pop("sparkReads"):
                     self.read_by_spark.add(name)
-                    self.on_spark_read(name)
+                    self._on_spark_read(name)
                 if summary["reason"] and not self._summary["reason"]:
                     log.warning(
                         "queries run on Spark until the accelerator has restarted: %s", summary["reason"]
@@ -263,7 +278,7 @@ class Accelerator:
             self._rule.set(java.lakes())
             self._java = java
 
-    def _preload(self, held: LiveVersion) -> None:
+    def _preload(self, held: FrameVersion) -> None:
         try:
             if (reason := self.load(held)) is not None:
                 log.info("the accelerator did not preload %r: %s", held.name, reason)
@@ -300,7 +315,7 @@ class Accelerator:
         }
 
 
-def _register(java: Any, held: LiveVersion) -> None:
+def _register(java: Any, held: FrameVersion) -> None:
     version = (held.name, held.serial, handles.java_frame(held.value), held.version)
     if held.record is None or not held.record.segments:
         java.register(*version)

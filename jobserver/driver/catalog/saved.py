@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import uuid
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,6 +21,7 @@ from jobserver.driver.catalog.state_store import StateStore
 from jobserver.driver.catalog.table_checksums import TableChecksums
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.journal import Journal
+from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.stored_rows import set_checkpoint
 from jobserver.driver.threads.unkillable import UnkillableThreads
@@ -43,24 +43,24 @@ _METASTORE = ("hive.metastore.uris", "javax.jdo.option.ConnectionURL")
 class Catalog:
     """The context's catalog. Thread-safe. Methods raise CheckpointError.
 
-    `folder`: the driver's folder. `is_named`: tests whether a name belongs to a named DataFrame.
+    `folder`: the driver's folder. `table_access`: the JVM's `TableAccess`.
     `moved`: the old and new URL of the warehouse, if it moved to the checkpoint. `lost`: the items that `use` could not restore.
     """
 
     def __init__(
-        self, spark: Spark, folder: Path, journal: Journal | None, is_named: Callable[[str], bool]
+        self, spark: Spark, folder: Path, journal: Journal | None, registry: Registry, table_access: Any
     ) -> None:
         self._spark = spark
         self._folder = folder
         self._journal = journal
-        self._is_named = is_named
+        self._registry = registry
+        self._table_access = table_access
         # Do not save or restore in a job's thread: killing the job could interrupt a read and make an intact table seem damaged.
         self._thread = UnkillableThreads("catalog", 1)
         self._definitions: Definitions | None = None
         self.store = StateStore(journal, KEY, strict=True)
         self.moved = self._lasting_warehouse()
         self.lost: list[Loss] = []
-        self.table_access: Any = None  # `TableAccess.java`
         self.checksums: TableChecksums | None = None
         self.damage: str | None = None  # why the last `use` could not read the saved catalog
         self.relocation = relocation.Relocation("")
@@ -126,7 +126,7 @@ class Catalog:
             ).install()
         session = handles.java_session(self._spark.root)
         java = java_classes.new(context, "Definitions", session, None, context.pythonExec, str(self._folder))
-        definitions = Definitions(java, lambda kind, name: kind == "global view" and self._is_named(name))
+        definitions = Definitions(java, self._is_named_frame)
         failed = definitions.restore(saved.items, parts)
         if failed and self._journal is not None:
             self._journal.check_store()  # if the store is down, raise instead of recording the items as lost
@@ -134,12 +134,15 @@ class Catalog:
         for one in self.lost:
             log.warning("%s", one.sentence)
         self._move_warehouse(java)
-        if self._journal is not None and self.moved and self.table_access is not None:
+        if self._journal is not None and self.moved:
             store = tables.TableFiles(self._journal.folder.files, self._journal.folder.context_id)
             records = [parts[one] for one in tables.referenced(self.store.saved.reads) if one in parts]
-            self.checksums = TableChecksums(store, self.table_access, records)
-            self.table_access.start(session.sharedState().externalCatalog(), self.moved[1])
+            self.checksums = TableChecksums(store, self._table_access, records)
+            self._table_access.start(session.sharedState().externalCatalog(), self.moved[1])
         self._definitions = definitions
+
+    def _is_named_frame(self, kind: str, name: str) -> bool:
+        return kind == "global view" and self._registry.frame_columns(name.lower()) is not None
 
     def _lasting_warehouse(self) -> tuple[str, str] | None:
         """Return the URLs of Spark's default warehouse and of the checkpoint folder that replaces it, or None if none does.

@@ -84,16 +84,18 @@ def outline(sql: str) -> str | None:
 class Statements:
     """Thread-safe. `kinds` has the implementation of each kind, and `upkeep` what the owner has yet to do."""
 
-    def __init__(self, registry: Registry, journal: Journal | None) -> None:
+    def __init__(
+        self, registry: Registry, journal: Journal | None, kinds: Mapping[DerivedKind, Derived]
+    ) -> None:
         self._registry = registry
         self._lock = threading.Lock()
         self._turns: WeakValueDictionary[str, threading.RLock] = WeakValueDictionary()
-        self.kinds: dict[DerivedKind, Derived] = {}
+        self._kinds = kinds
         self.upkeep = PendingUpkeep(journal, self.describe)
 
     def describe(self, name: str) -> Description | None:
         """None unless the named object is a materialized view or a streaming table."""
-        return next(filter(None, (kind.describe(name) for kind in self.kinds.values())), None)
+        return next(filter(None, (kind.describe(name) for kind in self._kinds.values())), None)
 
     def with_description(self, shown: dict[str, Any]) -> dict[str, Any]:
         """Adds the key `derived` to the description of a named object, if it applies."""
@@ -141,7 +143,7 @@ class Statements:
             self._existing(statement.kind, name)
         elif not self._must_create(statement, origin):
             return
-        kind, needed = self.kinds[statement.kind], bool(schedule) or statement.kind is DerivedKind.TABLE
+        kind, needed = self._kinds[statement.kind], bool(schedule) or statement.kind is DerivedKind.TABLE
         with self.upkeep.after(name, origin.job_id, needed=needed):
             if isinstance(statement, Create):
                 kind.create(statement, origin)

@@ -163,6 +163,7 @@ class JobProcesses:
 
     * `folder`: the directory for the values that jobs share. `settings`: the Spark application's settings.
     * `serve`: a callback that serves one connection from a job's thread until the connection closes.
+    * `gone`: called when the fork server exits.
     """
 
     def __init__(
@@ -171,6 +172,7 @@ class JobProcesses:
         folder: Path,
         settings: Mapping[str, str],
         serve: Callable[[JobProcess, Channel], None],
+        gone: Callable[[], None],
     ) -> None:
         self._spark = spark
         self._folder = folder
@@ -178,8 +180,7 @@ class JobProcesses:
         self._respond = serve
         self.lost = False
         """Whether the fork server has exited, which ends all job processes. This driver then exits, and its jobs are retried."""
-        self.gone: Callable[[], None] = lambda: None
-        """Called when the fork server exits."""
+        self._gone = gone
         self.profiles: Any = None
         """The JVM's JobProfiles object. Set it before the first job process starts."""
         self._begun = threading.Lock()
@@ -403,7 +404,7 @@ class JobProcesses:
         elif "gone" in event:
             self._ignore(self._orders)
             self.lost = True
-            self.gone()
+            self._gone()
             with self._lock:
                 lost = [*self._ordered, *self._living.values()]
                 self._ordered.clear()

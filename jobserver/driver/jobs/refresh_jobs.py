@@ -26,9 +26,7 @@ class RefreshJob:
     `refresh_view` refreshes the object and returns True if it is a materialized view.
     """
 
-    def __init__(
-        self, registry: Registry, order: RunOrder, refresh_view: Callable[[str], bool] = lambda name: False
-    ) -> None:
+    def __init__(self, registry: Registry, order: RunOrder, refresh_view: Callable[[str], bool]) -> None:
         self._refresh_view = refresh_view
         self._registry = registry
         self._name: str = json.loads(order.config)["object"]

@@ -50,7 +50,10 @@ class AppendRefused(ValueError):
 
 
 class Appends:
-    """Changes the segments of one context's DataFrames. After each commit, `self.changed` is called with the DataFrame's name."""
+    """Changes the segments of one context's DataFrames. After each commit, `changed` is called with the DataFrame's name.
+
+    `read_through_views` is as in `DerivedFrames`.
+    """
 
     def __init__(
         self,
@@ -60,6 +63,8 @@ class Appends:
         seals: Seals,
         restoration: Restoration,
         background: UnkillableThreads,
+        changed: Callable[[str], None],
+        read_through_views: Callable[[str, Any], list[str]],
     ) -> None:
         self._versions = versions
         self._storage = storage
@@ -67,8 +72,8 @@ class Appends:
         self._seals = seals
         self._restoration = restoration
         self._background = background
-        self.changed: Callable[[str], None] = lambda name: None
-        self.read_through_views: Callable[[str, Any], list[str]] = lambda name, frame: []
+        self._changed = changed
+        self._read_through_views = read_through_views
 
     def append(
         self,
@@ -88,7 +93,7 @@ class Appends:
             if replace:
                 read = [
                     *self._storage.segments.versions_read(name, frame),
-                    *self.read_through_views(name, frame),
+                    *self._read_through_views(name, frame),
                 ]
             self._storage.segments.write(pending, frame)
         except BaseException:
@@ -332,7 +337,7 @@ class Appends:
                 if (previous := self._versions.held(record.name)) is not None:
                     held.uses, held.used_at = previous.uses, previous.used_at
                 self._versions.publish([held])
-        self.changed(record.name)
+        self._changed(record.name)
         return held
 
     def _amend(self, record: NamedObject) -> None:
@@ -342,7 +347,7 @@ class Appends:
         self._journal.commit(Changes(put=[record]))
         with self._versions.lock:
             self._versions.keep([(held, record)])
-        self.changed(record.name)
+        self._changed(record.name)
 
     def _loaded(self, record: NamedObject) -> LiveVersion:
         self._restoration.integrity.require_intact(record.name)

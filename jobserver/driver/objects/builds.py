@@ -44,7 +44,6 @@ class Builds:
         self._background = background
         self._most = most
         self._counter = 0
-        versions.renew_source = partial(self.reread, rebuilt=True)
 
     def build(
         self,

@@ -40,18 +40,22 @@ def start_timer(seconds: float, function: Callable[[], None]) -> None:
 class Cleanup:
     """Deletes the obsolete files of one context. Thread-safe. Store errors are logged, and the cleanup is retried.
 
-    A cached query plan keeps the files that it reads. Each callback in `plan_caches` gets the serials of the current versions,
-    and forgets all other plans.
+    `forget_outdated_plans` is as in `RegistryHooks`.
     """
 
     def __init__(
-        self, journal: Journal, versions: Versions, references: References, later: Scheduler
+        self,
+        journal: Journal,
+        versions: Versions,
+        references: References,
+        later: Scheduler,
+        forget_outdated_plans: Callable[[set[int]], None],
     ) -> None:
         self._later = later
         self._journal = journal
         self._versions = versions
         self._references = references
-        self.plan_caches: list[Callable[[set[int]], None]] = []
+        self._forget_outdated_plans = forget_outdated_plans
         self._lock = threading.Lock()
         self._scheduled = False
         self._new_drops: list[dict[str, int]] = []
@@ -113,8 +117,7 @@ class Cleanup:
     def _free_dropped(self) -> None:
         with self._versions.lock:
             current = {held.serial for held in self._versions.all_held()}
-        for forget_outdated in self.plan_caches:
-            forget_outdated(current)
+        self._forget_outdated_plans(current)
         unpinned = self._dropped.keys() - self._pinned()
         self._attempts = self._attempts + 1 if unpinned <= self._unpinned else 1
         self._unpinned = unpinned

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -19,6 +18,7 @@ from checkpoint.replicated import is_at, live_sources
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.appends import AppendRefused, Appends, refuse_view
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, PendingSegment
+from jobserver.driver.objects.hooks import RegistryHooks
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.records import held_of
 from jobserver.driver.objects.retention import resolved
@@ -30,8 +30,7 @@ T = TypeVar("T")
 class DerivedFrames:
     """The materialized views and streaming tables of one context. `admit` raises if a new name exceeds the object limit.
 
-    `rollbacks` counts the rollbacks of named objects in this driver. `catch_up` refreshes a stale view, and `recompute`
-    starts to recompute a view; both are set by `views.Views`.
+    `rollbacks` counts the rollbacks of named objects in this driver. `recompute` starts to recompute a view.
     """
 
     def __init__(
@@ -41,6 +40,7 @@ class DerivedFrames:
         journal: Journal | None,
         appends: Appends,
         admit: Callable[[list[str]], None],
+        hooks: RegistryHooks,
     ) -> None:
         self._versions = versions
         self._storage = storage
@@ -49,9 +49,7 @@ class DerivedFrames:
         self._admit = admit
         self._dependencies = threading.Lock()
         self.rollbacks = 0
-        appends.read_through_views = self._read_through_views
-        self.catch_up: Callable[[str], None]
-        self.recompute: Callable[[str], Future[None]]
+        self._catch_up, self.recompute = hooks.catch_up_view, hooks.recompute_view
 
     def definition(self, name: str) -> Definition | None:
         """The committed definition of an object. Never waits."""
@@ -74,7 +72,7 @@ class DerivedFrames:
         while True:
             checked = view_id(self.definition(name))
             if self.is_stale(name):
-                self.catch_up(name)
+                self._catch_up(name)
             found = find()
             if not isinstance(found, LiveVersion) or found.record is None:
                 return found
@@ -213,7 +211,7 @@ class DerivedFrames:
             finally:
                 self.rollbacks += 1
 
-    def _read_through_views(self, name: str, frame: Any) -> list[str]:
+    def read_through_views(self, name: str, frame: Any) -> list[str]:
         """The versions of `name` that the query `frame` reads through views. An outdated view gives an ID that no version has."""
         found, sources = [], [name]
         while sources:

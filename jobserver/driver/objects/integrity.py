@@ -27,10 +27,12 @@ POLL_INTERVAL = 2.0
 class Integrity:
     """Maintains `versions.damaged_folders`. Thread-safe. Methods raise StoreUnavailable, which does not count as damage."""
 
-    def __init__(self, versions: Versions, journal: Journal | None) -> None:
+    def __init__(
+        self, versions: Versions, journal: Journal | None, on_reports: Callable[[list[damage.Report]], None]
+    ) -> None:
         self._versions = versions
         self._journal = journal
-        self.on_reports: Callable[[list[damage.Report]], None] = lambda reports: None
+        self._on_reports = on_reports
 
     def check(self, name: str, folders: Iterable[str]) -> dict[str, str]:
         """Reads these folders of an object. Returns a message for each damaged one, and reports it."""
@@ -70,7 +72,7 @@ class Integrity:
             self.check(name, folders.keys() - reported)
         if reports and journal.replaced_by() is not None:
             return  # the reports are about another driver's data
-        self.on_reports(reports)
+        self._on_reports(reports)
         for report in reports:
             if report.path == damage.MANIFESTS:
                 journal.write_full_manifest()

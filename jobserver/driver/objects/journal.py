@@ -20,6 +20,7 @@ from checkpoint.keys import Secret
 from checkpoint.manifest import Appended, Manifest, NamedObject, Progress
 from checkpoint.replicated import is_replicated
 from checkpoint.writer import CheckpointWriter
+from jobserver.driver.objects.hooks import CommitHooks
 
 log = logging.getLogger(__name__)
 
@@ -79,8 +80,8 @@ class Journal:
     """Commits changes to one context's checkpoint.
 
     A commit that finds a higher epoch blocks instead of failing, because the new owner may still adopt this driver. If the
-    context `has_replicas`, a commit that they may have seen also blocks while the store is unavailable. Before such a commit,
-    the callback `exposing` gets the names that it changes.
+    context `has_replicas`, a commit that they may have seen also blocks while the store is unavailable.
+    `hooks` is a function because the registry, which provides them, is created after its journal.
     """
 
     def __init__(
@@ -89,13 +90,14 @@ class Journal:
         context_id: str,
         writer: CheckpointWriter,
         superseded: Callable[[int], None],
+        hooks: Callable[[], CommitHooks],
         secret: Secret = b"",
         spark_user: str | None = None,
         *,
         has_replicas: bool = False,
     ) -> None:
         self.has_replicas = has_replicas
-        self.exposing: Callable[[list[str]], None] = lambda names: None
+        self._hooks = hooks
         self.folder = ContextFolder(files, context_id, spark_user)
         self._secret = secret
         self._writer = writer
@@ -106,8 +108,6 @@ class Journal:
         self._swept_commits = 0
         self._due_commits = SWEEP_EVERY
         self._replaced_bytes = 0
-        self.sweep_due: Callable[[], None] = lambda: None
-        self.dropped: Callable[[list[NamedObject]], None] = lambda records: None
 
     @property
     def epoch(self) -> int:
@@ -156,7 +156,7 @@ class Journal:
         before = self.objects()
         replaced = _replaced_bytes(before, changes)
         if exposed := _new_for_replicas(before, changes) if self.has_replicas else []:
-            self.exposing(exposed)
+            self._hooks().exposing(exposed)
         seen = self._adoptions
 
         def pause(error: CheckpointError) -> None:
@@ -178,7 +178,7 @@ class Journal:
                 if dropped := [
                     before[name] for name in changes.remove if name in before and before[name].paths
                 ]:
-                    self.dropped(dropped)
+                    self._hooks().dropped(dropped)
                 return sealed
 
     def wait_for_write(self) -> None:
@@ -263,7 +263,7 @@ class Journal:
             if due:
                 self._due_commits, self._replaced_bytes = self._commits + SWEEP_EVERY, 0
         if due:
-            self.sweep_due()
+            self._hooks().sweep_due()
 
 
 def _new_for_replicas(objects: Mapping[str, NamedObject], changes: Changes) -> list[str]:

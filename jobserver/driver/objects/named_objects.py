@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any
 
@@ -25,6 +24,7 @@ from jobserver.driver.objects.change_times import change_times
 from jobserver.driver.objects.cleanup import Cleanup, Scheduler, start_timer
 from jobserver.driver.objects.derived import DerivedFrames
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage
+from jobserver.driver.objects.hooks import CommitHooks, RegistryHooks
 from jobserver.driver.objects.integrity import Integrity
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.late_writes import AsyncLimits, Lag
@@ -63,6 +63,7 @@ class Registry:
         self,
         storage: ObjectStorage,
         journal: Journal | None,
+        hooks: RegistryHooks,
         sealers: UnkillableThreads,
         background: UnkillableThreads,
         prepared: Mapping[str, LiveVersion] | None = None,
@@ -78,6 +79,9 @@ class Registry:
         self._journal = journal
         self._sealers = sealers
         self._background = background
+        self._removing = hooks.removing
+        self._fill_caches = fill_caches
+        self._loaded_as_standby = [each for each in (prepared or {}).values() if each.warm or each.segments]
         self._references = References(storage.heap)
         self._versions = Versions(
             Records.of(journal.objects()) if journal else Records(),
@@ -85,32 +89,44 @@ class Registry:
             lambda old: background.submit(lambda: storage.discard(old)),
             lambda old: background.submit(partial(self._watch, old)),
         )
-        self._seals = Seals(self._versions, storage, journal, limits or AsyncLimits())
+        self._seals = Seals(self._versions, storage, journal, limits or AsyncLimits(), self._maintain)
         self._pace = warming.WarmingSchedule(jobs_run)
-        self.integrity = Integrity(self._versions, journal)
-        self._restoration = Restoration(self._versions, storage, self._pace, fill_caches, self.integrity)
-        self._lookup = Lookup(self._versions, self._restoration, partial(rebuild, self) if rebuild else None)
+        self.integrity = Integrity(self._versions, journal, hooks.damage_reported)
         self._builds = Builds(self._versions, storage, journal, self._seals, background, most)
-        self.appends = Appends(self._versions, storage, journal, self._seals, self._restoration, background)
-        self.derived = DerivedFrames(self._versions, storage, journal, self.appends, self._builds.admit)
+        renew_source = partial(self._builds.reread, rebuilt=True)
+        self._restoration = Restoration(
+            self._versions, storage, self._pace, fill_caches, self.integrity, renew_source
+        )
+        self._lookup = Lookup(self._versions, self._restoration, partial(rebuild, self) if rebuild else None)
+        self.appends: Appends = Appends(
+            self._versions, storage, journal, self._seals, self._restoration, background,
+            self._maintain, lambda name, frame: self.derived.read_through_views(name, frame),
+        )  # fmt: skip
+        self.derived = DerivedFrames(
+            self._versions, storage, journal, self.appends, self._builds.admit, hooks
+        )
         self.maintenance = Maintenance(self._versions, storage, self.appends, self._restoration.warm_now)
-        self.appends.changed = self._seals.expires = self.maintenance.request
-        for held in (prepared or {}).values():
-            if held.warm or held.segments:  # loaded while this driver was a standby, so it may be outdated
-                background.submit(partial(self.catch_up, held))
-        if self._versions.stored:
-            self._pace.when_due(self.maintenance.resume)
-        if self._versions.stored and fill_caches:
-            self._pace.when_due(self._restoration.warming.run)
-        self.removing: Callable[[str], AbstractContextManager[object]] = nullcontext
-        """Returns a context manager that surrounds the removal of a name."""
         self.cleanup: Cleanup | None = None
         if journal:
-            cleanup = self.cleanup = Cleanup(journal, self._versions, self._references, later)
-            journal.sweep_due = lambda: (background.submit(cleanup.sweep), None)[1]
-            journal.dropped = cleanup.after_drop
-            journal.exposing = self._versions.begin_commit
+            cleanup = self.cleanup = Cleanup(
+                journal, self._versions, self._references, later, hooks.forget_outdated_plans
+            )
+            sweep = partial(background.submit, cleanup.sweep)
+            self.commit_hooks = CommitHooks(self._versions.begin_commit, sweep, cleanup.after_drop)
         self.commits_of, self.await_commits = self._versions.commits_of, self._versions.await_commits
+
+    def start(self) -> None:
+        """Starts the background work after a takeover. Call it once the journal's and the registry's hooks can be used."""
+        loaded, self._loaded_as_standby = self._loaded_as_standby, []
+        for version in loaded:
+            self._background.submit(partial(self.catch_up, version))
+        if self._versions.stored:
+            self._pace.when_due(self.maintenance.resume)
+        if self._versions.stored and self._fill_caches:
+            self._pace.when_due(self._restoration.warming.run)
+
+    def _maintain(self, name: str) -> None:
+        self.maintenance.request(name)
 
     def catch_up(self, prepared: LiveVersion) -> None:
         """Frees a version that this driver loaded as a standby, if the version is outdated.
@@ -293,7 +309,7 @@ class Registry:
 
     def remove(self, name: str, free: bool) -> None:
         """Remove a name. With `free`, also free the object's cache once no attempt uses it. Raises AppendRefused."""
-        with self.removing(name):
+        with self._removing(name):
             self._remove(name, free)
 
     def _remove(self, name: str, free: bool) -> None:

@@ -61,7 +61,7 @@ class JobProgress(Progress):
         tell: Callable[[float | None, str], None],
         values: Values,
         in_use: Callable[[str], None],
-        before_saving: Callable[[], None] = lambda: None,
+        before_saving: Callable[[], None],
     ) -> None:
         self._ref = ref
         self._journal = journal

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import threading
+from collections.abc import Callable
 from functools import partial
 
 from checkpoint.errors import Damaged
@@ -24,6 +25,7 @@ log = logging.getLogger(__name__)
 class Restoration:
     """Restores named objects from the checkpoint and refills their caches.
 
+    * `renew_source`: rereads an object whose source files have changed.
     * `warming`: the task that refills the previous driver's caches.
     * `filling`: the number of cache fills that are running or have failed, so that a JVM crash can be attributed to caching.
     """
@@ -35,7 +37,9 @@ class Restoration:
         pace: WarmingSchedule,
         fill_caches: bool,
         integrity: Integrity,
+        renew_source: Callable[[NamedObject], LiveVersion],
     ) -> None:
+        self._renew_source = renew_source
         self.integrity = integrity
         self._versions = versions
         self._storage = storage
@@ -98,7 +102,7 @@ class Restoration:
             return self._storage.restore(record)
         except SourceChanged as change:
             log.warning("%s; loading them as a new version", change)
-            return self._versions.renew_source(record)
+            return self._renew_source(record)
 
     def warm_later(self, held: LiveVersion) -> None:
         """Schedule a restored DataFrame or RDD to be cached after the first jobs have finished. Other kinds have no cache."""

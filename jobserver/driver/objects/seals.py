@@ -28,7 +28,7 @@ class Seals:
     """Commits one context's named objects to the manifest, and makes them visible to readers.
 
     If the driver has no checkpoint, `journal` is None and nothing is committed. `self.late` is the queue of async writes.
-    `self.expires` is called with the name of each committed DataFrame that has a retention period.
+    `expires` is called with the name of each committed DataFrame that has a retention period.
     """
 
     def __init__(
@@ -37,11 +37,12 @@ class Seals:
         storage: ObjectStorage,
         journal: Journal | None,
         limits: AsyncLimits,
+        expires: Callable[[str], None],
     ) -> None:
         self._versions = versions
         self._storage = storage
         self._journal = journal
-        self.expires: Callable[[str], None] = lambda name: None
+        self._expires = expires
         self.late = AsyncWriter(
             limits, self.write_late, self._release, journal.check_store if journal else _no_store
         )
@@ -135,7 +136,7 @@ class Seals:
             with versions.lock:
                 versions.keep([(held, record)])
             if record.retention is not None:
-                self.expires(held.name)
+                self._expires(held.name)
         finally:
             versions.unlock_build(held.name)
         return True
@@ -157,7 +158,7 @@ class Seals:
             self._versions.publish(made, user)
         for record in records:
             if record.retention is not None:
-                self.expires(record.name)
+                self._expires(record.name)
         for held in made:
             if self._journal and held.record is None and held.options.kept:
                 self.late.add(held)

@@ -36,7 +36,6 @@ class Versions:
     * `prepared`: objects that a standby has restored in advance. They are used if their version is still the committed one.
     * `discard`: a callback that frees the cache of an unused version asynchronously.
     * `watch`: a callback for each unpinned version whose cache a job may still need. `unreferenced` later frees the version.
-    * `renew_source` rereads an object whose source files have changed. It is set by `Builds`, and is called without `lock`.
     """
 
     def __init__(
@@ -44,13 +43,12 @@ class Versions:
         stored: Records,
         prepared: Mapping[str, LiveVersion],
         discard: Callable[[LiveVersion], object],
-        watch: Callable[[LiveVersion], object] = lambda _held: None,
+        watch: Callable[[LiveVersion], object],
     ) -> None:
         self.lock = threading.RLock()
         self.changed = threading.Condition(self.lock)
         self.build_locks = BuildLocks(self.changed)
         self.stored = stored
-        self.renew_source: Callable[[NamedObject], LiveVersion]
         self._discard = discard
         self._watch = watch
         self._pins = Pins()

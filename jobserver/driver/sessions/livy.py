@@ -47,8 +47,7 @@ class Sessions:
 
     def __init__(
         self, config: DriverConfig, spark: Spark, processes: JobProcesses, registry: Registry, journal: Journal | None,
-        paths: tuple[str, ...],
-        accelerator: Accelerator,
+        catalog: Catalog, paths: tuple[str, ...], accelerator: Accelerator,
     ) -> None:  # fmt: skip
         self._config = config
         self._spark = spark
@@ -61,9 +60,7 @@ class Sessions:
         self._sessions: dict[str, Session] = {}
         self._closed: deque[str] = deque(maxlen=CLOSED_REMEMBERED)
         self._holders: dict[str, AttemptRef] = {}
-        self.catalog = Catalog(
-            spark, config.dir, journal, lambda name: registry.frame_columns(name.lower()) is not None
-        )
+        self.catalog = catalog
         self._shared = Shared(processes, self.catalog, self._opening, self._cancel)
         saved = [
             key.removeprefix(SAVED)

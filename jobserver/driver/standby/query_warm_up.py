@@ -89,8 +89,9 @@ class QueryWarmUp:
         lock: Path | None,
         clock: Callable[[], float] = time.monotonic,
         rounds: int = ROUNDS,
+        warmed: Callable[[], None] = lambda: None,
     ) -> None:
-        self.warmed: Callable[[], None] = lambda: None
+        self._warmed = warmed
         self._spark = spark
         self._folder = folder
         self._begun = False
@@ -244,7 +245,7 @@ class QueryWarmUp:
             if warm:
                 # Call `warmed` before completing `_warm`. Once `_warm` is complete, the server may bind the driver to a context
                 # and raise the driver's CPU priority back to normal.
-                self.warmed()
+                self._warmed()
         except Exception as error:
             # Catch everything, as Spark's errors have no common base class. `wait_warm` raises the error to its caller.
             if not self._ending.is_set():

@@ -50,8 +50,6 @@ class Views:
         self._views: dict[tuple[str, str | None], _View] = {}
         self._recomputing: dict[str, Future[None]] = {}
         self._starting = threading.Lock()
-        registry.derived.catch_up = self._catch_up
-        registry.derived.recompute = self._start_recompute
 
     def describe(self, name: str) -> Description | None:
         definition = self._registry.derived.definition(name)
@@ -92,7 +90,7 @@ class Views:
         with _refusing():
             self._refresh(statement.name, being_killed, recompute=True)
 
-    def _catch_up(self, name: str) -> None:
+    def catch_up(self, name: str) -> None:
         """Waits until the view reflects the writes that were acknowledged before this call. A kill cancels the refresh."""
         self._restore_updated_sources(name)
         attempt = current()
@@ -111,7 +109,7 @@ class Views:
                 self._registry.find_frame(source.lower())
             self._restore_updated_sources(source)
 
-    def _start_recompute(self, name: str) -> Future[None]:
+    def start_recompute(self, name: str) -> Future[None]:
         """Raises TimeoutError while an earlier call is running, because nothing could cancel a queue of them."""
         work = partial(self._refresh, name, lambda: False, recompute=True)
         with self._starting:

@@ -15,6 +15,7 @@ from jobserver.driver.objects.journal import Journal
 from jobserver.job_process.livy.saved import SnapshotBuilder
 from tests.fakes import segments
 from tests.fakes.files import MemoryFiles
+from tests.fakes.named_objects import NO_REGISTRY
 from tests.fakes.segments import CONTEXT, Table
 from tests.frozen import FOLDER
 
@@ -69,7 +70,7 @@ def test_the_frozen_sample_lists_its_former_folder(tmp_path):
 
 def journal_of(files, context):
     writer = CheckpointWriter(files, context, 1, "t", begin_epoch(files, context, 1, "t", SECRET), SECRET)
-    return Journal(files, context, writer, lambda epoch: None)
+    return Journal(files, context, writer, lambda epoch: None, lambda: NO_REGISTRY)
 
 
 def save(store, data):

@@ -30,6 +30,7 @@ from jobserver.job_process.livy.losses import Losses, NameLost
 from jobserver.job_process.livy.saved import Loss
 from jobserver.model import AttemptRef
 from jobserver.model.cells import Cell, Language
+from tests.fakes.named_objects import NO_REGISTRY
 from tests.frozen import FOLDER
 
 LIMIT = 60
@@ -43,7 +44,7 @@ def shared(tmp_path_factory):
         patch.setattr(processes, "java_classes", MagicMock())
         processes.java_classes.new().open = lambda *_: SimpleNamespace(port=lambda: 1, close=lambda _: 0)
         patch.setenv("NO_FORKS", str(folder / "no-forks"))
-        made = processes.JobProcesses(MagicMock(), folder, {}, None)
+        made = processes.JobProcesses(MagicMock(), folder, {}, None, lambda: None)
         catalog = SimpleNamespace(lost=[], save=lambda: None, explained=lambda error: error)
         yield Shared(made, catalog, lambda: {"paths": [], "result_limit": 10_000}, lambda attempt: None)
         made._orders.shutdown(socket.SHUT_RDWR)
@@ -62,7 +63,7 @@ class Notebook:
         self.epoch += 1
         base = begin_epoch(self.files, "ctx", self.epoch, "t", b"secret")
         writer = CheckpointWriter(self.files, "ctx", self.epoch, "t", base, b"secret")
-        self.journal = Journal(self.files, "ctx", writer, lambda epoch: None)
+        self.journal = Journal(self.files, "ctx", writer, lambda epoch: None, lambda: NO_REGISTRY)
         self.sessions.append(Session(self.shared, StateStore(self.journal, "s")))
 
     def start(self, code):

@@ -106,8 +106,7 @@ def test_a_table_without_a_running_job_says_so_unless_it_has_just_changed(regist
 
 def test_the_password_in_a_path_is_masked_in_descriptions_and_results(registry, monkeypatch):
     monkeypatch.setattr("jobserver.driver.catalog.statements.current", lambda: attempt("a"))
-    statements = Statements(registry, None)
-    statements.kinds[DerivedKind.TABLE] = new_driver(registry)
+    statements = Statements(registry, None, {DerivedKind.TABLE: new_driver(registry)})
     shown = [
         statements.with_description({"name": "t"}),
         statements.execute("REFRESH STREAMING TABLE t", None, None),

@@ -76,7 +76,8 @@ class Driver:
         self.place = Place(folder)
         self.spark = spark = MagicMock()
         spark.context._jvm.java.lang.ProcessHandle.current().pid.return_value = 0
-        self.processes = JobProcesses(spark, folder / "values", {}, self._answer)
+        self.gone = threading.Event()
+        self.processes = JobProcesses(spark, folder / "values", {}, self._answer, self.gone.set)
         self.jobs = PythonJobs(self.place.uploads, self.processes, 10**6, 1.0)
         self.killer = Killer(Kills(spark, self.processes), LIMIT)
         self._numbers = itertools.count(1)
@@ -485,12 +486,10 @@ def test_the_template_ends_what_jobs_have_begun_also_if_the_driver_had_not_read_
 
 def test_the_end_of_the_template_is_that_of_the_driver_whose_jobs_run_again_then(own_driver):
     driver = own_driver
-    gone = threading.Event()
-    driver.processes.gone = gone.set
     with pytest.raises(JobFailed, match="SIGKILL"):
         driver.run(job("os.kill(os.getppid(), signal.SIGKILL)\ntime.sleep(60)"))
     assert driver.processes.lost, "so this is not told as the job's own end"
-    assert gone.is_set()
+    assert driver.gone.is_set()
 
 
 def test_the_template_starts_although_what_it_imports_ahead_fails(tmp_path):

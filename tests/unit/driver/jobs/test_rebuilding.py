@@ -46,7 +46,7 @@ def place(context, tmp_path):
         print,
         0,
     )
-    driver.jobs._served = MagicMock(registry=context.registry)
+    driver.runtime.context = MagicMock(registry=context.registry)
     return Place(driver)
 
 

@@ -25,7 +25,7 @@ def context(tmp_path):
 
 def refresh(context, name):
     order = RunOrder(AttemptRef("j", 1), REFRESH_JOB, (), json.dumps({"object": name}), Pool.BATCH)
-    return json.loads(refresh_jobs.RefreshJob(context.registry, order).run())
+    return json.loads(refresh_jobs.RefreshJob(context.registry, order, lambda name: False).run())
 
 
 def test_an_object_says_whether_it_can_be_refreshed(context):

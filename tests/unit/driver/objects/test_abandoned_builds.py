@@ -111,7 +111,7 @@ def test_a_recipe_that_is_run_again_or_fails(context):
 
 def test_a_version_that_is_published_after_its_attempt_has_left_is_freed_with_the_next():
     freed = []
-    versions = Versions(Records(), {}, lambda held: freed.append(held.value))
+    versions = Versions(Records(), {}, lambda held: freed.append(held.value), lambda held: None)
     attempt = RunningAttempt(AttemptRef("j", 1), "g", "batch")
     first, second, third = (LiveVersion("a", "value", f"1-{n}", n, ASYNC) for n in (1, 2, 3))
     with versions.lock:
@@ -142,7 +142,7 @@ def test_a_refresh_waits_for_a_newer_version_that_is_not_sealed_yet(context):
 
 def test_a_forgotten_object_that_no_job_uses_is_freed():
     freed = []
-    versions = Versions(Records(), {}, lambda held: freed.append(held.kind))
+    versions = Versions(Records(), {}, lambda held: freed.append(held.kind), lambda held: None)
     with versions.lock:
         for kind in ("value", "broadcast", "dataframe", "rdd"):
             versions.publish([LiveVersion("a", kind, "1-1", 1, ASYNC)])

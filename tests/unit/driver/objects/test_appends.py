@@ -6,6 +6,7 @@ import json
 import math
 import tarfile
 import threading
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -68,9 +69,8 @@ def test_concurrent_appends_all_arrive_in_order_beside_updates_and_compaction(ta
     def rewrite_all() -> None:
         table.registry.replace(table.name, lambda: Frame(table.rows()), ObjectOptions(), LIMIT)
 
-    table.journal.sweep_due = lambda: (
-        None
-    )  # these threads belong to no job, so nothing protects the files that they read
+    # These threads belong to no job, so nothing protects the files that they read.
+    table.registry.commit_hooks = replace(table.registry.commit_hooks, sweep_due=lambda: None)
     writers = [range(first, first + 40) for first in (100, 200, 300)]
     with over_and_over(table.compact):
         waits = [in_thread(partial(append_each, table, rows)) for rows in writers]
@@ -189,7 +189,7 @@ def test_a_rollback_restores_the_batch_numbers_of_its_rows(table: Table) -> None
 def test_a_cleanup_during_a_rollback_leaves_the_segments_of_the_older_version(table: Table) -> None:
     table.append([1])
     older, restore = table.record, table.storage.restore
-    table.journal.sweep_due = lambda: None
+    table.registry.commit_hooks = replace(table.registry.commit_hooks, sweep_due=lambda: None)
     for row in range(40):
         table.update([row])
     table.storage.restore = lambda record: (table.sweep(), restore(record))[1]
@@ -270,7 +270,7 @@ def test_expired_rows_are_removed_although_every_compaction_fails(monkeypatch: p
     table.storage.rewrite = fail_to_merge
     table.update([0], retention="1d", retention_column="at")
     append_each(table, [future] * 8)
-    table.appends.changed = lambda name: expired.set()
+    table.appends._changed = lambda name: expired.set()
     maintenance.Maintenance.request(table.maintenance, table.name)
     assert expired.wait(LIMIT)
     assert table.rows() == [future] * 8

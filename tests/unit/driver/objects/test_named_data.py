@@ -212,9 +212,9 @@ def test_large_values_and_progress_pass_through_the_driver_in_pieces(tmp_path):
     context = Context(tmp_path / "store")
     data, exchange = bytes(range(256)) * 65_536, Exchange(None, None, tmp_path / "values")
     storage = SparkObjectStorage(
-        None, exchange, context.journal.folder, None, Accelerator(None, None), SegmentPool()
+        None, exchange, context.journal.folder, None, Accelerator(None, None, None, None), SegmentPool()
     )
-    progress = JobProgress(AttemptRef("job", 1), context.journal, None, storage, None)
+    progress = JobProgress(AttemptRef("job", 1), context.journal, None, storage, None, lambda: None)
     value, version = exchange.file(Kind.VALUE, data), context.journal.next_version()
     tracemalloc.start()
     try:

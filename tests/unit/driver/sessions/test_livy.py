@@ -10,9 +10,8 @@ from jobserver.driver.sessions import livy
 
 def test_only_the_most_recently_closed_sessions_are_remembered(monkeypatch):
     monkeypatch.setattr(livy, "CLOSED_REMEMBERED", 2)
-    monkeypatch.setattr(livy, "Catalog", Mock())
     monkeypatch.setattr(livy, "Session", Mock())
-    sessions = livy.Sessions(Mock(), Mock(), Mock(), Mock(), None, (), Mock())
+    sessions = livy.Sessions(Mock(), Mock(), Mock(), Mock(), None, Mock(), (), Mock())
     for key in "abc":
         sessions._close(key)
     for key in "bc":

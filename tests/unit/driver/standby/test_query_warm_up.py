@@ -51,8 +51,8 @@ def test_all_queries_are_run_in_the_pool_that_yields(spark, asked):
 
 def test_that_it_is_warm_is_answered_only_after_the_driver_has_begun_to_yield_for_good(spark, asked):
     """Whoever hears it may bind the driver at once, which ends that."""
-    made, answered = QueryWarmUp(spark, Path("/driver"), None), []
-    made.warmed = lambda: answered.append(made._warm.done())
+    answered = []
+    made = QueryWarmUp(spark, Path("/driver"), None, warmed=lambda: answered.append(made._warm.done()))
     made.begin().join(LIMIT)
     assert (answered, made.wait_warm()) == ([False], True)
 
