@@ -12,12 +12,14 @@ import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, assert_never
 
 from py4j.protocol import Py4JError
 from pyspark.sql import DataFrame
 
 from checkpoint.errors import CheckpointError
+from jobserver.driver.catalog import requests
+from jobserver.driver.catalog.requests import Caller, Request
 from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.catalog.statements import outline
 from jobserver.driver.catalog.writes import NamedWrites
@@ -39,13 +41,10 @@ from jobserver.driver.threads.jobthreads import (
 from jobserver.model import ErrorInfo
 from jobserver.pyspark_compat import handles
 
-JOB_KEY = "job "
-"""Each catalog lookup from the JVM carries a caller ID: either a client session's ID, or a string that begins with this prefix.
-
-The prefix is followed by a comma-separated list of the calling thread's Spark properties. One property may hold the job group.
-"""
-NO_JOB = JOB_KEY + "null,null,null,null"
-"""The caller ID of the driver's own threads, such as the thread that restores the catalog."""
+_NEVER_WAITING = (
+    requests.ListNames | requests.GetSchema | requests.GetColumns | requests.IsUpdating | requests.UseCatalog
+)
+"""The requests that the listening thread answers itself."""
 
 
 @dataclass(slots=True)
@@ -73,6 +72,7 @@ class Names:
         self._serving = False
         self._global: str
         self.java: Any
+        self._requests: Any
         self._lock = threading.Lock()
         self._busy: dict[str, _ActiveSession] = {}
 
@@ -82,6 +82,7 @@ class Names:
         self._global = spark.root.conf.get("spark.sql.globalTempDatabase")
         self.java = java_classes.new(spark.context, "NamedTables", self._global)
         self.java.install(spark.java.scala_context, handles.java_session(spark.root).extensions())
+        self._requests = self.java.requests()
         threading.Thread(target=self._listen, name="names", daemon=True).start()
 
     def serve(self, registry: Registry, inputs: ActiveInputs, catalog: Catalog, writes: NamedWrites) -> None:
@@ -165,120 +166,128 @@ class Names:
     def _listen(self) -> None:
         with contextlib.suppress(Py4JError):  # the JVM has exited, so the driver will exit too
             while True:
-                request, requester, what, word = json.loads(self.java.question())
-                word = word if what == "parse" else word.lower()
-                respond = partial(self._respond, request, requester, what, word)
-                if self._may_wait(requester, what, word):
+                request_id, caller, request = requests.decode(self._requests.next())
+                respond = partial(self._respond, request_id, caller, request)
+                if self._serving and self._may_wait(caller, request):
                     # Use a new thread: lookups that wait for a DataFrame's rebuild could fill a pool and block the rebuild.
                     threading.Thread(target=respond, name="finder", daemon=True).start()
                 else:
                     respond()
 
-    def _may_wait(self, requester: str, what: str, word: str) -> bool:
-        if not self._serving:
-            return False
-        if what.startswith("table "):
-            return True
-        if what == "created":
-            return any(attempt.streams.checkpointed for attempt in self._readers(requester)[0])
-        return what in ("plan", "write", "parse") or (what == "create" and not self._catalog.in_use)
+    def _may_wait(self, caller: Caller, request: Request) -> bool:
+        match request:
+            case requests.AfterCreate():
+                return any(attempt.streams.checkpointed for attempt in self._readers(caller)[0])
+            case requests.BeforeCreate():
+                return not self._catalog.in_use
+            case _:
+                return not isinstance(request, _NEVER_WAITING)
 
-    def _respond(self, request: str, requester: str, what: str, word: str) -> None:
+    def _respond(self, request_id: str, caller: Caller, request: Request) -> None:
         try:
-            value, trouble = self._response(requester, what, word), None
+            value = self._response(caller, request)
         except Exception as error:  # noqa: BLE001 - Spark waits for a response, so send every error; the query then fails
-            value, trouble = type(error).__name__, str(error) or repr(error)
+            self._requests.fail(request_id, type(error).__name__, str(error) or repr(error))
+        else:
+            self._requests.respond(request_id, value)
         finally:
             work_for(None)
-        self.java.answer(request, value, trouble)
 
-    def _response(self, requester: str, what: str, word: str) -> Any:
-        if what == "names":
-            words = {name.lower() for name in self._registry.names()} if self._serving else ()
-            return json.dumps([word for word in words if self._registry.frame_columns(word)])
-        if (
-            what in ("schema", "plan", "columns")
-            and (confined := confined_versions(self._readers(requester)[0])) is not None
-        ):
-            held = confined.get(word)
-            return held and (held.schema if what == "schema" else plan_of(held.value))
+    def _response(self, caller: Caller, request: Request) -> Any:
+        attempts, found = self._readers(caller)
+        match request:
+            case requests.ListNames():
+                names = {name.lower() for name in self._registry.names()} if self._serving else ()
+                return json.dumps([name for name in names if self._registry.frame_columns(name)])
+            case requests.GetSchema() | requests.GetPlan() | requests.GetColumns():
+                return self._look_up(request, attempts, found)
+            case _ if not self._serving:
+                return None
+            case requests.IsUpdating(name):
+                return any(self._registry.is_updated_by(name, attempt) for attempt in attempts)
+            case requests.ParseStatement(text):
+                return outline(text)
+            case requests.Write(key):
+                return self._write(caller, key, found)
+            case requests.UseCatalog() | requests.BeforeCreate() | requests.AfterCreate():
+                return None if caller == requests.DRIVER else self._note_use(request, attempts)
+            case requests.BeforeTableRead() | requests.BeforeTableWrite():
+                return self._before_access(request, attempts)
+            case _:
+                assert_never(request)
+
+    def _look_up(
+        self, request: requests.FrameLookup, attempts: list[RunningAttempt], found: dict[str, LiveVersion]
+    ) -> Any:
+        name, only_schema = request.name, isinstance(request, requests.GetSchema)
+        if (confined := confined_versions(attempts)) is not None:
+            version = confined.get(name)
+            return version and (version.schema if only_schema else plan_of(version.value))
         if not self._serving:
             return None
-        if what == "parse":
-            return outline(word)
-        if what.startswith("table "):
-            self._before_access(requester, what, word)
-            return None
-        if what == "schema":
-            known = self._registry.frame_columns(word)
-            return known[1] if known else None
-        attempts, found = self._readers(requester)
-        if what == "write":
-            self._write(requester, word, found)
-            return None
-        if what in ("plan", "columns"):
-            if version := self._inputs.for_spark(word, attempts, found, may_block=what == "plan"):
-                return plan_of(version.value)
-            known = self._registry.frame_columns(word) if what == "columns" else None
-            return known[1] if known else None
-        if what == "updating":
-            return any(self._registry.is_updated_by(word, attempt) for attempt in attempts) or None
-        return None if requester == NO_JOB else self._note_use(what, attempts)
+        needs_plan = isinstance(request, requests.GetPlan)
+        if not only_schema and (
+            version := self._inputs.for_spark(name, attempts, found, may_block=needs_plan)
+        ):
+            return plan_of(version.value)
+        known = None if needs_plan else self._registry.frame_columns(name)
+        return known[1] if known else None
 
-    def _before_access(self, requester: str, what: str, table: str) -> None:
+    def _before_access(self, request: requests.TableAccess, attempts: list[RunningAttempt]) -> None:
         if (checksums := self._catalog.checksums) is None:
             return
-        if what == "table read":
-            checksums.before_read(table)
+        if isinstance(request, requests.BeforeTableRead):
+            checksums.before_read(request.name)
             return
-        checksums.before_write(table, deletes=what == "table overwrite")
-        for attempt in self._readers(requester)[0]:
+        checksums.before_write(request.name, deletes=request.deletes)
+        for attempt in attempts:
             attempt.uses_catalog = True  # a write by path does not use the catalog
 
-    def _write(self, requester: str, request_id: str, found: dict[str, LiveVersion]) -> None:
+    def _write(self, caller: Caller, key: str, found: dict[str, LiveVersion]) -> None:
         """Execute a write to a named DataFrame. The request identifies its attempt, because a session may run several at once."""
-        if (request := self._writes.find(request_id)) is None:
+        if (request := self._writes.find(key)) is None:
             return
-        attempt = next(iter(self._readers(request.job())[0]), None)
-        if attempt is None and was_killed(request.job().removeprefix(JOB_KEY).split(",")):
+        job = Caller.parse(request.job())
+        attempt = next(iter(self._readers(job)[0]), None)
+        if attempt is None and was_killed(job.groups):
             raise RuntimeError(f"the job was killed before its rows were written to {request.name()}")
         if attempt is None and request.statement() is not None:
             # Spark Connect's threads do not name their attempt. All operations of a session have the same user.
-            attempt = next(iter(self._readers(requester)[0]), None)
+            attempt = next(iter(self._readers(caller)[0]), None)
         work_for(attempt)
         try:
-            self._writes.serve(request, attempt if requester.startswith(JOB_KEY) else None)
+            self._writes.serve(request, attempt if caller.session is None else None)
         finally:
             found.pop(request.name(), None)  # so that the later statements of a script read the new version
-            for word, held in list(found.items()):
-                if held.record is not None and held.record.definition is not None:
+            for word, version in list(found.items()):
+                if version.record is not None and version.record.definition is not None:
                     found.pop(word, None)  # the write may have changed a source of this view
 
-    def _note_use(self, what: str, attempts: list[RunningAttempt]) -> str | None:
+    def _note_use(self, request: requests.CatalogUse, attempts: list[RunningAttempt]) -> str | None:
         """Mark `attempts` as having used the catalog, so that the catalog is saved when they end.
 
         If `attempts` is empty, the lookup came from a pooled thread whose job is unknown. All running attempts are then marked.
         """
-        if (
-            what == "use" and self._catalog.damage is not None
-        ):  # otherwise, the tables would seem not to exist
-            raise RuntimeError(self._catalog.damage)
+        if isinstance(request, requests.UseCatalog) and self._catalog.damage is not None:
+            raise RuntimeError(self._catalog.damage)  # otherwise, the tables would seem not to exist
         for attempt in attempts or running_attempts():
             attempt.uses_catalog = True
-        if what == "created" and any(attempt.streams.checkpointed for attempt in attempts):
+        if isinstance(request, requests.AfterCreate) and any(
+            attempt.streams.checkpointed for attempt in attempts
+        ):
             self._catalog.save()
-        if what == "create":
+        if isinstance(request, requests.BeforeCreate):
             self._catalog.use()
             return json.dumps(self._catalog.moved) if self._catalog.moved else None
         return None
 
-    def _readers(self, requester: str) -> tuple[list[RunningAttempt], dict[str, LiveVersion]]:
-        """Returns the attempts that the ID `requester` may stand for, and the DataFrame versions that they have looked up."""
-        if requester.startswith(JOB_KEY):
-            attempt = attempt_in(requester.removeprefix(JOB_KEY).split(","))
+    def _readers(self, caller: Caller) -> tuple[list[RunningAttempt], dict[str, LiveVersion]]:
+        """Returns the attempts that `caller` may stand for, and the DataFrame versions that they have looked up."""
+        if caller.session is None:
+            attempt = attempt_in(caller.groups)
             if attempt is None:
                 return [], {}
             return [attempt], {} if attempt.query.frames is None else attempt.query.frames
         with self._lock:
-            busy = self._busy.get(requester) or _ActiveSession()
+            busy = self._busy.get(caller.session) or _ActiveSession()
             return list(busy.attempts), busy.found

@@ -58,9 +58,9 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
             if (method.getName().startsWith("parsePlan")
                     && DerivedStatements.KEYWORDS.matcher((String) given[0]).find()) {
                 String text = new VariableSubstitution().substitute((String) given[0]);
-                Object parsed = this.names.ask("", "parse", text);
+                String[] parsed = this.names.requests.parseStatement(text);
                 if (parsed != null) {
-                    return this.command(text, NamedTables.strings((String) parsed));
+                    return this.command(text, parsed);
                 }
             }
             try {

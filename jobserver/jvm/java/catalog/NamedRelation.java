@@ -40,7 +40,7 @@ public final class NamedRelation extends BaseRelation implements InsertableRelat
 
     /** Null if there is no DataFrame with this name. As in a Parquet table, every column accepts nulls. */
     static NamedRelation find(NamedTables.Lookup lookup, SparkSession session, String name) {
-        String schema = (String) lookup.names.ask(lookup.asker(), "schema", name);
+        String schema = lookup.names.requests.getSchema(lookup.asker(), name);
         return schema == null
                 ? null
                 : new NamedRelation(lookup, session, name, ((StructType) DataType.fromJson(schema)).asNullable());

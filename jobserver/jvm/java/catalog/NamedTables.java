@@ -65,8 +65,7 @@ public final class NamedTables {
     /** Null before `install`. */
     SparkContext context;
     private TableAccess tableAccess;
-    private final BlockingQueue questions = new LinkedBlockingQueue();
-    private final Map waiting = new ConcurrentHashMap();
+    final CatalogRequests requests = new CatalogRequests();
     private final Map attached = new ConcurrentHashMap();
     private final ThreadLocal analysis = new ThreadLocal();
     private final ThreadLocal announced = new ThreadLocal();
@@ -120,14 +119,8 @@ public final class NamedTables {
         return globals == null || globals.changes.isEmpty() ? null : globals;
     }
 
-    /** Waits for the next request: a JSON array of its id, the caller, the operation and the name. */
-    public String question() throws InterruptedException {
-        return (String) this.questions.take();
-    }
-
-    public void answer(String id, Object value, String error) {
-        CompletableFuture answer = (CompletableFuture) this.waiting.remove(id);
-        answer.complete(new Object[] {value, error});
+    public CatalogRequests requests() {
+        return this.requests;
     }
 
     /** Wraps the parts of a session's catalog, once. Those that do not exist yet stay lazy: they may start a metastore. */
@@ -154,24 +147,6 @@ public final class NamedTables {
         } else {
             part.set(catalog, lookup.wrapped(part.get(catalog)));
         }
-    }
-
-    Object ask(String asker, String what, String name) {
-        String id = Long.toHexString(ThreadLocalRandom.current().nextLong());
-        CompletableFuture answer = new CompletableFuture();
-        this.waiting.put(id, answer);
-        this.questions.add(json(new String[] {id, asker, what, name}));
-        Object[] told;
-        try {
-            told = (Object[]) answer.get();
-        } catch (Exception interrupted) {
-            Thread.currentThread().interrupt();
-            throw new IllegalStateException("interrupted while waiting for named DataFrame " + name, interrupted);
-        }
-        if (told[1] != null) {
-            throw new Unavailable((String) told[0], (String) told[1]);
-        }
-        return told[0];
     }
 
     /** The responses that the calling thread has got in its current analysis, so that this reads one version of a name. */
@@ -276,7 +251,7 @@ public final class NamedTables {
             if (shadows && method.equals("remove")) {
                 throw this.refusal(name);
             }
-            if (shadows && this.key == null && this.names.ask(this.asker(), "updating", name) != null) {
+            if (shadows && this.key == null && this.names.requests.isUpdating(this.asker(), name)) {
                 throw new UnsupportedOperationException(name + " is both a table and the named DataFrame that is being updated: "
                     + "write default." + name + " for the table, or " + this.names.global + "." + name + " for the DataFrame");
             }
@@ -291,17 +266,17 @@ public final class NamedTables {
         }
 
         boolean exists(String name) {
-            return this.found(name, "columns") != null;
+            return this.found(name, false) != null;
         }
 
         /** Null if there is no such DataFrame. It is restored if necessary. */
         LogicalPlan plan(String name) {
-            return (LogicalPlan) this.found(name, "plan");
+            return (LogicalPlan) this.found(name, true);
         }
 
         /** A view whose text reads the DataFrame; null if there is none. Nothing is restored. */
         CatalogTable view(String schema, String name) {
-            Object found = this.found(name, "columns");
+            Object found = this.found(name, false);
             if (found == null) {
                 return null;
             }
@@ -337,7 +312,7 @@ public final class NamedTables {
         /** The given names, and those of all named DataFrames that match the pattern. */
         Seq withNamed(scala.collection.Seq others, String pattern) {
             Set all = new TreeSet((Collection) JavaConverters.seqAsJavaList(others));
-            String[] named = NamedTables.strings((String) this.names.ask(this.asker(), "names", ""));
+            String[] named = this.names.requests.listNames(this.asker());
             all.addAll(JavaConverters.seqAsJavaList(StringUtils.filterPattern(NamedTables.seq(Arrays.asList(named)), pattern)));
             return NamedTables.seq(all);
         }
@@ -345,19 +320,19 @@ public final class NamedTables {
         /** Has the driver save the catalog when the calling job ends. */
         void announceUse() {
             if (this.key == null && (this.names.isUnannounced(this.asker()) || this.asker().startsWith("job null,null,"))) {
-                this.names.ask(this.asker(), "use", "");
+                this.names.requests.useCatalog(this.asker());
             }
         }
 
-        /** The same, before something is created. Returns JSON of Spark's warehouse and its replacement, or null. */
-        String announceCreation() {
-            return this.names.context == null ? null : (String) this.names.ask(this.asker(), "create", "");
+        /** The same, before something is created. Returns Spark's warehouse and its replacement, or null. */
+        String[] announceCreation() {
+            return this.names.context == null ? null : this.names.requests.beforeCreate(this.asker());
         }
 
         /** A streaming job does not end, so the driver saves its tables and partitions at once. */
         void announceCreated() {
             if (this.key == null) {
-                this.names.ask(this.asker(), "created", "");
+                this.names.requests.afterCreate(this.asker());
             }
         }
 
@@ -369,12 +344,13 @@ public final class NamedTables {
                 name + " is a named DataFrame that the whole context shares: to change it for all, " + how);
         }
 
-        /** The plan. For "columns" that is so only if the DataFrame is in memory; otherwise it is its schema as JSON. */
-        private Object found(String name, String what) {
+        /** The plan. Without `needsPlan` that is so only if the DataFrame is in memory; otherwise it is its schema as JSON. */
+        private Object found(String name, boolean needsPlan) {
             Map responses = this.names.responses();
             Object known = responses.get(name);
-            if (!responses.containsKey(name) || known instanceof String && what.equals("plan")) {
-                known = this.names.ask(this.asker(), what, name);
+            if (!responses.containsKey(name) || known instanceof String && needsPlan) {
+                CatalogRequests requests = this.names.requests;
+                known = needsPlan ? (Object) requests.getPlan(this.asker(), name) : requests.getColumns(this.asker(), name);
                 responses.put(name, known);
             }
             return known;
@@ -605,10 +581,9 @@ public final class NamedTables {
         }
 
         public void createDatabase(CatalogDatabase schema, boolean ifNotExists) {
-            String moved = this.lookup.announceCreation();
-            String[] warehouses = moved == null ? null : NamedTables.strings(moved);
+            String[] warehouses = this.lookup.announceCreation();
             org.apache.hadoop.fs.Path place = new org.apache.hadoop.fs.Path(schema.locationUri());
-            if (moved != null && new org.apache.hadoop.fs.Path(warehouses[0]).equals(place.getParent())) {
+            if (warehouses != null && new org.apache.hadoop.fs.Path(warehouses[0]).equals(place.getParent())) {
                 java.net.URI lasting = new org.apache.hadoop.fs.Path(warehouses[1], place.getName()).toUri();
                 schema = schema.copy(schema.name(), schema.description(), lasting, schema.properties());
             }

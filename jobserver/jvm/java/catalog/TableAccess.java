@@ -121,7 +121,7 @@ public final class TableAccess extends Rule implements ExternalCatalogEventListe
     private void beforeRead(LogicalRelation read) {
         String table = nameOf(((CatalogTable) read.catalogTable().get()).identifier());
         if (this.unchecked.contains(table) || this.suspects.contains(table)) {
-            this.announce("table read", table);
+            this.names.requests.beforeTableRead(this.caller(), table);
             this.unchecked.remove(table);
         }
         if (this.suspects.contains(table) && read.relation() instanceof HadoopFsRelation) {
@@ -137,12 +137,12 @@ public final class TableAccess extends Rule implements ExternalCatalogEventListe
                 this.writers.putIfAbsent(table, Collections.newSetFromMap(new WeakHashMap()));
                 ((Set) this.writers.get(table)).add(Thread.currentThread());
             }
-            this.announce(deletes ? "table overwrite" : "table append", table);
+            this.names.requests.beforeTableWrite(this.caller(), table, deletes);
         }
     }
 
-    private void announce(String what, String table) {
-        this.names.ask(new NamedTables.Lookup(this.names, null).jobAsker(), what, table);
+    private String caller() {
+        return new NamedTables.Lookup(this.names, null).jobAsker();
     }
 
     private String tableAt(String path) {

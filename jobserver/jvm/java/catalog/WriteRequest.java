@@ -45,7 +45,7 @@ public final class WriteRequest {
         String id = UUID.randomUUID().toString();
         PENDING.put(id, this);
         try {
-            this.target.lookup.names.ask(this.target.lookup.asker(), "write", id);
+            this.target.lookup.names.requests.write(this.target.lookup.asker(), id);
         } catch (IllegalStateException error) {
             // Spark interrupts a stream's thread to stop it, and reports any other exception as a failure.
             throw NamedRelation.rethrow(

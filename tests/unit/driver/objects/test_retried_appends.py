@@ -12,6 +12,7 @@ from checkpoint.contents import Changes
 from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import Appended, Progress
 from jobserver.driver.catalog.names import Names
+from jobserver.driver.catalog.requests import Caller, Write
 from jobserver.driver.objects.appends import AppendRefused
 from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.model import AttemptRef
@@ -92,7 +93,9 @@ def test_a_thread_that_outlives_its_job_can_write_only_if_the_job_was_not_killed
     names.serve(
         None, None, None, SimpleNamespace(find=lambda _: request, serve=lambda *given: served.append(given))
     )
-    names.java = SimpleNamespace(answer=lambda question, value, error: errors.append(error))
-    names._respond("question", request.job(), "write", "id")
+    names._requests = SimpleNamespace(
+        respond=lambda *_: errors.append(None), fail=lambda _id, _kind, error: errors.append(error)
+    )
+    names._respond("id", Caller.parse(request.job()), Write("key"))
     assert len(served) == writes
     assert errors == [None if writes else "the job was killed before its rows were written to events"]

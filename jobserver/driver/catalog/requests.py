@@ -1,0 +1,123 @@
+"""The requests that Spark's catalog sends from the JVM (`CatalogRequests.java`), and that `names.py` answers. Pure.
+
+Each `name` is in lower case. A request for a DataFrame that does not exist has the response None, and lists are sent as JSON.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import get_args
+
+_JOB_PREFIX = "job "
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """Either a client's `session`, or a JVM thread. One of that thread's Spark properties (`groups`) may be its job group."""
+
+    session: str | None
+    groups: tuple[str, ...] = ()
+
+    @classmethod
+    def parse(cls, text: str) -> Caller:
+        """Parses the result of `NamedTables.Lookup.asker`."""
+        is_job = text.startswith(_JOB_PREFIX)
+        return cls(None, tuple(text.removeprefix(_JOB_PREFIX).split(","))) if is_job else cls(text)
+
+
+DRIVER = Caller(None, ("null",) * 4)
+"""The driver's own threads, such as the one that restores the catalog."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListNames:
+    """Returns the names of all named DataFrames."""
+
+
+@dataclass(frozen=True, slots=True)
+class GetSchema:
+    """Returns the JSON schema of a DataFrame, without restoring it."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class GetPlan:
+    """Returns the analyzed plan of a DataFrame, which is restored or refreshed if necessary."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class GetColumns:
+    """Like `GetPlan` if the DataFrame is current and in memory. Otherwise like `GetSchema`."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class IsUpdating:
+    """Returns whether the caller is building the next version of a DataFrame."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class ParseStatement:
+    """Returns the `statements.outline` of a statement."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class Write:
+    """Executes the JVM's `WriteRequest` that has this key."""
+
+    key: str
+
+
+@dataclass(frozen=True, slots=True)
+class UseCatalog:
+    """The caller uses Spark's own catalog, which must therefore be saved when its job ends."""
+
+
+@dataclass(frozen=True, slots=True)
+class BeforeCreate:
+    """Like `UseCatalog`, but also restores the catalog. Returns the warehouse's old and new URL, if it has moved."""
+
+
+@dataclass(frozen=True, slots=True)
+class AfterCreate:
+    """The caller has created a table or a partition. A streaming job does not end, so its catalog is saved at once."""
+
+
+@dataclass(frozen=True, slots=True)
+class BeforeTableRead:
+    """Spark is about to read the table `schema.table`, whose files must be checked first."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class BeforeTableWrite:
+    """Spark is about to write the table `schema.table`. `deletes` is true if it may remove files."""
+
+    name: str
+    deletes: bool
+
+
+FrameLookup = GetSchema | GetPlan | GetColumns
+CatalogUse = UseCatalog | BeforeCreate | AfterCreate
+TableAccess = BeforeTableRead | BeforeTableWrite
+Request = ListNames | FrameLookup | IsUpdating | ParseStatement | Write | CatalogUse | TableAccess
+TYPES: dict[str, type[Request]] = {each.__name__: each for each in get_args(Request)}
+
+
+def decode(text: str) -> tuple[str, Caller, Request]:
+    """Parses the result of `CatalogRequests.next`. The first item is the ID for the response."""
+    fields = json.loads(text)
+    if "name" in fields:
+        fields["name"] = fields["name"].lower()
+    request_id, caller, kind = fields.pop("id"), fields.pop("caller"), fields.pop("type")
+    return request_id, Caller.parse(caller), TYPES[kind](**fields)

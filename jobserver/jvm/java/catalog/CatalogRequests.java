@@ -1,0 +1,121 @@
+/*
+ * The requests of Spark's catalog to the driver's Python code. Each has a method here, and a class in catalog/requests.py that
+ * describes it. The methods wait for the response, and throw NamedTables.Unavailable if the driver reports an error.
+ */
+package jobserver;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.Map;
+import java.util.concurrent.*;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+
+public final class CatalogRequests {
+    /** The names of the Python classes. */
+    enum Type {
+        ListNames,
+        GetSchema,
+        GetPlan,
+        GetColumns,
+        IsUpdating,
+        ParseStatement,
+        Write,
+        UseCatalog,
+        BeforeCreate,
+        AfterCreate,
+        BeforeTableRead,
+        BeforeTableWrite
+    }
+
+    private final BlockingQueue queue = new LinkedBlockingQueue();
+    private final Map waiting = new ConcurrentHashMap();
+
+    String[] listNames(String caller) {
+        return strings(this.send(caller, request(Type.ListNames)));
+    }
+
+    String getSchema(String caller, String name) {
+        return (String) this.send(caller, request(Type.GetSchema).put("name", name));
+    }
+
+    LogicalPlan getPlan(String caller, String name) {
+        return (LogicalPlan) this.send(caller, request(Type.GetPlan).put("name", name));
+    }
+
+    /** Returns a LogicalPlan, a String or null. */
+    Object getColumns(String caller, String name) {
+        return this.send(caller, request(Type.GetColumns).put("name", name));
+    }
+
+    boolean isUpdating(String caller, String name) {
+        return Boolean.TRUE.equals(this.send(caller, request(Type.IsUpdating).put("name", name)));
+    }
+
+    String[] parseStatement(String text) {
+        return strings(this.send("", request(Type.ParseStatement).put("text", text)));
+    }
+
+    void write(String caller, String key) {
+        this.send(caller, request(Type.Write).put("key", key));
+    }
+
+    void useCatalog(String caller) {
+        this.send(caller, request(Type.UseCatalog));
+    }
+
+    String[] beforeCreate(String caller) {
+        return strings(this.send(caller, request(Type.BeforeCreate)));
+    }
+
+    void afterCreate(String caller) {
+        this.send(caller, request(Type.AfterCreate));
+    }
+
+    void beforeTableRead(String caller, String name) {
+        this.send(caller, request(Type.BeforeTableRead).put("name", name));
+    }
+
+    void beforeTableWrite(String caller, String name, boolean deletes) {
+        this.send(caller, request(Type.BeforeTableWrite).put("name", name).put("deletes", deletes));
+    }
+
+    /** Waits for the next request, and returns it as a JSON object. */
+    public String next() throws InterruptedException {
+        return (String) this.queue.take();
+    }
+
+    public void respond(String id, Object value) {
+        ((CompletableFuture) this.waiting.remove(id)).complete(value);
+    }
+
+    /** `kind` is the class of the Python exception. */
+    public void fail(String id, String kind, String message) {
+        this.respond(id, new NamedTables.Unavailable(kind, message));
+    }
+
+    private Object send(String caller, ObjectNode request) {
+        String id = Long.toHexString(ThreadLocalRandom.current().nextLong());
+        CompletableFuture pending = new CompletableFuture();
+        this.waiting.put(id, pending);
+        this.queue.add(request.put("id", id).put("caller", caller).toString());
+        Object response;
+        try {
+            response = pending.get();
+        } catch (Exception interrupted) {
+            Thread.currentThread().interrupt();
+            String name = request.path("name").asText();
+            throw new IllegalStateException("interrupted while waiting for named DataFrame " + name, interrupted);
+        }
+        if (response instanceof NamedTables.Unavailable) {
+            throw (NamedTables.Unavailable) ((Throwable) response).fillInStackTrace();
+        }
+        return response;
+    }
+
+    private static ObjectNode request(Type type) {
+        return NamedTables.JSON.createObjectNode().put("type", type.name());
+    }
+
+    private static String[] strings(Object json) {
+        return json == null ? null : NamedTables.strings((String) json);
+    }
+}
