@@ -105,8 +105,8 @@ class Position:
 class Definition:
     """The query from which a materialized view or a streaming table gets its rows, and the session settings for that query.
 
-    `details` is JSON whose meaning depends on `kind`. `positions` has, for each named DataFrame that a view reads, the rows
-    that the view reflects.
+    `details` is JSON whose meaning depends on `kind`; see `view_details.py`. `positions` has, for each named DataFrame that a
+    view reads, the rows that the view reflects.
     """
 
     kind: str

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Position
+from checkpoint.view_details import ViewDetails
 
 MAX_COMPUTED_ROWS = 100_000
 """How many rows of a stale view a replica computes in memory, and how many new rows of a source make a refresh due."""
@@ -37,7 +38,7 @@ def replicated_frames(objects: Mapping[str, NamedObject], words: Collection[str]
 def live_sources(record: NamedObject | None) -> Mapping[str, Position]:
     """The sources whose writes the readers of a materialized view must see. Empty for a snapshot and any other object."""
     definition = None if record is None else record.definition
-    if definition is None or definition.kind != VIEW or definition.details["mode"] == "snapshot":
+    if definition is None or definition.kind != VIEW or ViewDetails.of(definition).mode == "snapshot":
         return {}
     return definition.positions
 
@@ -74,5 +75,5 @@ def _is_readable(objects: Mapping[str, NamedObject], name: str) -> bool:
         return False
     if record.definition is None or (record.rows or 0) <= MAX_COMPUTED_ROWS or not is_stale(objects, name):
         return True
-    details = record.definition.details
-    return details["mode"] == "incremental" and details["state"] is None  # only its new rows need memory
+    details = ViewDetails.of(record.definition)
+    return details.mode == "incremental" and details.state is None  # only its new rows need memory

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Definition, Position, Retention
 from checkpoint.replicated import is_at, live_sources
+from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.appends import AppendRefused, Appends, refuse_view
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, PendingSegment
@@ -217,7 +218,7 @@ class DerivedFrames:
         while sources:
             for view in self._readers(sources.pop()):
                 definition = self.definition(view)
-                if definition is None or definition.details["mode"] == "snapshot":
+                if definition is None or ViewDetails.of(definition).mode == "snapshot":
                     continue
                 sources.append(view)
                 for version in self._storage.segments.versions_read(view, frame):
@@ -245,4 +246,4 @@ class DerivedFrames:
 
 def view_id(definition: Definition | None) -> str | None:
     """Identifies the statement that created a view. None for anything but a view."""
-    return definition.details["id"] if definition is not None and definition.kind == VIEW else None
+    return ViewDetails.of(definition).id if definition is not None and definition.kind == VIEW else None

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from checkpoint.manifest import NamedObject
 from checkpoint.records import DataSegment, Definition, Position
+from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects.held import LiveVersion, PendingSegment
 
 Inputs = Mapping[str, LiveVersion]
@@ -119,7 +120,7 @@ def increment_of(before: Definition, now: Mapping[str, Position], analysis: Anal
     if (
         len(changed) != 1
         or before.positions.keys() != now.keys()
-        or before.details["state"] != analysis.state
+        or ViewDetails.of(before).state != analysis.state
     ):
         return None
     (name,) = changed

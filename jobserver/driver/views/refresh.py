@@ -16,6 +16,7 @@ from functools import partial
 from checkpoint.errors import CheckpointError
 from checkpoint.manifest import NamedObject
 from checkpoint.records import Definition
+from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.held import PendingSegment
 from jobserver.driver.objects.named_objects import Registry
@@ -58,7 +59,10 @@ class Refresh:
         inputs, after = self._read_sources()
         if after.positions == self.definition.positions:
             return
-        if after.details["mode"] == "snapshot" or after.positions.keys() != self.definition.positions.keys():
+        if (
+            ViewDetails.of(after).mode == "snapshot"
+            or after.positions.keys() != self.definition.positions.keys()
+        ):
             raise ValueError(
                 f"the names in its query no longer refer to the named DataFrames {', '.join(self.definition.positions)}. "
                 f"To accept that, run REFRESH MATERIALIZED VIEW {self.name}"
@@ -87,14 +91,14 @@ class Refresh:
         self, inputs: Inputs, after: Definition, commit: Callable[[PendingSegment, Definition], None]
     ) -> None:
         derived, schema, after = self.registry.derived, self.plan.analysis.schema, _noted(after, "full")
-        if after.details["state"] is not None:
+        if ViewDetails.of(after).state is not None:
             with derived.segment(self.name, schema) as pending:
                 if self._succeeds(lambda: self.plan.write(pending, inputs, with_state=True)):
                     commit(pending, after)
                     return
         with derived.segment(self.name, schema) as pending:
             self.plan.write(pending, inputs, with_state=False)
-            commit(pending, replace(after, details={**after.details, "state": None}))
+            commit(pending, replace(ViewDetails.of(after), state=None).stored_in(after))
 
     def _renew(self, pending: PendingSegment, after: Definition, *, extends: bool = False) -> None:
         self.registry.derived.renew(pending, self.definition, after, extends=extends)
@@ -122,12 +126,11 @@ class Refresh:
         raise RuntimeError(f"the columns of the sources of {self.name} keep changing; try again")
 
     def _reflecting(self, inputs: Inputs) -> Definition:
-        analysis, details = self.plan.analysis, self.definition.details
-        mode, reason = mode_of(analysis, scheduled=details["schedule"] is not None)
+        analysis, details = self.plan.analysis, ViewDetails.of(self.definition)
+        mode, reason = mode_of(analysis, scheduled=details.schedule is not None)
         state = analysis.state if mode == "incremental" else None
         return replace(
-            self.definition,
-            details={**details, "mode": mode, "reason": reason, "state": state},
+            replace(details, mode=mode, reason=reason, state=state).stored_in(self.definition),
             positions={
                 held.name: self.registry.derived.position(held, self.definition.positions.get(held.name))
                 for held in inputs.values()
@@ -136,4 +139,4 @@ class Refresh:
 
 
 def _noted(definition: Definition, method: str) -> Definition:
-    return replace(definition, details={**definition.details, "last_refresh": method})
+    return replace(ViewDetails.of(definition), last_refresh=method).stored_in(definition)

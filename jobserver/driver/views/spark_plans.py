@@ -18,6 +18,7 @@ from pyspark.sql import DataFrame
 from checkpoint.manifest import NamedObject
 from checkpoint.records import Definition, checksums_of
 from checkpoint.replicated import MAX_COMPUTED_ROWS
+from checkpoint.view_details import ViewDetails
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects import build_settings, frames
 from jobserver.driver.objects.held import LiveSegment, LiveVersion, PendingSegment
@@ -71,7 +72,7 @@ class SparkViewEngine:
             key: values[0] for key, values in LOSSLESS_TIMES.items()
         }  # saves a session copy per write
         session = build_settings.session_with(self.spark, {**definition.settings, **lossless})
-        schema = definition.details["current_schema"]
+        schema = ViewDetails.of(definition).current_schema
         plan = None
         try:
             java = java_classes.new(self.spark.context, "ViewPlan", session, definition.query, schema)

@@ -16,6 +16,7 @@ from functools import partial
 
 from checkpoint.errors import CheckpointError
 from checkpoint.records import VIEW, Definition
+from checkpoint.view_details import ViewDetails
 from jobserver.driver.catalog.statements import Origin
 from jobserver.driver.objects.derived import view_id
 from jobserver.driver.objects.named_objects import Registry
@@ -55,24 +56,19 @@ class Views:
         definition = self._registry.derived.definition(name)
         if definition is None or definition.kind != VIEW:
             return None
-        details, view = definition.details, self._views.get((name, view_id(definition)))
+        details, view = ViewDetails.of(definition), self._views.get((name, view_id(definition)))
         return Description(
-            DerivedKind.VIEW, definition.query, details["created_by"], details["comment"],
-            sources=tuple(sorted(definition.positions)), mode=details["mode"], reason=details["reason"],
-            error=view.error if view else None, last_refresh=details["last_refresh"],
-            schedule=details["schedule"] and ScheduleClause(**details["schedule"]),
+            DerivedKind.VIEW, definition.query, details.created_by, details.comment,
+            sources=tuple(sorted(definition.positions)), mode=details.mode, reason=details.reason,
+            error=view.error if view else None, last_refresh=details.last_refresh,
+            schedule=ScheduleClause(**details.schedule) if details.schedule else None,
         )  # fmt: skip
 
     def create(self, statement: derived_statements.Create, origin: Origin) -> None:
         name, (settings, schema) = statement.name, self._engine.environment(origin.session)
-        details = {
-            "id": uuid.uuid4().hex,
-            "created_by": origin.job_id,
-            "comment": statement.comment,
-            "schedule": statement.schedule and asdict(statement.schedule),
-            "current_schema": schema,
-        }
-        definition = Definition(VIEW, statement.query, settings, details)
+        schedule = asdict(statement.schedule) if statement.schedule else None
+        details = ViewDetails(uuid.uuid4().hex, origin.job_id, statement.comment, schedule, schema)
+        definition = details.stored_in(Definition(VIEW, statement.query, settings))
         with _refusing(), self._refresh_of(name, definition, None, being_killed) as refresh:
             for source in refresh.plan.analysis.tables:
                 if self._engine.is_temporary(origin.session, source):

@@ -7,14 +7,14 @@ import pytest
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Definition, Position
 from checkpoint.replicated import MAX_COMPUTED_ROWS, replicated_frames
+from checkpoint.view_details import ViewDetails
 
 SALES = NamedObject("Sales", Kind.DATAFRAME, "v1", "materialize", "sync")
 
 
 def view(name, source, version, mode="incremental", state=None):
-    definition = Definition(
-        VIEW, "select 1", {}, {"mode": mode, "state": state}, positions={source: Position(version)}
-    )
+    details = ViewDetails("id", "job", None, None, (), mode=mode, state=state)
+    definition = details.stored_in(Definition(VIEW, "select 1", positions={source: Position(version)}))
     return replace(SALES, name=name, version=f"{name}1", definition=definition)
 
 
@@ -53,3 +53,12 @@ def test_a_large_stale_view_is_readable_only_if_its_stored_rows_stay(mode, state
     large = replace(view("large", "Sales", "v1", mode, state), rows=MAX_COMPUTED_ROWS + 1)
     assert readable("large", SALES, large)
     assert bool(readable("large", replace(SALES, version="v2"), large)) == is_readable
+
+
+def test_the_details_of_a_view_keep_their_released_keys_and_those_of_later_releases():
+    keys = "id created_by comment schedule current_schema mode reason state last_refresh later"
+    stored = Definition(VIEW, "select 1", details={key: key.upper() for key in keys.split()})
+    assert replace(ViewDetails.of(stored), state=None).stored_in(stored).details == {
+        **stored.details,
+        "state": None,
+    }

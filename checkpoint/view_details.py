@@ -1,0 +1,39 @@
+"""The details in the definition of a materialized view. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from typing import Any
+
+from checkpoint.records import Definition
+
+
+@dataclass(frozen=True, slots=True)
+class ViewDetails:
+    """The field names are the stored keys. Each refresh sets the fields that have defaults.
+
+    * `id` identifies the statement that created the view, and `created_by` its job.
+    * `current_schema` has the catalog and the schema in which the query's names are resolved.
+    * `mode` is `incremental`, `full` or `snapshot`, and `reason` explains it. `last_refresh` is the method that last ran.
+    * `state` describes the stored state of an aggregation, if the view has one.
+    """
+
+    id: str
+    created_by: str
+    comment: str | None
+    schedule: Mapping[str, Any] | None
+    current_schema: Sequence[str]
+    mode: str = ""
+    reason: str = ""
+    state: str | None = None
+    last_refresh: str | None = None
+
+    @classmethod
+    def of(cls, view: Definition) -> ViewDetails:
+        """Ignores the keys that later releases add."""
+        return cls(**{key: value for key, value in view.details.items() if key in cls.__dataclass_fields__})
+
+    def stored_in(self, view: Definition) -> Definition:
+        """The definition with these details. It keeps the keys that later releases have added."""
+        return replace(view, details={**view.details, **asdict(self)})
