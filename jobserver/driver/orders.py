@@ -8,12 +8,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from jobserver.driver.code.uploads import DriverBinary
 from jobserver.model import AttemptRef, ErrorInfo, Pool, ResultFormat, SqlQuery
 from jobserver.model.messages.requests import JobBinary, Run
-from jobserver.results.frames import Produced
+
+if TYPE_CHECKING:  # it imports PySpark, which `queries/inputs.py` must not need
+    from jobserver.results.frames import Produced
 
 
 class JobFailed(Exception):
