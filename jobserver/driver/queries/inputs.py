@@ -7,7 +7,7 @@ A query sees every write that was acknowledged before it began, and every write 
 * On a replica, it reads only the versions that were pinned for it, even if the replica is activated meanwhile.
 
 The *candidate names* of a query are all words of its text that could name a table. One may be a column, so only a lookup by
-Spark refreshes a view (`DerivedFrames.read`). Outside `objects/`, only this module checks for commits and stale views.
+Spark refreshes a view (`DerivedFrames.read`). Only this module asks the registry about commits and stale views.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 import threading
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -160,3 +160,16 @@ def test_only_an_owner_that_supports_stream_events_gets_them(driver, commands, h
     commands._handle(wire, {"t": "activate", "n": 2, "context": CONTEXT, "epoch": 1, "token": "t1", **flag})
     driver.services.stream_monitor.changed(StreamsChanged(()))
     assert (wire.sent[-1].get("e") == "streams") == subscribed
+
+
+def test_an_activation_connects_the_registry_to_the_views_and_the_catalog(driver, owner):
+    context = driver.runtime.active
+    registry, views, catalog = context.registry, context.views, context.sessions.catalog
+    views.catch_up, views.start_recompute, catalog.notice = Mock(), Mock(), Mock()
+    context.statements.removing, registry.derived.is_stale = MagicMock(), lambda name: True
+    registry.find_frame("stale")
+    registry.derived.recompute("view")
+    registry.remove("dropped", free=True)
+    registry.integrity._on_reports(["report"])
+    called = (views.catch_up, views.start_recompute, context.statements.removing, catalog.notice)
+    assert [each.call_args.args[0] for each in called] == ["stale", "view", "dropped", ["report"]]

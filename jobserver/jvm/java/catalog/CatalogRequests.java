@@ -102,8 +102,8 @@ public final class CatalogRequests {
             response = pending.get();
         } catch (Exception interrupted) {
             Thread.currentThread().interrupt();
-            String name = request.path("name").asText();
-            throw new IllegalStateException("interrupted while waiting for named DataFrame " + name, interrupted);
+            String awaited = request.has("name") ? "named DataFrame " + request.get("name").asText() : "the driver";
+            throw new IllegalStateException("interrupted while waiting for " + awaited, interrupted);
         }
         if (response instanceof NamedTables.Unavailable) {
             throw (NamedTables.Unavailable) ((Throwable) response).fillInStackTrace();
