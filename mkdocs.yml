@@ -47,6 +47,7 @@ nav:
   - User guide:
       - loading.md
       - data-sources.md
+      - catalog-tables.md
       - live-data.md
       - streaming-tables.md
       - views.md

@@ -22,6 +22,7 @@ from checkpoint.errors import Corrupt, Missing
 from checkpoint.files import FileStore
 from checkpoint.manifest import Progress
 from checkpoint.sealing import persist, seal
+from checkpoint.tables import STAGING
 
 _STATES = "cells."
 KEY = f"{_STATES}relocation"
@@ -194,7 +195,7 @@ def _folders(files: FileStore, folder: str) -> Iterator[tuple[str, bool]]:
     with suppress(Missing):  # it was deleted, or it is a file that was created after its parent was listed
         known = persist(partial(files.seal_tree, folder))
         names = persist(partial(files.names, folder))
-        yield folder, not names and not known
+        yield folder, not names and all(STAGING.search(f"/{name}") for name in known)
         for name in names:
             if name not in known and not name.startswith(("_temporary", "__magic")):
                 yield from _folders(files, f"{folder}/{name}")

@@ -4,7 +4,7 @@ Spark changes a table in place, so a record can be outdated. Three facts tell da
 
 * Spark never reuses a file name that contains a UUID, so such a file with another content is damaged.
 * The driver deletes a record's marker file before Spark may delete files of the table. Missing files count only while it exists.
-* Spark deletes only whole folders. This also holds for writers that ignore the marker, such as other contexts.
+* A completed write has deleted all files of a folder or none. This also holds for writers that ignore the marker.
 """
 
 from __future__ import annotations

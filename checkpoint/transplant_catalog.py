@@ -86,7 +86,7 @@ def _copy_tree(files: FileStore, origin: str, place: str) -> None:
         found = persist(partial(files.seal_tree, origin))
     except Missing:
         return
-    for name in sorted(found):
+    for name in sorted(each for each in found if "/.spark-staging-" not in each):
         try:
             with suppress(AlreadyExists):
                 persist(partial(files.copy, f"{origin}/{name}", f"{place}/{name}"))

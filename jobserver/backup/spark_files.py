@@ -112,8 +112,8 @@ def overtaken(listing: Listing, to: Mapping[str, Position]) -> list[str]:
 def unsettled_tables(earlier: Listing, now: Listing) -> list[str]:
     """The folders of the tables that Spark may be overwriting, judged from two listings that are a moment apart.
 
-    An overwrite deletes the old files, and then creates a temporary folder. A table without such a folder is therefore whole if
-    it is unchanged or has only gained files.
+    Every write has a temporary folder, but with Spark's own commit protocol, an overwrite deletes the old files first. A table
+    without such a folder is therefore whole if it is unchanged or has only gained files.
     """
     old, new = by_table(earlier), by_table(now)
     return [

@@ -29,7 +29,7 @@ A Spark Connect step with captured changes is in `connect_step_changes_1.json`.
 A checkpoint of manifest format 4, with segments, a stream batch and a retention period, is in `appends_1.tar.xz`.
 A target with one backup is in `backup_1.tar.xz`, beside the files that backups and restores leave in a checkpoint store.
 A manifest with the checksums of segments is in `manifest_checksums_1.json`, and a damage report in `damage_report_1.json`.
-The checksums of a catalog table are in `table_checksums_1.json`.
+The checksums of a catalog table are in `table_checksums_1.json`, and the record of a commit to one in `table_commit_1.json`.
 The logs of a stream, with and without checksums, are in `stream_logs_1.json`.
 The checksum of an uploaded data file is in `data_checksum_1`.
 A manifest of format 5, with a materialized view and its source, is in `manifest_views_1.json`.

@@ -94,7 +94,7 @@ def test_checksums_follow_every_kind_of_write(shop):
     assert "boom" in str(
         shop.evaluate("""spark.sql("insert overwrite flat select raise_error('boom'), 1")""")
     )
-    assert (inspect(shop)[0], count(shop, "flat")) == ("", 0)
+    assert (inspect(shop)[0], count(shop, "flat")) == ("", 8)
 
 
 def test_overwrites_beside_saves_of_the_catalog_are_not_damage(shop):

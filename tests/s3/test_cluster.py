@@ -17,6 +17,7 @@ from jobserver.local.processes import end_all, session_of
 from jobserver.model.errors import LocalPartFailed
 from jobserver.settings import load
 from tests.fakes.s3_proxy import ignore_precondition, proxied
+from tests.integration.harness import file_table_jobs
 from tests.integration.harness.live_cluster import Live
 from tests.minio import ACCESS_KEY, BUCKET, SECRET_KEY, Minio
 from tests.s3.conftest import ClusterOnMinio
@@ -89,6 +90,11 @@ def context(live: Live) -> str:
 @pytest.fixture(scope="module")
 def files(live: Live):
     return checkpoint_files(load(live.cluster.layout.settings_file("s1")))
+
+
+def test_concurrent_and_failed_writes_leave_whole_tables(live: Live, context: str) -> None:
+    code = live.upload(Path(file_table_jobs.__file__).read_text())
+    assert live.ended(live.start(code, "job:run", context), 400)["result"] == ["flat", "parts"]
 
 
 def test_objects_and_tables_survive_their_server_and_driver_and_damage_is_detected(

@@ -107,10 +107,17 @@ class BeforeTableWrite:
     deletes: bool
 
 
+@dataclass(frozen=True, slots=True)
+class AwaitFence:
+    """Waits until the checkpoint store shows that no later epoch has superseded this driver."""
+
+
 FrameLookup = GetSchema | GetPlan | GetColumns
 CatalogUse = UseCatalog | BeforeCreate | AfterCreate
 TableAccess = BeforeTableRead | BeforeTableWrite
-Request = ListNames | FrameLookup | IsUpdating | ParseStatement | Write | CatalogUse | TableAccess
+Request = (
+    ListNames | FrameLookup | IsUpdating | ParseStatement | Write | CatalogUse | TableAccess | AwaitFence
+)
 TYPES: dict[str, type[Request]] = {each.__name__: each for each in get_args(Request)}
 
 

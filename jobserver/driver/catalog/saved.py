@@ -14,6 +14,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from py4j.protocol import Py4JJavaError
+
 from checkpoint import layout, relocation, tables
 from checkpoint.damage import Report
 from checkpoint.errors import CheckpointError, Damaged
@@ -82,6 +84,11 @@ class Catalog:
         """Save any changes to the checkpoint. Does nothing if `use` has not restored the catalog yet."""
         self._thread.submit(self._save).result()
 
+    def await_fence(self) -> None:
+        """Blocks while this driver is superseded."""
+        assert self._journal is not None
+        self._journal.await_fence()
+
     def notice(self, reports: list[Report]) -> None:
         """Receives the context's current damage reports."""
         if self.checksums is not None:
@@ -125,6 +132,7 @@ class Catalog:
                 context, "Relocation", rules, moved.url, self.store.copied, moved.changed_store
             ).install()
         session = handles.java_session(self._spark.root)
+        self._recover_writes(session)
         java = java_classes.new(context, "Definitions", session, None, context.pythonExec, str(self._folder))
         definitions = Definitions(java, self._is_named_frame)
         failed = definitions.restore(saved.items, parts)
@@ -140,6 +148,19 @@ class Catalog:
             self.checksums = TableChecksums(store, self._table_access, records)
             self._table_access.start(session.sharedState().externalCatalog(), self.moved[1])
         self._definitions = definitions
+
+    def _recover_writes(self, session: Any) -> None:
+        """No table may appear in the catalog while its files can be those of an interrupted commit."""
+        if self._journal is None or self.moved is None:
+            return
+        warehouse = self._journal.folder.url_to_write(layout.TABLES)
+        try:
+            self._table_access.recover(session.sharedState().externalCatalog(), warehouse)
+        except Py4JJavaError as error:
+            self.damage = (
+                f"an interrupted write to a table could not be recovered: {error.java_exception.getMessage()}"
+            )
+            raise CheckpointError(self.damage) from error
 
     def _is_named_frame(self, kind: str, name: str) -> bool:
         return kind == "global view" and self._registry.frame_columns(name.lower()) is not None
@@ -183,6 +204,7 @@ class Catalog:
 
     def _save(self) -> None:
         if self._definitions is not None:
+            commits = self._table_access.fileTables().beforeSave() if self.checksums else 0
             saving = SnapshotBuilder(LIMIT, self.store.stored)
             self._definitions.save(saving)
             saved = saving.finish(self.lost)
@@ -192,3 +214,5 @@ class Catalog:
                 saved.reads.extend(tables.REFERENCE + digest for digest in sorted(records))
                 saving.parts |= {digest: records[digest] for digest in records.keys() - saving.stored}
             self.store.save(saved, saving.parts)
+            if commits:
+                self._table_access.fileTables().afterSave(commits)

@@ -219,6 +219,15 @@ class Journal:
             return higher.epoch
         return None
 
+    def await_fence(self) -> None:
+        """Like a commit without changes: blocks while this driver is superseded. Raises StoreUnavailable."""
+        while True:
+            seen = self._adoptions
+            try:
+                return self._writer.check()
+            except Superseded as higher:
+                self._hold(higher.epoch, seen)
+
     def replaced_by(self) -> int | None:
         """If another driver has committed a manifest in a higher epoch, returns that epoch. This driver must then exit."""
         return self._writer.replaced_by()

@@ -130,6 +130,8 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     _speed_up_local_offsets(handles.java_context(root.sparkContext))
     hadoop = handles.java_context(root.sparkContext).hadoopConfiguration()
     hadoop.setIfUnset("spark.sql.streaming.checkpointFileManagerClass", "jobserver.StreamFiles")
+    settings = handles.java_context(root.sparkContext).sc().conf()
+    settings.setIfMissing("spark.sql.sources.commitProtocolClass", "jobserver.TableCommitProtocol")
     # Create Spark's SharedState now. If a job triggered its creation, it might copy that job's Hadoop configuration.
     handles.java_session(root).sharedState()
     share_artifacts(handles.java_session(root))

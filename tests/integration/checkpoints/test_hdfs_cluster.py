@@ -25,6 +25,7 @@ from jobserver.jars.locations import spark_jars
 from jobserver.local.hdfs import LocalHdfs
 from jobserver.local.processes import end_all, session_of
 from tests.integration.checkpoints.test_hdfs_store import corrupt_block, refusal_in_the_end
+from tests.integration.harness import file_table_jobs
 from tests.integration.harness.live_cluster import Live
 
 pytestmark = [pytest.mark.spark, pytest.mark.spark35_all, pytest.mark.rank(5)]
@@ -85,6 +86,12 @@ def jobs(live: Live) -> str:
 @pytest.fixture(scope="module")
 def context(live: Live) -> str:
     return live.context("on-hdfs")
+
+
+@pytest.mark.extended("test_file_tables.py, test_concurrent_and_failed_writes_leave_whole_tables")
+def test_concurrent_and_failed_writes_leave_whole_tables(live: Live, context: str) -> None:
+    code = live.upload(Path(file_table_jobs.__file__).read_text())
+    assert live.ended(live.start(code, "job:run", context), 400)["result"] == ["flat", "parts"]
 
 
 @contextmanager

@@ -18,6 +18,7 @@ import pyspark
 import pytest
 
 from jobserver.local.java import find_java, modules_of
+from tests.integration.harness import file_table_jobs
 from tests.integration.harness.driver_client import LIMIT, DriverProcess, Running, eventually
 
 pytestmark = [pytest.mark.spark, pytest.mark.spark35_all, pytest.mark.rank(14)]
@@ -288,6 +289,12 @@ def test_executors_in_kubernetes_are_told_where_the_driver_is_reached_not_where_
         assert "@localhost:" in url
     finally:
         process.stop()
+
+
+@pytest.mark.extended("test_file_tables.py, test_concurrent_and_failed_writes_leave_whole_tables")
+def test_concurrent_and_failed_writes_leave_whole_tables(running: Running) -> None:
+    outcome = running.outcome(running.start(Path(file_table_jobs.__file__).read_text()), 400)
+    assert outcome["kind"] == "finished", outcome["error"]
 
 
 def test_executors_keep_the_vector_module_if_the_drivers_java_has_it(running: Running) -> None:

@@ -23,7 +23,8 @@ public final class CatalogRequests {
         BeforeCreate,
         AfterCreate,
         BeforeTableRead,
-        BeforeTableWrite
+        BeforeTableWrite,
+        AwaitFence
     }
 
     private final BlockingQueue queue = new LinkedBlockingQueue();
@@ -78,6 +79,10 @@ public final class CatalogRequests {
         this.send(caller, request(Type.BeforeTableWrite).put("name", name).put("deletes", deletes));
     }
 
+    void awaitFence(String caller) {
+        this.send(caller, request(Type.AwaitFence));
+    }
+
     /** Waits for the next request, and returns it as a JSON object. */
     public String next() throws InterruptedException {
         return (String) this.queue.take();
@@ -102,7 +107,9 @@ public final class CatalogRequests {
             response = pending.get();
         } catch (Exception interrupted) {
             Thread.currentThread().interrupt();
-            String awaited = request.has("name") ? "named DataFrame " + request.get("name").asText() : "the driver";
+            String awaited = request.has("name")
+                    ? "named DataFrame " + request.get("name").asText()
+                    : "the driver";
             throw new IllegalStateException("interrupted while waiting for " + awaited, interrupted);
         }
         if (response instanceof NamedTables.Unavailable) {

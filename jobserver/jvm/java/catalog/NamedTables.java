@@ -650,6 +650,21 @@ public final class NamedTables {
             this.lookup.announceCreated();
         }
 
+        /** The signature of Scala 2.12. */
+        public void dropPartitions(String schema, String name, scala.collection.Seq specs, boolean ifExists, boolean purge, boolean retainData) {
+            this.dropPartitions(schema, name, NamedTables.seq(JavaConverters.seqAsJavaList(specs)), ifExists, purge, retainData);
+        }
+
+        /** Spark sets `retainData` only for partitions whose files it believes to be gone. */
+        public void dropPartitions(String schema, String name, Seq specs, boolean ifExists, boolean purge, boolean retainData) {
+            FileTable table = retainData ? this.lookup.names.tableAccess().fileTable(Option.apply(super.getTable(schema, name))) : null;
+            if (table == null) {
+                super.dropPartitions(schema, name, specs, ifExists, purge, retainData);
+            } else {
+                table.dropEmptyPartitions(SessionParts.list(specs));
+            }
+        }
+
         public void dropTable(String schema, String name, boolean ifExists, boolean purge) {
             this.refuseNamed(schema, name);
             super.dropTable(schema, name, ifExists, purge);
@@ -659,6 +674,9 @@ public final class NamedTables {
         public void renameTable(String schema, String name, String newName) {
             this.refuseNamed(schema, name);
             this.refuseNamed(schema, newName);
+            if (this.lookup.names.tableAccess().fileTables() != null) {
+                this.lookup.names.tableAccess().fileTables().settle(schema + "." + name);
+            }
             super.renameTable(schema, name, newName);
             this.lookup.names.taken.remove(name);
             this.lookup.names.taken.remove(newName);

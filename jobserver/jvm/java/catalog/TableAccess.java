@@ -1,6 +1,7 @@
 /*
  * Tells the driver (catalog/table_checksums.py) before Spark writes a table in the checkpoint's warehouse, or reads one that
  * must be checked. As an optimizer rule, it sees the commands of all sessions and APIs. Names have the form "schema.table".
+ * It also decides which reads and writes go through a FileTable.
  */
 package jobserver;
 
@@ -12,9 +13,11 @@ import org.apache.spark.sql.SaveMode;
 import org.apache.spark.sql.SparkSessionExtensions;
 import org.apache.spark.sql.catalyst.TableIdentifier;
 import org.apache.spark.sql.catalyst.catalog.*;
+import org.apache.spark.sql.catalyst.plans.logical.Union;
 import org.apache.spark.sql.catalyst.rules.Rule;
 import org.apache.spark.sql.catalyst.trees.TreeNode;
 import org.apache.spark.sql.execution.datasources.*;
+import scala.Option;
 
 public final class TableAccess extends Rule implements ExternalCatalogEventListener {
     private static final Pattern DELETES =
@@ -30,6 +33,8 @@ public final class TableAccess extends Rule implements ExternalCatalogEventListe
     /** Matches the paths in the warehouse. Null before `start`. */
     private volatile Pattern paths;
 
+    private volatile FileTables fileTables;
+
     TableAccess(NamedTables names, SparkSessionExtensions extensions) {
         this.names = names;
         final TableAccess rule = this;
@@ -38,13 +43,31 @@ public final class TableAccess extends Rule implements ExternalCatalogEventListe
                 return rule;
             }
         });
+        final TableListings listings = new TableListings(this);
+        extensions.injectOptimizerRule(new scala.runtime.AbstractFunction1() {
+            public Object apply(Object session) {
+                return listings;
+            }
+        });
+    }
+
+    /** Finds the writes that earlier drivers have left unfinished. Call it before the catalog is restored. */
+    public void recover(ExternalCatalog catalog, String warehouse) throws Exception {
+        this.fileTables = new FileTables(this.names, catalog, new Path(warehouse));
+        this.fileTables.recover();
     }
 
     public void start(ExternalCatalogWithListener catalog, String warehouse) {
         this.catalog = catalog;
+        this.fileTables.settleAll();
         String root = Pattern.quote(new Path(warehouse).toUri().getPath());
         this.paths = Pattern.compile(root + "/(?:(\\w+)\\.db/)?(\\w+)(/.*)?");
         catalog.addListener(this);
+    }
+
+    /** Null before `start`. */
+    public FileTables fileTables() {
+        return this.paths == null ? null : this.fileTables;
     }
 
     /** Announces the next read of these tables, which are separated by commas. */
@@ -66,6 +89,21 @@ public final class TableAccess extends Rule implements ExternalCatalogEventListe
         } catch (Exception dropped) {
             return false;
         }
+        return this.isSupported(name, table);
+    }
+
+    /** The FileTable for an optional CatalogTable, or null if it is not supported. */
+    FileTable fileTable(Option definition) {
+        CatalogTable table = definition.isEmpty() || this.paths == null ? null : (CatalogTable) definition.get();
+        String name = table == null ? null : nameOf(table.identifier());
+        return table != null && this.isSupported(name, table) ? this.fileTables.get(name) : null;
+    }
+
+    boolean isSuspect(String table) {
+        return this.suspects.contains(table);
+    }
+
+    private boolean isSupported(String name, CatalogTable table) {
         return table.tableType().name().equals("MANAGED")
                 && table.provider().isDefined()
                 && table.provider().get().toString().matches("(?i)parquet|orc|json|csv|text|avro|xml")
@@ -94,6 +132,10 @@ public final class TableAccess extends Rule implements ExternalCatalogEventListe
             if (event instanceof RenameTablePreEvent) {
                 this.beforeWrite(schema + ((RenameTablePreEvent) event).newName(), true);
             }
+        } else if (event instanceof DropDatabaseEvent) {
+            this.fileTables.remove(((DatabaseEvent) event).database() + ".");
+        } else if (event instanceof DropTableEvent || event instanceof RenameTableEvent) {
+            this.fileTables.remove(((DatabaseEvent) event).database() + "." + ((TableEvent) event).name());
         }
     }
 
@@ -112,8 +154,19 @@ public final class TableAccess extends Rule implements ExternalCatalogEventListe
         if (plan instanceof InsertIntoHadoopFsRelationCommand) {
             InsertIntoHadoopFsRelationCommand insert = (InsertIntoHadoopFsRelationCommand) plan;
             this.beforeWrite(this.tableAt(insert.outputPath().toUri().getPath()), insert.mode() == SaveMode.Overwrite);
+            FileTable table = this.fileTable(insert.catalogTable());
+            return table == null ? plan : (TreeNode) TableCommitProtocol.through(table, insert);
+        } else if (plan instanceof Union) { // FROM ... INSERT ... INSERT ...
+            final TableAccess rule = this;
+            return (TreeNode) plan.mapChildren(new scala.runtime.AbstractFunction1() {
+                public Object apply(Object child) {
+                    return rule.apply((TreeNode) child);
+                }
+            });
         } else if (DELETES.matcher(plan.getClass().getName()).find()) {
-            this.beforeWrite(nameOf((TableIdentifier) ((scala.Product) plan).productElement(0)), true);
+            String name = nameOf((TableIdentifier) ((scala.Product) plan).productElement(0));
+            this.fileTables.settle(name);
+            this.beforeWrite(name, true);
         }
         return plan;
     }
@@ -123,11 +176,6 @@ public final class TableAccess extends Rule implements ExternalCatalogEventListe
         if (this.unchecked.contains(table) || this.suspects.contains(table)) {
             this.names.requests.beforeTableRead(this.caller(), table);
             this.unchecked.remove(table);
-        }
-        if (this.suspects.contains(table) && read.relation() instanceof HadoopFsRelation) {
-            ((HadoopFsRelation) read.relation())
-                    .location()
-                    .refresh(); // Spark may have listed the files before a repair
         }
     }
 

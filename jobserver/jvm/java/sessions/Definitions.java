@@ -125,7 +125,7 @@ public final class Definitions {
             Path path = all[i].getPath();
             if (path.getName().endsWith(".db")) {
                 found.addAll(this.strays(path, begin + path.getName() + "/", used));
-            } else if (!used.contains(path.toUri().getPath())) {
+            } else if (!used.contains(path.toUri().getPath()) && !TableChange.RECORD.matcher(path.getName()).matches()) {
                 found.add(begin + path.getName());
             }
         }

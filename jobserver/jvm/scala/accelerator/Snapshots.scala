@@ -1,9 +1,11 @@
 package org.apache.spark.sql.jobserver
 
 import java.nio.file.{Files, Paths}
+import java.util.concurrent.{CompletableFuture, Executor}
 
 import _root_.jobserver.SparkInternals
 import scala.collection.JavaConverters._
+import scala.util.Try
 
 import org.apache.hadoop.fs.{EtagSource, FileStatus, Path}
 import org.apache.spark.sql.SparkSession
@@ -69,7 +71,10 @@ object LakeTable {
         val mapping = call(files.fileFormat, "metadata", "schemaString")
         if (call(index, "partitionFilters") != Nil) None
         else table(call(index, "versionToUse"), mapping)(delta(read, index))
-      case _ if files.fileFormat.getClass != classOf[ParquetFileFormat]               => None
+      case _ if files.fileFormat.getClass != classOf[ParquetFileFormat] => None
+      case catalog: CatalogFileIndex with Executor => // lists between two commits (TableListings.java)
+        def listed = CompletableFuture.supplyAsync[Try[FileIndex]](() => Try(partitionsOf(files, catalog)), catalog)
+        table()(parquet(read, files, listed.join().get))
       case _ if !index.getClass.getName.startsWith("org.apache.spark.sql.execution.") => None
       case _: PartitioningAwareFileIndex => table()(parquet(read, files, index))
       case catalog: CatalogFileIndex     => table()(parquet(read, files, partitionsOf(files, catalog)))
