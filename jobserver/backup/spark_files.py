@@ -113,15 +113,20 @@ def unsettled_tables(earlier: Listing, now: Listing) -> list[str]:
     """The folders of the tables that Spark may be overwriting, judged from two listings that are a moment apart.
 
     Every write has a temporary folder, but with Spark's own commit protocol, an overwrite deletes the old files first. A table
-    without such a folder is therefore whole if it is unchanged or has only gained files.
+    without such a folder is therefore whole if it is unchanged, has only gained files, or has just had an atomic write.
     """
     old, new = by_table(earlier), by_table(now)
     return [
         table
         for table in sorted({*old, *new})
         if any(map(STAGING.search, new[table]))
-        or (old[table] != new[table] and not visible(old[table]).keys() < visible(new[table]).keys())
+        or (old[table] != new[table] and not _lasting_files(old[table]) < visible(new[table]).keys())
     ]
+
+
+def _lasting_files(table: Listing) -> set[str]:
+    """The files that the table's running write will keep. An atomic one (`FileTable.java`) may still replace any of them."""
+    return set() if any("/.spark-staging-jobserver/" in path for path in table) else set(visible(table))
 
 
 def table_of(path: str) -> str:
