@@ -7,7 +7,7 @@ writes to it. Rows and batch numbers are therefore committed in one manifest, wh
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from checkpoint.records import DataSegment, FileEntry, NamedObject, StreamBatch, checksums_of
@@ -19,6 +19,7 @@ __all__ = [
     "segment_of",
     "segments_of",
     "with_batch",
+    "with_files_replaced",
     "with_segments",
 ]
 
@@ -94,3 +95,24 @@ def with_segments(
         ancestors=(*record.ancestors, record.version)[-MAX_ANCESTORS:] if extends else (),
         lineage=record.lineage_id if extends else "",
     )
+
+
+def with_files_replaced(
+    segments: Sequence[DataSegment], files: Mapping[str, Mapping[str, int]], new: DataSegment, revision: str
+) -> list[DataSegment]:
+    """Removes files from their segments, and puts `new` after the last segment that had one, or else at the end.
+
+    `files` has the number of rows of each file, by the segment's ID and the file's name.
+    """
+    result, position = list[DataSegment](), len(segments)
+    for segment in segments:
+        if segment.id not in files:
+            result.append(segment)
+            continue
+        if rows := segment.rows - sum(files[segment.id].values()):
+            kept = [entry for entry in segment.entries if entry.name not in files[segment.id]]
+            if rows < 0 or not kept:
+                raise ValueError(f"the replaced files do not match the rows of segment {segment.id}")
+            result.append(replace(segment_of(segment.id, kept, rows), revision=revision, home=segment.home))
+        position = len(result)
+    return [*result[:position], new, *result[position:]]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from typing import TypeVar
 
 from checkpoint.errors import StaleAttempt
@@ -21,6 +22,24 @@ class Contents:
     progress: Mapping[str, Progress] = field(default_factory=dict)
 
 
+class Operation(StrEnum):
+    """What a user has done to a table."""
+
+    CREATE = "CREATE"
+    REPLACE = "REPLACE"
+    INSERT = "INSERT"
+    OVERWRITE = "OVERWRITE"
+    TRUNCATE = "TRUNCATE"
+    DELETE = "DELETE"
+    UPDATE = "UPDATE"
+    MERGE = "MERGE"
+    REPLACE_WHERE = "REPLACE WHERE"
+    ALTER = "ALTER"  # loses no value
+    CHANGE_COLUMNS = "CHANGE COLUMNS"
+    RENAME = "RENAME"
+    DROP = "DROP"
+
+
 @dataclass(frozen=True, slots=True)
 class Changes:
     """The changes of one commit, which are written atomically.
@@ -30,6 +49,7 @@ class Changes:
       older attempts can no longer save any.
     * `progress`: the progress to save, by job id. `forget`: ids of finished jobs, whose progress can be discarded.
     * `appended`: by job id, the job's new total for the DataFrame to which this commit appends rows.
+    * `operation`: set in the one commit with which a user's change of a table takes effect, and never for maintenance.
     """
 
     put: Sequence[NamedObject] = ()
@@ -38,6 +58,7 @@ class Changes:
     progress: Mapping[str, Progress] = field(default_factory=dict)
     forget: Sequence[str] = ()
     appended: Mapping[str, Appended] = field(default_factory=dict)
+    operation: Operation | None = None
 
     @property
     def touched(self) -> set[str]:

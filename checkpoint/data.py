@@ -77,11 +77,13 @@ def segment_files(
     files: FileStore, context_id: str, item: NamedObject, segment: DataSegment, manifest: str
 ) -> list[FileEntry]:
     """Lists the data files of one of the object's segments. Raises Damaged if their names or sizes have changed."""
-    path = layout.object_path(item.name, segment.id)
+    path = segment.path_in(item.name)
     folder = layout.in_context(context_id, path)
 
     def listed() -> list[FileEntry]:
         names = [name for name in files.names(folder) if not name.startswith("_")]
+        if segment.revision and segment.checksums:
+            names = sorted({entry.name for entry in segment.entries}.intersection(names))
         return [FileEntry(name, files.size(f"{folder}/{name}")) for name in names]
 
     where = f"version {item.version}, segment {segment.id}"
@@ -89,7 +91,7 @@ def segment_files(
         entries = persist(listed)
     except (Missing, Corrupt) as error:
         raise Damaged(item.name, manifest, f"{where}: {error}", path) from error
-    if segment_of(segment.id, entries, segment.rows) != replace(segment, checksums=""):
+    if segment_of(segment.id, entries, segment.rows) != replace(segment, checksums="", revision="", home=""):
         raise Damaged(item.name, manifest, f"{where}, {_difference(folder, segment, entries)}", path)
     return list(segment.entries) or entries
 

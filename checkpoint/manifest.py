@@ -14,7 +14,8 @@ The file ends with a newline. The keys of "manifest" are:
     full                      true for a complete listing (one in 16), false for a delta with `removed` and `forgotten`
     objects                   one line per object: kind, version, strategy, schema, and either files with their sizes and
                               digests or an inline value of up to 64 KiB. Format 4 adds the key "live", with an
-                              object's segments, stream batches and retention period. Format 5 adds "definition"
+                              object's segments, stream batches and retention period. Format 5 adds "definition", and
+                              format 6 adds "table", and "revised" inside "live"
     progress                  each job's saved progress, with its attempt
     appended                  the rows that each unfinished job has appended. Omitted if empty, and ignored by release 0.2.0
 
@@ -51,6 +52,7 @@ from checkpoint.records import (
     bytes_of,
     has_definition,
     has_live_data,
+    has_table_data,
     text_of,
 )
 
@@ -77,6 +79,12 @@ LIVE_FORMAT = 4
 """The format of a manifest in which an object has segments, stream batches or a retention period. Release 0.2.0 refuses it."""
 DERIVED_FORMAT = 5
 """The format of a manifest with a materialized view or a streaming table. Release 0.3.0 refuses it."""
+
+TABLE_FORMAT = 6
+"""The format of a manifest with table details or revised segments. Release 0.4.0 refuses it."""
+
+LATER_FORMATS = {TABLE_FORMAT: has_table_data, DERIVED_FORMAT: has_definition, LIVE_FORMAT: has_live_data}
+"""For each format after `FORMAT`, newest first, whether the lines of some objects need it."""
 
 _HEAD = re.compile(
     rb'\{"format":([1-9][0-9]{0,8}),"hmac":"([0-9a-f]{64})","sha256":"([0-9a-f]{64})","manifest":'
@@ -153,7 +161,7 @@ def encode(manifest: Manifest, secret: Secret) -> bytes:
     head = _text_of({**_plain(manifest), "names": names})[:-1] + ',"objects":[\n'
     objects = b",\n".join([lines[name] for name in names])
     body = head.encode("ascii") + objects + _LINES_END
-    number = DERIVED_FORMAT if has_definition(objects) else LIVE_FORMAT if has_live_data(objects) else FORMAT
+    number = next((number for number, needs in LATER_FORMATS.items() if needs(objects)), FORMAT)
     return _envelope(
         number, _proof(number, body, keyring(secret).signing), hashlib.sha256(body).hexdigest(), body
     )
@@ -163,9 +171,9 @@ def decode(data: bytes, secret: Secret, name: str) -> Manifest:
     """Verifies and parses the manifest that is stored under `name`. Raises Damaged, Foreign or UnknownFormat."""
     head, _ = _verified(data, secret, name)
     number = int(head[1])
-    if number not in (FORMAT, LIVE_FORMAT, DERIVED_FORMAT):
+    if number not in (FORMAT, *LATER_FORMATS):
         raise UnknownFormat(
-            f"manifest {name} has format {number}, but this version supports only formats {FORMAT} to {DERIVED_FORMAT}"
+            f"manifest {name} has format {number}, but this version supports only formats {FORMAT} to {max(LATER_FORMATS)}"
         )
     manifest = _parsed(data, head.end(), name)
     if manifest.name != name:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import astuple, dataclass, field
+from dataclasses import asdict, astuple, dataclass, field
 from enum import StrEnum
 from typing import Any
 
@@ -26,6 +26,9 @@ _LIVE = b',"live":{'
 """Marks the JSON line of an object with segments, stream batches or a retention period. It cannot occur inside a string."""
 _DERIVED = b'{"definition":{'
 """Begins the JSON line of an object with a definition, because the keys are sorted. It cannot occur inside a string."""
+_TABLE = (b',"table":{"created_by":', b',"revised":{')
+"""Mark the JSON line of an object with table details or with revised segments. They cannot occur inside a string."""
+
 VIEW = "materialized view"
 """The `Definition.kind` of a materialized view."""
 
@@ -54,6 +57,9 @@ class DataSegment:
 
     `size` is in bytes, `files` is the number of files, and `listing` is a digest of their names and sizes. `checksums` is the
     result of `checksums_of`. It is a single string, because every append rewrites the records of all segments.
+
+    A segment gets a new, random `revision` when it loses files or its table gains a column. Its folder may then have files that
+    `checksums` does not list, and its files may lack columns. After a rename, `home` is the name that the folder is under.
     """
 
     id: str
@@ -62,6 +68,12 @@ class DataSegment:
     files: int
     listing: str
     checksums: str = ""
+    revision: str = ""
+    home: str = ""
+
+    def path_in(self, name: str) -> str:
+        """The folder of this segment of the DataFrame `name`, relative to the context's folder."""
+        return layout.object_path(self.home or name, self.id)
 
     @property
     def entries(self) -> tuple[FileEntry, ...]:
@@ -117,6 +129,18 @@ class Definition:
 
 
 @dataclass(frozen=True, slots=True)
+class TableDetails:
+    """What SQL has stated about a table. Outside the schema `default`, the table's object is named `SCHEMA.TABLE`.
+
+    `description` is JSON with the comment, properties and statistics (`TableDescription.java`). `created_by` is a job's ID.
+    """
+
+    schema: str
+    description: str
+    created_by: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class NamedObject:
     """One version of a named object.
 
@@ -151,6 +175,12 @@ class NamedObject:
     retention: Retention | None = None
     lineage: str = ""
     definition: Definition | None = None
+    table: TableDetails | None = None
+
+    @property
+    def is_table(self) -> bool:
+        """Whether SQL has created the DataFrame or moved it to a schema. Others have details only after ALTER TABLE."""
+        return self.table is not None and (bool(self.table.created_by) or self.table.schema != "default")
 
     @property
     def lineage_id(self) -> str:
@@ -161,7 +191,7 @@ class NamedObject:
         """The folders with this version's data, relative to the context's folder."""
         if self.path is not None:
             return (self.path,)
-        return tuple(layout.object_path(self.name, segment.id) for segment in self.segments)
+        return tuple(segment.path_in(self.name) for segment in self.segments)
 
     def __post_init__(self) -> None:
         try:
@@ -323,6 +353,11 @@ def has_definition(lines: bytes) -> bool:
     return _DERIVED in lines
 
 
+def has_table_data(lines: bytes) -> bool:
+    """Whether any object in these lines needs manifest format 6."""
+    return any(mark in lines for mark in _TABLE)
+
+
 def text_of(data: bytes | None) -> str | None:
     """Encodes bytes as Base64, for use in JSON."""
     return None if data is None else base64.b64encode(data).decode("ascii")
@@ -347,8 +382,8 @@ def _object(plain: Mapping[str, Any]) -> NamedObject:
     kind, inline, files = Kind(plain["kind"]), bytes_of(plain["inline"]), plain["files"]
     fields = {**plain, "kind": kind, "inline": inline, "files": tuple(FileEntry(*entry) for entry in files)}
     if (live := fields.pop("live", None)) is not None:
-        checksums = live.get("checksums", {})
-        rows = ([*segment, checksums.get(segment[0], "")] for segment in live["segments"])
+        checksums, revised = live.get("checksums", {}), live.get("revised", {})
+        rows = ([*row, checksums.get(row[0], ""), *revised.get(row[0], ())] for row in live["segments"])
         fields |= {
             "segments": tuple(DataSegment(*row) for row in rows),
             "ancestors": tuple(live["ancestors"]),
@@ -359,6 +394,8 @@ def _object(plain: Mapping[str, Any]) -> NamedObject:
     if (definition := fields.get("definition")) is not None:
         positions = {name: Position(*each) for name, each in definition["positions"].items()}
         fields["definition"] = Definition(**{**definition, "positions": positions})
+    if (table := fields.get("table")) is not None:
+        fields["table"] = TableDetails(**table)
     return NamedObject(**fields)
 
 
@@ -381,6 +418,7 @@ def _plain(item: NamedObject) -> dict[str, Any]:
         **({"used": item.used} if item.used else {}),
         **({"live": _plain_live(item)} if is_live else {}),
         **({"definition": _plain_definition(item.definition)} if item.definition else {}),
+        **({"table": asdict(item.table)} if item.table else {}),
     }
 
 
@@ -397,9 +435,11 @@ def _plain_definition(definition: Definition) -> dict[str, Any]:
 def _plain_live(item: NamedObject) -> dict[str, Any]:
     # Release 0.3.0 ignores unknown keys here, but rejects a segment with more than five values.
     checksums = {each.id: each.checksums for each in item.segments if each.checksums}
+    revised = {each.id: (each.revision, each.home) for each in item.segments if each.revision or each.home}
     return {
         "segments": [(each.id, each.rows, each.size, each.files, each.listing) for each in item.segments],
         **({"checksums": checksums} if checksums else {}),
+        **({"revised": revised} if revised else {}),
         **({"lineage": item.lineage} if item.lineage else {}),
         "ancestors": item.ancestors,
         "batches": [astuple(batch) for batch in item.batches],

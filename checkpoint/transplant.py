@@ -135,11 +135,11 @@ def _moved_definition(
 def _moved_segment(
     files: FileStore, source: str, item: NamedObject, segment: DataSegment, target: str, new_id: str
 ) -> DataSegment:
-    origin = layout.in_context(source, layout.object_path(item.name, segment.id))
+    origin = layout.in_context(source, segment.path_in(item.name))
     place = layout.in_context(target, layout.object_path(item.name, new_id))
     for entry in segment_files(files, source, item, segment, item.version):
         _copy(files, f"{origin}/{entry.name}", f"{place}/{entry.name}", item, entry)
-    return replace(segment, id=new_id)
+    return replace(segment, id=new_id, home="")
 
 
 def _copy_other_streams(

@@ -30,8 +30,8 @@ from checkpoint.errors import (
 from checkpoint.fence import Marker, epoch_of, foreign_epoch
 from checkpoint.files import FileStore
 from checkpoint.keys import Secret
-from checkpoint.manifest import BaseRef, Manifest, NamedObject, digest_of, encode
-from checkpoint.records import Records, has_definition, has_live_data
+from checkpoint.manifest import LATER_FORMATS, BaseRef, Manifest, NamedObject, digest_of, encode
+from checkpoint.records import Records
 from checkpoint.sealing import seal, standing
 from checkpoint.sweep import Plan
 from checkpoint.sweep_rules import FULL_KEPT
@@ -425,7 +425,7 @@ class CheckpointWriter:
 
 
 def _lowers_format(before: Contents, after: Contents, touched: set[str]) -> bool:
-    """Whether an object in `touched` no longer needs manifest format 4, or format 5.
+    """Whether an object in `touched` no longer needs one of the later manifest formats.
 
     If so, the next manifest must be full. A delta would build on a manifest of that format, and so prevent a rollback.
     """
@@ -433,5 +433,5 @@ def _lowers_format(before: Contents, after: Contents, touched: set[str]) -> bool
     return any(
         needs(older.get(name, b"")) and not needs(newer.get(name, b""))
         for name in touched
-        for needs in (has_live_data, has_definition)
+        for needs in LATER_FORMATS.values()
     )

@@ -13,6 +13,7 @@ from jobserver.driver.active_context import ActiveContext
 from jobserver.driver.binding import BindingRefused
 from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.catalog.statements import Statements
+from jobserver.driver.catalog.table_edits import TableEdits
 from jobserver.driver.catalog.writes import NamedWrites
 from jobserver.driver.ingest.tables import StreamingTables
 from jobserver.driver.job_services import JobServices
@@ -87,8 +88,9 @@ def assemble_context(
         journal, registry, inputs, views, tables, statements, sessions, shared
     )
 
+    edits = TableEdits(spark, registry, catalog)
     runtime.names.serve(
-        registry, inputs, catalog, NamedWrites(spark, registry, folder, runtime.streaming, statements)
+        registry, inputs, catalog, NamedWrites(spark, registry, folder, runtime.streaming, statements, edits)
     )
     if runtime.replica is not None:
         runtime.names.forget_tables()

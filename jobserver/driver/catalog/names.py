@@ -18,7 +18,7 @@ from py4j.protocol import Py4JError
 from pyspark.sql import DataFrame
 
 from checkpoint.errors import CheckpointError
-from jobserver.driver.catalog import requests
+from jobserver.driver.catalog import entries, requests
 from jobserver.driver.catalog.requests import Caller, Request
 from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.catalog.statements import outline
@@ -42,7 +42,11 @@ from jobserver.model import ErrorInfo
 from jobserver.pyspark_compat import handles
 
 _NEVER_WAITING = (
-    requests.ListNames | requests.GetSchema | requests.GetColumns | requests.IsUpdating | requests.UseCatalog
+    requests.Description
+    | requests.GetSchema
+    | requests.GetColumns
+    | requests.IsUpdating
+    | requests.UseCatalog
 )
 """The requests that the listening thread answers itself."""
 
@@ -196,9 +200,8 @@ class Names:
     def _response(self, caller: Caller, request: Request) -> Any:
         attempts, found = self._readers(caller)
         match request:
-            case requests.ListNames():
-                names = {name.lower() for name in self._registry.names()} if self._serving else ()
-                return json.dumps([name for name in names if self._registry.frame_columns(name)])
+            case requests.ListNames() | requests.GetEntry() | requests.HasObject():
+                return self._describe(request, attempts, found)
             case requests.GetSchema() | requests.GetPlan() | requests.GetColumns():
                 return self._look_up(request, attempts, found)
             case _ if not self._serving:
@@ -217,6 +220,25 @@ class Names:
                 return self._catalog.await_fence()
             case _:
                 assert_never(request)
+
+    def _describe(
+        self, request: requests.Description, attempts: list[RunningAttempt], found: dict[str, LiveVersion]
+    ) -> str | bool | None:
+        if isinstance(request, requests.ListNames):
+            return json.dumps(
+                entries.names_in(self._registry, request.schema, tables=request.tables)
+                if self._serving
+                else []
+            )
+        if (confined := confined_versions(attempts)) is not None or not self._serving:
+            version = (confined or {}).get(request.name)
+            return None if version is None else entries.entry(version.record, None)
+        known = self._registry.frame_columns(request.name)
+        if isinstance(request, requests.HasObject):
+            return known is not None or self._registry.show(request.name) is not None
+        if known is None:  # a query keeps the versions that it has pinned
+            return entries.entry(found[request.name].record, None) if request.name in found else None
+        return entries.entry(self._registry.record(known[0]), self._writes.folder if request.files else None)
 
     def _look_up(
         self, request: requests.FrameLookup, attempts: list[RunningAttempt], found: dict[str, LiveVersion]
@@ -258,7 +280,7 @@ class Names:
             attempt = next(iter(self._readers(caller)[0]), None)
         work_for(attempt)
         try:
-            self._writes.serve(request, attempt if caller.session is None else None)
+            self._writes.serve(request, attempt if caller.session is None else None, found.clear)
         finally:
             found.pop(request.name(), None)  # so that the later statements of a script read the new version
             for word, version in list(found.items()):

@@ -32,7 +32,25 @@ DRIVER = Caller(None, ("null",) * 4)
 
 @dataclass(frozen=True, slots=True)
 class ListNames:
-    """Returns the names of all named DataFrames."""
+    """Returns the names of the named DataFrames in a schema. With `tables`, they include those that SQL has created."""
+
+    schema: str
+    tables: bool
+
+
+@dataclass(frozen=True, slots=True)
+class GetEntry:
+    """Returns the `entries.entry` of a DataFrame. It has a location only if `files` is true."""
+
+    name: str
+    files: bool
+
+
+@dataclass(frozen=True, slots=True)
+class HasObject:
+    """Returns whether a named object of any kind has this name."""
+
+    name: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,11 +130,12 @@ class AwaitFence:
     """Waits until the checkpoint store shows that no later epoch has superseded this driver."""
 
 
+Description = ListNames | GetEntry | HasObject
 FrameLookup = GetSchema | GetPlan | GetColumns
 CatalogUse = UseCatalog | BeforeCreate | AfterCreate
 TableAccess = BeforeTableRead | BeforeTableWrite
 Request = (
-    ListNames | FrameLookup | IsUpdating | ParseStatement | Write | CatalogUse | TableAccess | AwaitFence
+    Description | FrameLookup | IsUpdating | ParseStatement | Write | CatalogUse | TableAccess | AwaitFence
 )
 TYPES: dict[str, type[Request]] = {each.__name__: each for each in get_args(Request)}
 

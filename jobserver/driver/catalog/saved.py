@@ -163,7 +163,8 @@ class Catalog:
             raise CheckpointError(self.damage) from error
 
     def _is_named_frame(self, kind: str, name: str) -> bool:
-        return kind == "global view" and self._registry.frame_columns(name.lower()) is not None
+        known = self._registry.frame_columns(name.lower()) if kind == "global view" else None
+        return known is not None and not ((record := self._registry.record(known[0])) and record.is_table)
 
     def _lasting_warehouse(self) -> tuple[str, str] | None:
         """Return the URLs of Spark's default warehouse and of the checkpoint folder that replaces it, or None if none does.

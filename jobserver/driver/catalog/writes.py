@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Any
 
@@ -15,6 +15,7 @@ from checkpoint.appends import StreamBatch
 from checkpoint.errors import CheckpointError
 from jobserver.driver.catalog import stream_rules
 from jobserver.driver.catalog.statements import Statements
+from jobserver.driver.catalog.table_edits import TableEdits
 from jobserver.driver.jobs.streaming import StreamingJobs
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.appends import AppendRefused
@@ -36,11 +37,13 @@ class NamedWrites:
         folder: ContextFolder | None,
         streaming: StreamingJobs,
         statements: Statements,
+        edits: TableEdits,
     ) -> None:
         self.statements = statements
+        self._edits = edits
         self._spark = spark
         self._registry = registry
-        self._folder = folder
+        self.folder = folder
         self._streaming = streaming
 
     @cached_property
@@ -51,14 +54,15 @@ class NamedWrites:
         """The JVM's `WriteRequest` with this ID, or None if the JVM thread that sent the request has stopped waiting for it."""
         return self._requests.find(request_id)
 
-    def serve(self, request: Any, job: RunningAttempt | None) -> None:
+    def serve(self, request: Any, job: RunningAttempt | None, forget_lookups: Callable[[], None]) -> None:
         """Execute a write request. Passes AppendRefused and Spark's errors to the JVM thread that sent it. Raises other errors.
 
         `job` is None for a client session. Call this in a new thread, because the thread takes on the sender's Spark properties.
+        After `forget_lookups`, the sender's lookups get the newest versions.
         """
         request.enter()
         try:
-            self._execute(request, job)
+            self._execute(request, job, forget_lookups)
         except (AppendRefused, StatementRefused) as refusal:
             request.refuse(str(refusal))
         except Exception as error:
@@ -68,7 +72,7 @@ class NamedWrites:
                 raise
             request.fail(original.java_exception)
 
-    def _execute(self, request: Any, job: RunningAttempt | None) -> None:
+    def _execute(self, request: Any, job: RunningAttempt | None, forget_lookups: Callable[[], None]) -> None:
         if (call := request.statement()) is not None:
             tables = None if (granted := call.tables()) is None else tuple(granted.split(","))
             result = self.statements.execute(call.text(), call.session(), tables)
@@ -81,8 +85,8 @@ class NamedWrites:
             if sink is not None:
                 raise AppendRefused(f"a job that rebuilds a named object cannot stream into {name}")
             return  # the job's original run has stored these rows
-        if request.drops():
-            self._registry.remove(name, free=True)
+        if (edit := request.edit()) is not None:
+            self._edits.execute(name, edit, lambda: job and self._once_for(job, name), forget_lookups)
             return
         self._registry.appends.check(name)
         if rows is None:
@@ -111,7 +115,7 @@ class NamedWrites:
 
     def _prepare_stream(self, name: str, sink: Any, job: RunningAttempt | None) -> None:
         """Give the sink its checkpoint location. Raises AppendRefused if that checkpoint does not match the stored rows."""
-        folder, chosen = self._folder, sink.location()
+        folder, chosen = self.folder, sink.location()
         assert folder is not None, "only a context with a checkpoint has DataFrames that accept rows"
         default = stream_rules.default_stream_name(name.lower(), sink.queryName())
         url = sink.qualified(chosen or folder.url_to_write(layout.streaming_path(default)))

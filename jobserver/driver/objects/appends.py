@@ -9,6 +9,7 @@
 
 from __future__ import annotations
 
+import secrets
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -18,7 +19,7 @@ from typing import Any
 
 from checkpoint import appends, layout
 from checkpoint.appends import BatchOutOfOrder, StreamBatch, segments_of, with_batch, with_segments
-from checkpoint.contents import Changes
+from checkpoint.contents import Changes, Operation
 from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import Appended, Kind, NamedObject
 from checkpoint.records import VIEW, DataSegment, Retention
@@ -88,13 +89,8 @@ class Appends:
         """Writes the rows of `frame` in the calling thread, then calls `commit`. The columns must match the named DataFrame's."""
         pending = self.reserve(name, self.check(name))
         try:
-            _check_columns(name, pending.schema, self._storage.segments.schema_of(frame))
-            read: list[str] = []
-            if replace:
-                read = [
-                    *self._storage.segments.versions_read(name, frame),
-                    *self._read_through_views(name, frame),
-                ]
+            self._check_columns(name, pending.schema, self._storage.segments.schema_of(frame))
+            read = self.versions_read(name, frame) if replace else []
             self._storage.segments.write(pending, frame)
         except BaseException:
             self.abort(pending)
@@ -102,6 +98,21 @@ class Appends:
         return self.commit(
             pending, replace=replace, batch=batch, timeout=timeout, read=read, once_for=once_for
         )
+
+    def versions_read(self, name: str, frame: Any) -> list[str]:
+        """The IDs of the versions of `name` that a query reads, also through materialized views."""
+        return [*self._storage.segments.versions_read(name, frame), *self._read_through_views(name, frame)]
+
+    def _check_columns(self, name: str, table: str, rows: str) -> None:
+        """Rows may lack the columns that were added while they were computed."""
+        record = self._versions.stored.get(name)
+        is_table = record is not None and (record.table or any(each.revision for each in record.segments))
+        if (difference := columns.difference(table, rows)) and not (
+            is_table and columns.is_part_of(rows, table)
+        ):
+            raise AppendRefused(
+                f"the rows do not match the columns of named DataFrame {name!r}: {difference}"
+            )
 
     def check(self, name: str) -> str:
         """Returns the JSON schema for new rows of `name`, or raises AppendRefused if it cannot be appended to. Does no I/O."""
@@ -165,28 +176,30 @@ class Appends:
         """
         try:
             written = self._storage.segments.seal(pending)
-            with self._locked(pending.name, timeout) as record:
+            with self.locked(pending.name, timeout) as record:
                 refuse_view(record)
-                _check_columns(pending.name, record.schema or "", pending.schema)
+                if columns.difference(record.schema or "", pending.schema):
+                    self._check_columns(pending.name, record.schema or "", pending.schema)
+                    written = _revised(written)
                 if batch is not None and _is_repeat(record, batch):
                     return None
                 record = with_batch(record, batch)
                 if replace:
-                    self._check_unchanged(record, read)
-                    self._overwrite(record, written)
+                    self.check_unchanged(record, read)
+                    self.overwrite(record, written, None if batch else Operation.OVERWRITE)
                 elif written.segment.rows:
-                    self._extend(record, written, once_for)
+                    self._extend(record, written, once_for, None if batch else Operation.INSERT)
                 elif batch is not None:
-                    self._amend(record)
+                    self.amend(record)
             return written.segment.rows
         finally:
             self.abort(pending)
 
     def set_retention(self, name: str, wanted: Retention | None, timeout: float) -> None:
         """Sets or removes a retention period. Raises ValueError if its column is not a time column, or the errors of `commit`."""
-        with self._locked(name, timeout) as record:
+        with self.locked(name, timeout) as record:
             refuse_view(record)
-            self._amend(replace(record, retention=wanted and retention.resolved(wanted, record.schema or "")))
+            self.amend(replace(record, retention=wanted and retention.resolved(wanted, record.schema or "")))
 
     def discard_damaged(self, name: str, timeout: float) -> int:
         """Commits a version without the segments that were reported and are still damaged. Returns the number of lost rows.
@@ -196,22 +209,22 @@ class Appends:
         self.check(name)
         self._restoration.integrity.synchronize()
         damaged = self._restoration.integrity.check(name, self._versions.damaged_folders.get(name, {}))
-        with self._locked(name, timeout) as record:
+        with self.locked(name, timeout) as record:
             if damaged.keys().isdisjoint(record.paths):
                 return 0
-            intact = [each for each in record.segments if layout.object_path(name, each.id) not in damaged]
+            intact = [each for each in record.segments if each.path_in(name) not in damaged]
             if not intact:
                 raise AppendRefused("it has no intact segment; overwrite, revert, refresh or delete it")
-            self._publish(_changed_now(record), intact, (), extends=False)
+            self.publish(changed_now(record), intact, (), extends=False)
         self._restoration.integrity.check(name, damaged)  # withdraws the reports
         return sum(each.rows for each in record.segments) - sum(each.rows for each in intact)
 
     def current(self, name: str) -> tuple[LiveVersion, NamedObject]:
         """Returns the current version, restored if necessary, and its record with an exact row count. Raises as `commit` does."""
-        with self._locked(name, LOCK_TIMEOUT) as record:
-            held, record = self._loaded(record), self._counted(record)
+        with self.locked(name, LOCK_TIMEOUT) as record:
+            held, record = self.loaded(record), self.counted(record)
             if not held.segments:  # an async version may still use the job's plan, not the written files
-                held = self._publish(_nullable(record), segments_of(record), (), extends=True, same_data=True)
+                held = self.publish(_nullable(record), segments_of(record), (), extends=True, same_data=True)
                 record = self._versions.stored[name]
             return held, record
 
@@ -227,12 +240,17 @@ class Appends:
         Rows that were appended since `record` was read are kept. Returns False and changes nothing if the segments to replace
         are gone, or if `same_rows` is false and the retention period has changed.
         """
-        with self._locked(record.name, LOCK_TIMEOUT) as now:
-            now = self._counted(now)
+        with self.locked(record.name, LOCK_TIMEOUT) as now:
+            if (
+                columns.difference(now.schema or "", record.schema or "")
+                or now.lineage_id != record.lineage_id
+            ):
+                return False  # a rollback can bring back a segment with other files or columns
+            now = self.counted(now)
             segments = _swapped(segments_of(now), {ids: each.segment for ids, each in rewritten.items()})
             if segments is None or not (same_rows or now.retention == record.retention):
                 return False
-            self._publish(
+            self.publish(
                 _nullable(now), segments, list(rewritten.values()), extends=same_rows, same_data=True
             )
             return True
@@ -251,26 +269,36 @@ class Appends:
     def store(self, record: NamedObject, written: WrittenSegment | None, *, extends: bool) -> None:
         """Commits `record` with the rows of `written` after its rows, or in place of them."""
         if written is not None and not extends:
-            self._overwrite(record, written)
+            self.overwrite(record, written)
         elif written is not None and written.segment.rows:
-            self._extend(record, written, None)
+            self._extend(record, written, None, None)
         else:
-            self._amend(record)
+            self.amend(record)
 
-    def _extend(self, record: NamedObject, written: WrittenSegment, once_for: AttemptRef | None) -> None:
-        appended = {} if once_for is None else self._new_total(once_for, record.name, written.segment.rows)
-        self._loaded(record)  # raises if the existing data is damaged, so that the append is not acknowledged
-        record = self._counted(record)
+    def _extend(
+        self,
+        record: NamedObject,
+        written: WrittenSegment,
+        once_for: AttemptRef | None,
+        operation: Operation | None,
+    ) -> None:
+        changes = self.changes(operation, once_for, record.name, written.segment.rows)
+        self.loaded(record)  # raises if the existing data is damaged, so that the append is not acknowledged
+        record = self.counted(record)
         segments = (*segments_of(record), written.segment)
-        self._publish(_changed_now(record), segments, [written], extends=True, appended=appended)
+        self.publish(changed_now(record), segments, [written], extends=True, changes=changes)
 
-    def _new_total(self, job: AttemptRef, name: str, rows: int) -> dict[str, Appended]:
+    def changes(self, operation: Operation | None, job: AttemptRef | None, name: str, rows: int) -> Changes:
+        """What to commit beside the record. Raises AppendRefused if an earlier attempt of `job` has written to `name`."""
+        if job is None:
+            return Changes(operation=operation)
         before = [each for each in self._journal.appended_by(job.job_id) if each.name == name]
         if refusal := retry_refusal(before, job.attempt):
             raise AppendRefused(refusal)
-        return {job.job_id: Appended(name, job.attempt, rows + sum(each.rows for each in before))}
+        total = Appended(name, job.attempt, rows + sum(each.rows for each in before))
+        return Changes(appended={job.job_id: total}, operation=operation)
 
-    def _check_unchanged(self, record: NamedObject, read: Sequence[str]) -> None:
+    def check_unchanged(self, record: NamedObject, read: Sequence[str]) -> None:
         """Refuses an overwrite that would undo an append, update or rollback that followed one of the versions in `read`."""
         held = self._versions.held(record.name)
         first, second = (held and held.rows_since) or (record.version, record.version)
@@ -280,19 +308,21 @@ class Appends:
                 "nothing was written. Try again, or use `update` of the named objects API, which makes other writers wait"
             )
 
-    def _overwrite(self, record: NamedObject, written: WrittenSegment) -> None:
-        record, segment = _changed_now(record), written.segment
-        if (
-            segment.id < record.version
-        ):  # another version was committed meanwhile, and version IDs must increase
-            self._publish(record, (segment,), [written], extends=False)
+    def overwrite(
+        self, record: NamedObject, written: WrittenSegment, operation: Operation | None = None
+    ) -> None:
+        """Commits `record` with only the rows of `written`."""
+        record, segment, changes = changed_now(record), written.segment, Changes(operation=operation)
+        # Another version may have been committed meanwhile, and version IDs must increase.
+        if segment.id < record.version or segment.revision:
+            self.publish(record, (segment,), [written], extends=False, changes=changes)
             return
         # Store the overwrite like an update, without segments, so that all releases can read the manifest.
         record = with_segments(record, segment.id, (segment,), extends=False)
         path = layout.object_path(record.name, segment.id)
-        self._commit(replace(record, segments=(), path=path, files=written.files), [written])
+        self._commit(replace(record, segments=(), path=path, files=written.files), [written], None, changes)
 
-    def _publish(
+    def publish(
         self,
         record: NamedObject,
         segments: Sequence[DataSegment],
@@ -300,7 +330,7 @@ class Appends:
         *,
         extends: bool,
         same_data: bool = False,
-        appended: Mapping[str, Appended] = {},
+        changes: Changes | None = None,
     ) -> LiveVersion:
         """Commits a version made of `segments`. `same_data` marks maintenance, which does not conflict with an overwrite."""
         previous = self._versions.held(record.name)
@@ -309,7 +339,10 @@ class Appends:
         rows_since = ((previous and previous.rows_since) or (record.version, version)) if same_data else None
         try:
             return self._commit(
-                with_segments(record, version, filled, extends=extends), written, rows_since, appended
+                with_segments(record, version, filled, extends=extends),
+                written,
+                rows_since,
+                changes or Changes(),
             )
         finally:
             self._journal.release(version)
@@ -318,15 +351,15 @@ class Appends:
         self,
         record: NamedObject,
         written: Sequence[WrittenSegment],
-        rows_since: tuple[str, str] | None = None,
-        appended: Mapping[str, Appended] = {},
+        rows_since: tuple[str, str] | None,
+        changes: Changes,
     ) -> LiveVersion:
         """Commits a new version and makes it visible to readers."""
         held = self._storage.segments.open(record, written)
         held.rows_since = rows_since
         try:
             refuse_if_killed(record.name)
-            self._journal.commit(Changes(put=[record], appended=appended))
+            self._journal.commit(replace(changes, put=[record]))
         except BaseException:
             self._background.submit(partial(self._storage.discard, held))
             raise
@@ -337,29 +370,33 @@ class Appends:
                 if (previous := self._versions.held(record.name)) is not None:
                     held.uses, held.used_at = previous.uses, previous.used_at
                 self._versions.publish([held])
+                for name in changes.remove:
+                    self._versions.forget(name, free=True)
         self._changed(record.name)
         return held
 
-    def _amend(self, record: NamedObject) -> None:
+    def amend(self, record: NamedObject, operation: Operation | None = None) -> None:
         """Commits a changed record without creating a new version. The rows must be unchanged."""
-        held = self._loaded(record)
+        held = self.loaded(record)
         refuse_if_killed(record.name)
-        self._journal.commit(Changes(put=[record]))
+        self._journal.commit(Changes(put=[record], operation=operation))
         with self._versions.lock:
             self._versions.keep([(held, record)])
         self._changed(record.name)
 
-    def _loaded(self, record: NamedObject) -> LiveVersion:
+    def loaded(self, record: NamedObject) -> LiveVersion:
+        """The record's version in memory. Raises ObjectDamaged."""
         self._restoration.integrity.require_intact(record.name)
         return self._versions.held(record.name) or self._restoration.load(self._versions.stored[record.name])
 
-    def _counted(self, record: NamedObject) -> NamedObject:
+    def counted(self, record: NamedObject) -> NamedObject:
+        """The record with an exact row count."""
         return (
             record if record.rows is not None else replace(record, rows=self._storage.segments.count(record))
         )
 
     @contextmanager
-    def _locked(self, name: str, timeout: float) -> Iterator[NamedObject]:
+    def locked(self, name: str, timeout: float) -> Iterator[NamedObject]:
         """Holds the build lock of an appendable DataFrame whose current version is committed, and yields its record."""
         end = time.monotonic() + timeout
         while True:
@@ -418,16 +455,19 @@ def _is_repeat(record: NamedObject, batch: StreamBatch) -> bool:
         ) from error
 
 
-def _check_columns(name: str, table: str, rows: str) -> None:
-    if (difference := columns.difference(table, rows)) is not None:
-        raise AppendRefused(f"the rows do not match the columns of named DataFrame {name!r}: {difference}")
+def new_revision() -> str:
+    return secrets.token_hex(6)
+
+
+def _revised(written: WrittenSegment) -> WrittenSegment:
+    return replace(written, segment=replace(written.segment, revision=new_revision()))
 
 
 def _nullable(record: NamedObject) -> NamedObject:
     return replace(record, schema=columns.as_nullable(record.schema or ""))
 
 
-def _changed_now(record: NamedObject) -> NamedObject:
+def changed_now(record: NamedObject) -> NamedObject:
     """Sets the record's change time to now, and removes its recipe and source, because a rebuild would drop the new rows."""
     return replace(_nullable(record), origin=Origin(changed_at=time.time()).text())
 

@@ -130,6 +130,7 @@ class Builds:
                 made.append(self._made(name, build, options[name], recipe))
                 with self._versions.lock:
                     self._versions.tell_apart(made[-1])
+                _require_table(self._versions.stored.get(name), made[-1].record)
             self._seals.seal(made, progress)
             return made
         except BaseException:  # also clean up if the job's process has exited
@@ -155,6 +156,8 @@ class Builds:
         *,
         rebuilt: bool = False,
     ) -> LiveVersion:
+        if (previous := self._versions.stored.get(name)) is not None and previous.is_table:
+            options = replace(options, durability="sync")
         write = (
             self._journal is not None
             and options.kept
@@ -220,4 +223,13 @@ def _refuse_derived(record: NamedObject | None) -> None:
     if record is not None and record.definition is not None:
         raise AppendRefused(
             f"{record.name} is a {record.definition.kind} and cannot be replaced; drop it first"
+        )
+
+
+def _require_table(old: NamedObject | None, new: NamedObject | None) -> None:
+    """Raises AppendRefused if an update would turn a table into something else."""
+    if old is not None and old.is_table and (new is None or new.table is None):
+        raise AppendRefused(
+            f"{old.name} is a table, which only a DataFrame with strategy 'materialize' can replace; "
+            "choose another name, or drop the table first"
         )

@@ -61,6 +61,12 @@ def difference(expected: str, given: str) -> str | None:
     return None
 
 
+def is_part_of(part: str, whole: str) -> bool:
+    """Whether the schema `whole` has every column of `part`, with the same type."""
+    some, every = (_nullable(json.loads(schema), metadata=False)["fields"] for schema in (part, whole))
+    return all(field in every for field in some)
+
+
 def _nullable(kind: Any, *, metadata: bool) -> Any:
     if not isinstance(kind, dict) or kind["type"] == "udt":
         return kind

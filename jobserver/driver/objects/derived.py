@@ -186,13 +186,13 @@ class DerivedFrames:
                 paths += [[*path, each] for each in inner.positions]
 
     @contextmanager
-    def removing(self, name: str) -> Iterator[None]:
+    def removing(self, name: str, verb: str = "dropped") -> Iterator[None]:
         """Encloses the commit of a removal. Raises AppendRefused if a view reads the object. Requires the build lock."""
         with self._dependencies:
             if readers := self._readers(name):
                 views, them = (f"{VIEW}s", "them") if readers[1:] else (VIEW, "it")
                 raise AppendRefused(
-                    f"{name} cannot be dropped, because it is a source of the {views} {', '.join(readers)}; "
+                    f"{name} cannot be {verb}, because it is a source of the {views} {', '.join(readers)}; "
                     f"drop {them} first"
                 )
             yield

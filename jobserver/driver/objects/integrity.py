@@ -10,7 +10,7 @@ import logging
 import threading
 from collections.abc import Callable, Iterable
 
-from checkpoint import damage, layout
+from checkpoint import damage
 from checkpoint.data import check_data, folders_of
 from checkpoint.errors import CheckpointError, Damaged
 from jobserver.driver.objects.journal import Journal
@@ -80,8 +80,8 @@ class Integrity:
             elif report.of_object and report.path not in known.get(report.name, {}):
                 self._confirm(journal, report)
         if suspect is not None:
-            for name in journal.objects():
-                if suspect.startswith(layout.object_path(name, "")) and suspect not in known.get(name, {}):
+            for name, record in journal.objects().items():
+                if suspect in record.paths and suspect not in known.get(name, {}):
                     self.check(name, [suspect])
 
     def follow(self, next_suspect: Callable[[float], str | None]) -> None:

@@ -1,6 +1,7 @@
 """Merges small segments, removes expired rows and caches new segments, in one background thread. Does not depend on Spark.
 
-Segments are rewritten without a lock, so appends and updates continue. A rewrite whose input was replaced meanwhile is dropped.
+Segments are rewritten in the DataFrame's turn (`turns.py`), so appends and updates continue. A rewrite whose input was replaced
+meanwhile is dropped.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from checkpoint.records import Retention
 from jobserver.driver.objects.appends import Appends
 from jobserver.driver.objects.held import LiveSegment, LiveVersion, ObjectStorage, WrittenSegment
 from jobserver.driver.objects.retention import check_interval, expired_segments
+from jobserver.driver.objects.turns import Turns
 from jobserver.driver.objects.versions import Versions
 
 log = logging.getLogger(__name__)
@@ -39,11 +41,13 @@ class Maintenance:
         versions: Versions,
         storage: ObjectStorage,
         appends: Appends,
+        turns: Turns,
         fill_cache: Callable[[LiveVersion], bool],
     ) -> None:
         self._versions = versions
         self._storage = storage
         self._appends = appends
+        self._turns = turns
         self._fill_cache = fill_cache
         self._lock = threading.Lock()
         self._running = False
@@ -129,9 +133,11 @@ class Maintenance:
                     del self._due[name]
                     self._retry_at.pop(name, None)
             for name in names:
-                # Merge only once per round, so that no DataFrame monopolizes the thread. Its commit requests another round.
-                for step in (self.compact, self._retain, self._cache):
-                    self._try(step, name)
+                with self._turns.if_free(name) as is_free:
+                    # Merge only once per round, so that no DataFrame monopolizes the thread. Its commit requests another round.
+                    for step in (self.compact, self._retain) if is_free else (self.request,):
+                        self._try(step, name)
+                self._try(self._cache, name)
 
     def _try(self, step: Callable[[str], object], name: str) -> None:
         before = self._versions.stored.get(name)

@@ -36,6 +36,8 @@ from jobserver.driver.objects.references import References
 from jobserver.driver.objects.restoration import Restoration
 from jobserver.driver.objects.seals import Seals
 from jobserver.driver.objects.shown import shown_held, shown_record, shown_schema
+from jobserver.driver.objects.tables import Tables
+from jobserver.driver.objects.turns import Turns
 from jobserver.driver.objects.versions import BuildLock, Versions, has_outgrown_record
 from jobserver.driver.threads.jobthreads import RunningAttempt, attempt_of, current
 from jobserver.driver.threads.unkillable import UnkillableThreads
@@ -56,7 +58,7 @@ class Registry:
     * `fill_caches`: whether to cache restored objects in the background. Caching is throttled while `jobs_run()` is true.
 
     `self.appends` adds rows to DataFrames, and `self.maintenance` compacts them. `self.derived` commits the
-    DataFrames that have a definition.
+    DataFrames that have a definition, and `self.tables` the other changes that SQL statements make.
     """
 
     def __init__(
@@ -105,7 +107,13 @@ class Registry:
         self.derived = DerivedFrames(
             self._versions, storage, journal, self.appends, self._builds.admit, hooks
         )
-        self.maintenance = Maintenance(self._versions, storage, self.appends, self._restoration.warm_now)
+        self.turns = Turns()
+        self.tables = Tables(
+            self._versions, storage, self.appends, self.derived, self.turns, self._builds.admit
+        )
+        self.maintenance = Maintenance(
+            self._versions, storage, self.appends, self.turns, self._restoration.warm_now
+        )
         self.cleanup: Cleanup | None = None
         if journal:
             cleanup = self.cleanup = Cleanup(

@@ -42,12 +42,12 @@ def resolved(retention: Retention, schema: str) -> Retention:
 
 
 def inherit(record: NamedObject, previous: NamedObject | None, *, sets_retention: bool) -> NamedObject:
-    """Copies the streams' batch numbers and the retention period from the version before an update to the new `record`.
+    """Copies the batch numbers, retention period and table details from the version before an update to the new `record`.
 
     Nothing is copied unless `record` is a materialized DataFrame. The period is dropped if its time column is gone.
     If `sets_retention` is true, the update has its own retention option, so the period in `record` is kept.
     """
-    if previous is None or not (previous.batches or previous.retention):
+    if previous is None or not (previous.batches or previous.retention or previous.table):
         return record
     if record.kind is not Kind.DATAFRAME or record.strategy != "materialize":
         return record
@@ -57,7 +57,7 @@ def inherit(record: NamedObject, previous: NamedObject | None, *, sets_retention
             retention = resolved(previous.retention, record.schema or "")
         except ValueError:
             retention = None
-    return replace(record, batches=previous.batches, retention=retention)
+    return replace(record, batches=previous.batches, retention=retention, table=previous.table)
 
 
 def check_interval(retention: Retention) -> float:

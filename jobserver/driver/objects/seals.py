@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from checkpoint.contents import Changes
+from checkpoint.contents import Changes, Operation
 from checkpoint.errors import CheckpointError
 from checkpoint.manifest import NamedObject, Progress
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage
@@ -58,7 +58,7 @@ class Seals:
         """Remove an object from the manifest and from memory. If `free` is true, also free its cache after its last use."""
         refuse_if_killed(name)
         if self._journal and name in self._versions.stored:
-            self._journal.commit(Changes(remove=[name]))
+            self._journal.commit(Changes(remove=[name], operation=Operation.DROP))
         with self._versions.lock:
             self._versions.forget(name, free)
         self.late.drop(name)

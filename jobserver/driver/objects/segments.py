@@ -107,10 +107,13 @@ class SparkSegmentStorage:
         parts: Sequence[DataSegment | NamedObject] = record.segments or [record]
         segments = []
         for path, part in zip(record.paths, parts, strict=True):
-            url = self.folder.url(path)
+            revision = part.revision if isinstance(part, DataSegment) else ""
+            url = self._url(path, revision)
             checksums = part.checksums if isinstance(part, DataSegment) else checksums_of(part.files)
             segments.append(
-                self.pool.get(url) or fresh.get(url) or self._read(path, schema, part.size, checksums)
+                self.pool.get(url)
+                or fresh.get(url)
+                or self._read(path, schema, part.size, checksums, revision)
             )
             segments[-1].rows = part.rows
         if record.segments:
@@ -161,7 +164,8 @@ class SparkSegmentStorage:
 
     def loaded_paths(self, record: NamedObject) -> set[str]:
         """The paths of the record's segments that an in-memory version already uses. Their listings have been verified."""
-        return {path for path in record.paths if record.segments and self.pool.get(self.folder.url(path))}
+        revisions = {each.path_in(record.name): each.revision for each in record.segments}
+        return {path for path, revision in revisions.items() if self.pool.get(self._url(path, revision))}
 
     def fill_caches(self, held: LiveVersion, busy: Callable[[], bool] | None) -> None:
         """Caches the segments of a version that have no cache yet."""
@@ -179,9 +183,13 @@ class SparkSegmentStorage:
         if unused or (held.record is not None and held.record.segments):
             held.value.unpersist(False)
 
-    def _read(self, path: str, schema: Any, size: int, checksums: str) -> LiveSegment:
-        url = self.folder.url(path)
-        return LiveSegment(url, read_rows(self.spark.root, schema, url, checksums), size)
+    def _url(self, path: str, revision: str) -> str:
+        """Identifies a segment's rows. `StoredRows.java` gives its table the same name."""
+        return self.folder.url(path) + (revision and f"/{revision}")
+
+    def _read(self, path: str, schema: Any, size: int, checksums: str, revision: str = "") -> LiveSegment:
+        rows = read_rows(self.spark.root, schema, self.folder.url(path), checksums, revision)
+        return LiveSegment(self._url(path, revision), rows, size)
 
     def _count(self, segment: LiveSegment, files: int) -> int:
         if files <= MAX_FOOTERS:

@@ -22,9 +22,12 @@ ROW_GROUP = 32 * 2**20
 default of 128 MB, a 1 GB heap runs out when several tasks fill caches after a failover.
 """
 
+FILE_ROWS = 500_000
+"""The maximum number of rows in a file. To change one row, a statement rewrites its whole file."""
+
 _OPTIONS = {
     "parquet.block.size": str(ROW_GROUP),
-    "maxRecordsPerFile": "0",
+    "maxRecordsPerFile": str(FILE_ROWS),
     # Unlike INT96, this type has statistics. Older releases of Spark ignore the option, and use the session's setting.
     "spark.sql.parquet.outputTimestampType": "TIMESTAMP_MICROS",
     "spark.sql.variant.inferShreddingSchema": "false",
@@ -77,12 +80,13 @@ def _with_lossless_times(java_frame: Any) -> Any:
     return java_frame.ofRows(copy, java_frame.queryExecution().analyzed())
 
 
-def read_rows(root: Any, schema: Any, url: str, checksums: str = "") -> DataFrame:
+def read_rows(root: Any, schema: Any, url: str, checksums: str = "", revision: str = "") -> DataFrame:
     """The DataFrame of the folder or file at `url`, in the driver's root session. `schema` is a Java object.
 
     Each task first verifies its files against `checksums`, the result of `checkpoint.records.checksums_of`.
+    `revision` is as in `DataSegment`.
     """
-    return _frame_of(root, _java(root).relation(url, schema, checksums))
+    return _frame_of(root, _java(root).relation(url, schema, checksums, revision))
 
 
 def next_failed_folder(root: Any, seconds: float) -> str | None:

@@ -17,6 +17,26 @@ final class CaseClasses {
         return fields;
     }
 
+    static boolean has(Object value, String field) {
+        return Reflection.find(value, field) != null;
+    }
+
+    /** A copy of a case class with another value of one field. */
+    static Object with(Object original, String field, Object value) {
+        for (Constructor constructor : original.getClass().getConstructors()) {
+            int count = constructor.getParameterCount();
+            for (int i = 0; count == ((Product) original).productArity() && i < count; i++) {
+                if (constructor.getParameters()[i].getName().equals(field)) {
+                    Object[] fields = fieldsOf((Product) original);
+                    fields[i] = value;
+                    return create(original.getClass(), fields);
+                }
+            }
+        }
+        throw new IllegalStateException(
+                original.getClass().getName() + " has no field " + field + " on this Spark version");
+    }
+
     /** Turns a Row or a case class into a map of its fields, a case object into its name, and an Option into its value. */
     static Object withFieldNames(Object value) {
         if (value instanceof scala.Option) {

@@ -63,7 +63,7 @@ public final class SparkInternals {
             "defaultSessionCatalog");
     public static final Name FUNCTION_LOOKUP = field(".sql.catalyst.analysis.Analyzer", "LookupFunctions$module");
     public static final Name TEMP_VIEWS = field(".sql.catalyst.catalog.SessionCatalog", "tempViews");
-    public static final Name VIEW_PARSER = field(".sql.catalyst.catalog.SessionCatalog", "parser");
+    public static final Name SETTING_CONVERTER = field(".internal.config.ConfigEntry", "valueConverter");
     public static final Name RELATION_CACHE = field(".sql.catalyst.catalog.SessionCatalog", "tableRelationCache");
     public static final Name EXTERNAL_CATALOG = field(".sql.catalyst.catalog.SessionCatalog", "externalCatalog");
     public static final Name EXTERNAL_CATALOG_BUILDER =

@@ -10,27 +10,14 @@ import pytest
 
 from checkpoint import layout
 from tests.frozen import FOLDER
-from tests.integration.harness import file_table_jobs
-from tests.integration.harness.driver_client import LIMIT, DriverProcess, Running, eventually
+from tests.integration.harness import file_table_jobs, table_context
+from tests.integration.harness.driver_client import LIMIT, eventually
 
 pytestmark = [pytest.mark.spark35, pytest.mark.matrix]
 
-JOB = """
-import os, time
-
-def run(spark, env, config):
-    return [sorted(map(list, spark.sql(text).collect()), key=str) for text in config["statements"]]
-
-def wait(path):
-    open(path + ".reached", "w").close()
-    while not os.path.exists(path):
-        time.sleep(0.02)
-    return 0
-
-def gated(spark, env, config):
-    spark.udf.register("gate", wait, "int")
-    return run(spark, env, config)
-
+JOB = (
+    table_context.JOB
+    + """
 def query_during_change(spark, env, config):
     # Spark lists the table while one of its files is out of place, as during a commit.
     os.rename(config["file"], config["aside"])
@@ -41,6 +28,7 @@ def query_during_change(spark, env, config):
     rows.createOrReplaceTempView("rows")
     return [rows.count(), spark.sql("select (select count(*) from rows)").first()[0]]
 """
+)
 STATEMENTS = [
     "insert into {t} values (1, 'a', 1), (2, 'a b:é/%=', 2), (3, null, null), (4, '', 1)",
     "alter table {t} add partition (Day = 'own', n = 1) location '{outside}'",
@@ -57,29 +45,7 @@ STATEMENTS = [
 ]
 
 
-class Context:
-    """The drivers of one context, one after the other."""
-
-    def __init__(self, folder):
-        self.folder, self.warehouse = folder, folder / "checkpoints/test/ctx-1" / layout.TABLES
-        self.start_driver(1)
-
-    def start_driver(self, epoch):
-        self.process = DriverProcess(
-            self.folder / str(epoch), checkpoint_root=str(self.folder / "checkpoints")
-        )
-        self.driver = Running(self.process, self.folder, epoch)
-
-    def sql(self, *statements):
-        return self.driver.value(JOB, statements=statements)[-1]
-
-    def start_gated(self, gate, *statements):
-        """Returns the job once it has reached the expression GATE, which is 0 as soon as the file `gate` exists."""
-        texts = [text.replace("GATE", f"gate('{gate}')") for text in statements]
-        job = self.driver.start(JOB, "job:gated", statements=texts)
-        assert eventually(gate.with_suffix(".reached").exists, LIMIT)
-        return job
-
+class Context(table_context.Context):
     def begin_takeover(self):
         """Another server writes its marker, and fails before it has started a driver."""
         self.driver.epoch += 1

@@ -16,6 +16,8 @@ public final class CatalogRequests {
         GetSchema,
         GetPlan,
         GetColumns,
+        GetEntry,
+        HasObject,
         IsUpdating,
         ParseStatement,
         Write,
@@ -30,8 +32,9 @@ public final class CatalogRequests {
     private final BlockingQueue queue = new LinkedBlockingQueue();
     private final Map waiting = new ConcurrentHashMap();
 
-    String[] listNames(String caller) {
-        return strings(this.send(caller, request(Type.ListNames)));
+    String[] listNames(String caller, String schema, boolean tables) {
+        return strings(
+                this.send(caller, request(Type.ListNames).put("schema", schema).put("tables", tables)));
     }
 
     String getSchema(String caller, String name) {
@@ -45,6 +48,15 @@ public final class CatalogRequests {
     /** Returns a LogicalPlan, a String or null. */
     Object getColumns(String caller, String name) {
         return this.send(caller, request(Type.GetColumns).put("name", name));
+    }
+
+    String getEntry(String caller, String name, boolean files) {
+        return (String)
+                this.send(caller, request(Type.GetEntry).put("name", name).put("files", files));
+    }
+
+    boolean hasObject(String caller, String name) {
+        return Boolean.TRUE.equals(this.send(caller, request(Type.HasObject).put("name", name)));
     }
 
     boolean isUpdating(String caller, String name) {

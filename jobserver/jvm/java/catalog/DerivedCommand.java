@@ -1,6 +1,7 @@
 /*
- * The Spark command that runs a statement of DerivedStatements.java. Java cannot define a command, so this extends one, which
- * Spark copies through the constructor. javac cannot check this file (scripts/jvm_compile.py), so it holds nothing else.
+ * The Spark command that runs a statement of DerivedStatements.java, or a TableEdit. Java cannot define a command, so this
+ * extends one, which Spark copies through the constructor. javac cannot check this file (scripts/jvm_compile.py), so it
+ * holds nothing else.
  */
 package jobserver;
 
@@ -22,12 +23,12 @@ public final class DerivedCommand extends ExternalCommandExecutor {
     }
 
     public Seq output() {
-        return this.call().columns;
+        return this.runner() instanceof TableEdit ? NamedTables.seq(new ArrayList()) : this.call().columns;
     }
 
     public Seq run(SparkSession session) {
         List rows = new ArrayList();
-        for (String row : this.call().executeCommand(this.command(), null)) {
+        for (String row : this.runner().executeCommand(this.command(), null)) {
             try {
                 rows.add(RowFactory.create((Object[]) NamedTables.JSON.readValue(row, Object[].class)));
             } catch (java.io.IOException error) {

@@ -28,8 +28,8 @@ public final class NamedRelation extends BaseRelation implements InsertableRelat
     final NamedTables.Lookup lookup;
     final SparkSession session;
     private final StructType schema;
-    /** Whether a write removes the DataFrame instead. */
-    boolean drops;
+    /** Null unless the DataFrame was looked up. */
+    TableDescription description;
 
     NamedRelation(NamedTables.Lookup lookup, SparkSession session, String name, StructType schema) {
         this.lookup = lookup;
@@ -43,7 +43,22 @@ public final class NamedRelation extends BaseRelation implements InsertableRelat
         String schema = lookup.names.requests.getSchema(lookup.asker(), name);
         return schema == null
                 ? null
-                : new NamedRelation(lookup, session, name, ((StructType) DataType.fromJson(schema)).asNullable());
+                : of(lookup, session, lookup.describe(name), ((StructType) DataType.fromJson(schema)).asNullable());
+    }
+
+    /** With the columns of the version that the current analysis reads. Null if the DataFrame was dropped meanwhile. */
+    static NamedRelation forReading(NamedTables.Lookup lookup, SparkSession session, TableDescription found) {
+        return of(lookup, session, found, lookup.columns(found.key));
+    }
+
+    private static NamedRelation of(
+            NamedTables.Lookup lookup, SparkSession session, TableDescription found, StructType columns) {
+        if (found == null || columns == null) {
+            return null;
+        }
+        NamedRelation relation = new NamedRelation(lookup, session, found.key, columns);
+        relation.description = found;
+        return relation;
     }
 
     static NamedRelation require(NamedTables.Lookup lookup, SparkSession session, String name) {
@@ -82,7 +97,7 @@ public final class NamedRelation extends BaseRelation implements InsertableRelat
     }
 
     public String toString() {
-        return (this.drops ? "drop of named DataFrame " : "named DataFrame ") + this.name;
+        return "named DataFrame " + this.name;
     }
 
     LogicalPlan plan() {
@@ -103,11 +118,14 @@ public final class NamedRelation extends BaseRelation implements InsertableRelat
         return (LogicalPlan) CaseClasses.create(InsertIntoStatement.class, fields);
     }
 
-    /** The statement that removes this DataFrame. It is an INSERT of no columns, because Java cannot define a Spark command. */
-    LogicalPlan drop() {
-        NamedRelation target = new NamedRelation(this.lookup, this.session, this.name, new StructType());
-        target.drops = true;
-        return target.insert(new OneRowRelation(), false, false);
+    TableEdit drop(boolean purge) {
+        final NamedRelation table = this;
+        return new TableEdit(this, "DROP") {
+            void run() {
+                table.lookup.tables().dropHidden(table.lookup.describe(table.name));
+                super.run();
+            }
+        }.with("purge", Boolean.valueOf(purge));
     }
 
     /** Throws the errors of `saveAsTable`, which is stricter than INSERT: it does not fill missing columns with nulls. */
@@ -131,8 +149,6 @@ public final class NamedRelation extends BaseRelation implements InsertableRelat
     /** Spark takes the name in its error messages from this description. */
     private CatalogTable table() {
         CatalogTable view = SqlSessionState.view(NamedTables.SCHEMA, this.name, this.schema, null, new String[0]);
-        Object[] fields = CaseClasses.fieldsOf(view);
-        fields[0] = this.lookup.catalog.qualifyIdentifier(view.identifier());
-        return (CatalogTable) CaseClasses.create(CatalogTable.class, fields);
+        return (CatalogTable) CaseClasses.with(view, "identifier", this.description.identifier());
     }
 }

@@ -58,7 +58,7 @@ public final class NamedSink implements Sink {
         this.queryName = (String) SessionParts.orNull(write.userSpecifiedName());
         this.hadoop = write.hadoopConf();
         this.location = (String) SessionParts.orNull(write.userSpecifiedCheckpointLocation());
-        Option root = stateOf(target.session).conf().checkpointLocation();
+        Option root = Plans.stateOf(target.session).conf().checkpointLocation();
         // Without a query name, Spark would choose a random folder below this root, and the stream could never
         // continue.
         if (this.location == null && root.isDefined() && this.queryName != null) {
@@ -66,29 +66,12 @@ public final class NamedSink implements Sink {
         }
     }
 
-    /** Makes `toTable` accept the named DataFrames of a session. Idempotent. */
-    static void install(SessionState state) {
-        Object catalogs = state.catalogManager();
-        synchronized (catalogs) {
-            if (SparkInternals.SESSION_CATALOG.get(catalogs).getClass() != V2SessionCatalog.class) {
-                return;
-            }
-            Catalog catalog = new Catalog(state.catalog());
-            SparkInternals.SESSION_CATALOG.set(catalogs, catalog);
-            Object plugin = SessionParts.orNull(
-                    ((scala.collection.Map) SparkInternals.CATALOGS.get(catalogs)).get(NamedTables.CATALOG));
-            if (plugin instanceof CatalogExtension) {
-                ((CatalogExtension) plugin).setDelegateCatalog(catalog);
-            }
-        }
-    }
-
     /** If the stream writes to a named DataFrame, checks it, and gives it this sink and a checkpoint location. */
     static LogicalPlan rewrite(WriteToStreamStatement write, NamedTables.Lookup lookup, SparkSession session) {
-        if (!(write.sink() instanceof StreamTarget)) {
+        if (!(write.sink() instanceof StoredTable)) {
             return write;
         }
-        String name = ((V1Table) write.sink()).v1Table().identifier().table();
+        String name = ((StoredTable) write.sink()).relation.name;
         Object[] fields = CaseClasses.fieldsOf(write);
         int position = 0;
         while (fields[position] != write.sink()) {
@@ -99,7 +82,7 @@ public final class NamedSink implements Sink {
                 || trigger instanceof ContinuousTrigger
                 || Boolean.TRUE.equals(trigger)) {
             throw NamedRelation.refuse("A stream into the named DataFrame " + name + " must use micro-batches and the"
-                    + " output mode append or complete. To update rows, use a Delta Lake or Iceberg table.");
+                    + " output mode append or complete. To update rows, use MERGE in foreachBatch.");
         }
         NamedSink sink = new NamedSink(NamedRelation.require(lookup, session, name), write);
         RDD none = lookup.names.context.emptyRDD(scala.reflect.ClassTag$.MODULE$.AnyRef());
@@ -134,7 +117,7 @@ public final class NamedSink implements Sink {
             Dataset batch = (Dataset)
                     Reflection.call(session, "internalCreateDataFrame", new Object[] {rows, schema, Boolean.FALSE});
             LogicalPlan insert = this.target.insert(((QueryExecution) batch.queryExecution()).analyzed(), false, true);
-            SessionState state = stateOf(session);
+            SessionState state = Plans.stateOf(session);
             LogicalPlan resolved =
                     state.executePlan(insert, state.executePlan$default$2()).analyzed();
             Object[] given = {session, ((InsertIntoDataSourceCommand) resolved).query()};
@@ -142,10 +125,6 @@ public final class NamedSink implements Sink {
         } catch (ReflectiveOperationException error) {
             throw NamedRelation.rethrow(error);
         }
-    }
-
-    private static SessionState stateOf(SparkSession session) {
-        return (SessionState) session.sessionState();
     }
 
     public String name() {
@@ -230,34 +209,5 @@ public final class NamedSink implements Sink {
         Map queries = ((SharedState) this.target.session.sharedState()).activeStreamingQueries();
         StreamingQuery query = (StreamingQuery) queries.get(UUID.fromString(id));
         return query != null && query.isActive();
-    }
-
-    /** Spark's own session catalog, which also presents each named DataFrame as a target for streams. */
-    static final class Catalog extends V2SessionCatalog {
-        Catalog(SessionCatalog catalog) {
-            super(catalog);
-        }
-
-        public Table loadTable(Identifier name) {
-            Table table = super.loadTable(name);
-            boolean named = table instanceof V1Table
-                    && ((V1Table) table).v1Table().properties().contains("jobserver.named");
-            return named ? (Table) new StreamTarget(((V1Table) table).v1Table()) : table;
-        }
-    }
-
-    /** The view of a named DataFrame. `toTable` accepts it because of its capability, and `rewrite` then replaces it. */
-    public static final class StreamTarget extends V1Table implements SupportsWrite {
-        StreamTarget(CatalogTable view) {
-            super(view);
-        }
-
-        public Set capabilities() {
-            return Collections.singleton(TableCapability.STREAMING_WRITE);
-        }
-
-        public WriteBuilder newWriteBuilder(LogicalWriteInfo info) {
-            throw new IllegalStateException("the analyzer has not replaced the target " + this.name());
-        }
     }
 }

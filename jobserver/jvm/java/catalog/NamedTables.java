@@ -1,10 +1,8 @@
 /*
- * Makes each named DataFrame a view `default.NAME`, and `global_temp.NAME`, in the catalog of every session. Nothing is written
- * to the catalog below, which a metastore may share. The driver is asked once in each analysis that looks for a name
- * (catalog/names.py), so nothing here can be outdated.
- *
- * Spark's views are either permanent and have a text, or temporary and may have a plan. So the text of `default.NAME` reads a
- * hidden temporary view, and an analyzer rule replaces that by its plan: Spark allows no permanent view over a temporary one.
+ * Lists the stored tables and the named DataFrames in the catalog of every session. A named DataFrame is listed as the views
+ * `default.NAME` and `global_temp.NAME`. Nothing is written to the catalog below, which a metastore may share. The driver is asked
+ * once in each analysis that looks for a name (catalog/names.py), so nothing here can be outdated. Queries find both kinds
+ * through StoredCatalog.java.
  *
  * Compiled by Janino: no lambdas, no generics.
  */
@@ -15,20 +13,15 @@ import java.lang.ref.WeakReference;
 import java.util.*;
 import java.util.concurrent.*;
 import org.apache.spark.SparkContext;
+import org.apache.spark.sql.SaveMode;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.SparkSessionExtensions;
 import org.apache.spark.sql.catalyst.QueryPlanningTracker;
 import org.apache.spark.sql.catalyst.TableIdentifier;
 import org.apache.spark.sql.catalyst.analysis.AnalysisContext;
-import org.apache.spark.sql.catalyst.analysis.MultiInstanceRelation;
 import org.apache.spark.sql.catalyst.analysis.UnresolvedRelation;
 import org.apache.spark.sql.catalyst.catalog.*;
-import org.apache.spark.sql.catalyst.expressions.Alias;
-import org.apache.spark.sql.catalyst.expressions.ExprId;
-import org.apache.spark.sql.catalyst.expressions.Expression;
 import org.apache.spark.sql.catalyst.expressions.Literal;
-import org.apache.spark.sql.catalyst.expressions.NamedExpression;
-import org.apache.spark.sql.catalyst.expressions.NamedExpression$;
 import org.apache.spark.sql.catalyst.plans.logical.*;
 import org.apache.spark.sql.catalyst.rules.Rule;
 import org.apache.spark.sql.catalyst.trees.TreeNode;
@@ -37,7 +30,6 @@ import org.apache.spark.sql.catalyst.util.StringUtils;
 import org.apache.spark.sql.connector.catalog.CatalogManager;
 import org.apache.spark.sql.connector.catalog.Identifier;
 import org.apache.spark.sql.connector.catalog.TableCatalog;
-import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.DataType;
 import org.apache.spark.sql.types.StructType;
@@ -51,7 +43,7 @@ import scala.collection.immutable.Seq;
 
 public final class NamedTables {
     static final String CATALOG = "spark_catalog", SCHEMA = "default";
-    /** Precedes the name of a hidden global view. */
+    /** With this prefix, a name means the named DataFrame, whatever else has its name. */
     static final String HIDDEN = "named:";
     /** The property that marks `global_temp.NAME` as a named DataFrame. Spark does not show properties with this prefix. */
     static final String GLOBAL_NAME = "view.namedDataFrame";
@@ -86,6 +78,7 @@ public final class NamedTables {
             }
         });
         NamedWrites.install(this, extensions);
+        TableCommands.install(this, extensions);
         DerivedStatements.install(this, extensions);
         this.tableAccess = new TableAccess(this, extensions);
     }
@@ -132,9 +125,6 @@ public final class NamedTables {
             }
             Lookup lookup = new Lookup(this, catalog);
             SparkInternals.TEMP_VIEWS.set(catalog, LocalViews.copy(catalog.tempViews(), lookup));
-            if (this.context != null && !this.context.version().startsWith("3.")) {
-                SparkInternals.VIEW_PARSER.set(catalog, ViewParser.around(SparkInternals.VIEW_PARSER.get(catalog), lookup));
-            }
             wrap(catalog, SparkInternals.EXTERNAL_CATALOG, SparkInternals.EXTERNAL_CATALOG_BUILDER, lookup);
             wrap(catalog, SparkInternals.GLOBAL_VIEWS, SparkInternals.GLOBAL_VIEWS_BUILDER, lookup);
             return lookup;
@@ -246,8 +236,7 @@ public final class NamedTables {
         /** See LocalViews. If a table of `default` has a DataFrame's name, that counts as a temporary view: both stay readable. */
         public Object apply(Object method, Object key, Object own) {
             String name = (String) key;
-            boolean shadows = ((Option) own).isEmpty() && this.catalog.getCurrentDatabase().equals(NamedTables.SCHEMA)
-                && this.exists(name) && ((Tables) this.catalog.externalCatalog()).isTaken(name);
+            boolean shadows = ((Option) own).isEmpty() && this.shadows(name);
             if (shadows && method.equals("remove")) {
                 throw this.refusal(name);
             }
@@ -265,54 +254,86 @@ public final class NamedTables {
             return new Globals(this, (GlobalTempViewManager) part);
         }
 
-        boolean exists(String name) {
-            return this.found(name, false) != null;
+        Tables tables() {
+            return (Tables) this.catalog.externalCatalog();
         }
 
-        /** Null if there is no such DataFrame. It is restored if necessary. */
+        boolean shadows(String name) {
+            return this.catalog.getCurrentDatabase().equals(NamedTables.SCHEMA) && this.exists(name) && this.tables().isTaken(name);
+        }
+
+        /** Whether there is such a DataFrame that is not a table. */
+        boolean exists(String name) {
+            TableDescription found = this.describe(name);
+            return found != null && !found.isTable;
+        }
+
+        /** Like `version`, but null for a table. */
         LogicalPlan plan(String name) {
+            return this.exists(name) ? this.version(name) : null;
+        }
+
+        /** The plan of the DataFrame or table with this object name, or null. It is restored if necessary. */
+        LogicalPlan version(String name) {
             return (LogicalPlan) this.found(name, true);
+        }
+
+        /** Like `version`, but nothing is restored. */
+        StructType columns(String name) {
+            Object found = this.found(name, false);
+            return found instanceof String ? ((StructType) DataType.fromJson((String) found)).asNullable()
+                : found == null ? null : ((LogicalPlan) found).schema();
+        }
+
+        /** Null if there is no DataFrame or table with this object name. */
+        TableDescription describe(String name) {
+            Map responses = this.names.responses();
+            List key = Collections.singletonList(name);
+            if (!responses.containsKey(key)) {
+                String entry = this.names.requests.getEntry(this.asker(), name, false);
+                responses.put(key, entry == null ? null : new TableDescription(name.toLowerCase(Locale.ROOT), entry));
+            }
+            return (TableDescription) responses.get(key);
+        }
+
+        /** Null unless this qualified name means a DataFrame or a stored table. */
+        TableDescription find(String schema, String name) {
+            TableDescription found = this.describe(TableDescription.keyOf(schema, name));
+            boolean matches = found != null && found.schema.equalsIgnoreCase(schema);
+            return matches && (found.isTable || !this.tables().isTaken(found.name)) ? found : null;
+        }
+
+        /** What the catalog shows. With `asTable`, a DataFrame is shown as a table, too. */
+        CatalogTable entry(TableDescription found, boolean asTable) {
+            String entry = this.names.requests.getEntry(this.asker(), found.key, found.isTable);
+            CatalogTable view = this.view(found.schema, found.key);
+            if (entry == null || view == null) {
+                throw NamedRelation.rethrow(new org.apache.spark.sql.catalyst.analysis.NoSuchTableException(found.schema, found.name));
+            }
+            return found.isTable || asTable ? new TableDescription(found.key, entry).asTable(view.schema())
+                : found.addTo((CatalogTable) CaseClasses.with(view, "identifier", found.identifier()));
         }
 
         /** A view whose text reads the DataFrame; null if there is none. Nothing is restored. */
         CatalogTable view(String schema, String name) {
-            Object found = this.found(name, false);
-            if (found == null) {
+            StructType columns = this.columns(name);
+            if (columns == null) {
                 return null;
             }
-            // with Spark 4, EVOLUTION saves a cast of each column. Only a plan's schema is exact enough for that
-            boolean exact = found instanceof LogicalPlan;
             String[] properties = {
                 "jobserver.named", "true",
-                "view.schemaMode", exact ? "EVOLUTION" : "BINDING",
-                "view.referredTempViewNames", NamedTables.json(new String[][] {{this.names.global, NamedTables.HIDDEN + name}}),
                 "view.catalogAndNamespace.numParts", "2",
                 "view.catalogAndNamespace.part.0", NamedTables.CATALOG,
                 "view.catalogAndNamespace.part.1", NamedTables.SCHEMA
             };
-            StructType columns = exact ? ((LogicalPlan) found).schema() : ((StructType) DataType.fromJson((String) found)).asNullable();
-            return SqlSessionState.view(schema, name, columns, this.textOf(name), properties);
+            String text = "TABLE `" + NamedTables.HIDDEN + name.replace("`", "``") + "`";
+            return SqlSessionState.view(schema, name, columns, text, properties);
         }
 
-        /** The stored rows that the view with this text reads, if the current analysis has found them; otherwise null. */
-        LogicalPlan planOfText(Object text) {
-            for (Iterator all = this.names.responses().entrySet().iterator(); all.hasNext();) {
-                Map.Entry found = (Map.Entry) all.next();
-                if (found.getValue() instanceof DataSourceV2Relation && this.textOf((String) found.getKey()).equals(text)) {
-                    return (LogicalPlan) found.getValue();
-                }
-            }
-            return null;
-        }
-
-        private String textOf(String name) {
-            return "TABLE " + this.names.global + ".`" + NamedTables.HIDDEN + name.replace("`", "``") + "`";
-        }
-
-        /** The given names, and those of all named DataFrames that match the pattern. */
-        Seq withNamed(scala.collection.Seq others, String pattern) {
+        /** The given names, and those of a schema's named DataFrames that match the pattern. `tables` adds its stored tables. */
+        Seq withNamed(scala.collection.Seq others, String schema, String pattern, boolean tables) {
             Set all = new TreeSet((Collection) JavaConverters.seqAsJavaList(others));
-            String[] named = this.names.requests.listNames(this.asker());
+            String[] named = this.names.requests.listNames(this.asker(), schema, tables);
             all.addAll(JavaConverters.seqAsJavaList(StringUtils.filterPattern(NamedTables.seq(Arrays.asList(named)), pattern)));
             return NamedTables.seq(all);
         }
@@ -382,36 +403,7 @@ public final class NamedTables {
         }
     }
 
-    /** The catalog's parser, which returns the plan of a named DataFrame for its view. That saves Spark 4 a run of the analyzer. */
-    static final class ViewParser implements java.lang.reflect.InvocationHandler {
-        private final Object parser;
-        private final Lookup lookup;
-
-        ViewParser(Object parser, Lookup lookup) {
-            this.parser = parser;
-            this.lookup = lookup;
-        }
-
-        static Object around(Object parser, Lookup lookup) {
-            return ForwardingParser.to(new ViewParser(parser, lookup));
-        }
-
-        public Object invoke(Object proxy, java.lang.reflect.Method method, Object[] given) throws Throwable {
-            LogicalPlan plan = method.getName().equals("parseQuery") ? this.lookup.planOfText(given[0]) : null;
-            if (plan != null) {
-                // Two reads in one query share this plan, and Spark cannot tell them apart if it has aliases. The filter keeps
-                // UNCACHE from freeing the DataFrame's cache.
-                return new Filter(Literal.TrueLiteral(), (LogicalPlan) ((MultiInstanceRelation) plan).newInstance());
-            }
-            try {
-                return method.invoke(this.parser, given);
-            } catch (java.lang.reflect.InvocationTargetException failure) {
-                throw failure.getCause();
-            }
-        }
-    }
-
-    /** Replaces a hidden view by its plan. Spark analyzes the text of a view by itself, so the view is at the root. */
+    /** Applies Qualify where it is needed. */
     static final class ResolveNamed extends Rule {
         private final Lookup lookup;
         private final SessionState state;
@@ -422,36 +414,11 @@ public final class NamedTables {
         }
 
         public TreeNode apply(TreeNode plan) {
-            if (plan instanceof Project && hidden(((Project) plan).child()) != null) {
-                return new Project(((Project) plan).projectList(), hidden(((Project) plan).child()));
-            }
-            if (hidden(plan) != null) {
-                return withNewColumns(((Filter) hidden(plan)).child());
-            }
             boolean all = NamedTables.startsElsewhere(this.state);
             if (!all && ((scala.collection.Seq) AnalysisContext.get().referredTempViewNames()).isEmpty()) {
                 return plan;
             }
             return ((LogicalPlan) plan).resolveOperatorsUp(new Qualify(this.lookup, this.state.catalogManager(), all));
-        }
-
-        /** Each read of a view has columns of its own, so that a self-join of two DataFrames is not ambiguous. */
-        private static LogicalPlan withNewColumns(LogicalPlan plan) {
-            List columns = new ArrayList();
-            Seq none = NamedTables.seq(new ArrayList());
-            for (Object column : JavaConverters.seqAsJavaList(plan.output())) {
-                ExprId id = NamedExpression$.MODULE$.newExprId();
-                columns.add(new Alias((Expression) column, ((NamedExpression) column).name(), id, none, Option.empty(), none));
-            }
-            return new Project(NamedTables.seq(columns), plan);
-        }
-
-        private static LogicalPlan hidden(TreeNode plan) {
-            if (plan instanceof SubqueryAlias && ((SubqueryAlias) plan).child() instanceof View) {
-                View view = (View) ((SubqueryAlias) plan).child();
-                return view.isTempView() && view.desc().identifier().table().startsWith(NamedTables.HIDDEN) ? view.child() : null;
-            }
-            return null;
         }
     }
 
@@ -592,6 +559,13 @@ public final class NamedTables {
 
         public void dropDatabase(String schema, boolean ifExists, boolean cascade) {
             this.lookup.announceUse();
+            List left = new ArrayList(Arrays.asList(this.lookup.names.requests.listNames(this.lookup.asker(), schema, true)));
+            if (!left.isEmpty() && !cascade) {
+                throw NamedRelation.rethrow(org.apache.spark.sql.errors.QueryCompilationErrors$.MODULE$.cannotDropNonemptyDatabaseError(schema));
+            }
+            for (Object name : left) {
+                this.dropTable(schema, (String) name, true, false);
+            }
             super.dropDatabase(schema, ifExists, cascade);
         }
 
@@ -613,8 +587,8 @@ public final class NamedTables {
         }
 
         public CatalogTable getTable(String schema, String name) {
-            CatalogTable view = this.isNamed(schema, name) ? this.lookup.view(schema, name) : null;
-            return view == null ? super.getTable(schema, name) : view;
+            TableDescription found = this.named(schema, name);
+            return found == null ? super.getTable(schema, name) : this.lookup.entry(found, false);
         }
 
         public Seq listTables(String schema) {
@@ -622,14 +596,22 @@ public final class NamedTables {
         }
 
         public Seq listTables(String schema, String pattern) {
-            return this.listed(schema, super.listTables(schema, pattern), pattern);
+            return this.listed(schema, super.listTables(schema, pattern), pattern, true);
         }
 
         public Seq listViews(String schema, String pattern) {
-            return this.listed(schema, super.listViews(schema, pattern), pattern);
+            return this.listed(schema, super.listViews(schema, pattern), pattern, false);
         }
 
         public void createTable(CatalogTable table, boolean ifNotExists) {
+            if (DefaultSource.NAME.equalsIgnoreCase((String) SessionParts.orNull(table.provider()))) { // CREATE TABLE LIKE
+                if (TableCreation.isPlain(table)) {
+                    SaveMode mode = ifNotExists ? SaveMode.Ignore : SaveMode.ErrorIfExists;
+                    new TableCreation(this.lookup, SparkSession.active(), table, mode, null).run();
+                    return;
+                }
+                table = (CatalogTable) CaseClasses.with(table, "provider", Option.apply("parquet"));
+            }
             if (!this.isNamed(table.database(), table.identifier().table())) {
                 this.lookup.announceCreation();
                 super.createTable(table, ifNotExists);
@@ -666,6 +648,13 @@ public final class NamedTables {
         }
 
         public void dropTable(String schema, String name, boolean ifExists, boolean purge) {
+            TableDescription found = this.named(schema, name);
+            if (found != null && found.isTable) {
+                if (!ReplacedTables.isSaving(Thread.currentThread())) { // for `saveAsTable`, TableCreation replaces it in one step
+                    NamedRelation.require(this.lookup, SparkSession.active(), found.key).drop(purge).run();
+                }
+                return;
+            }
             this.refuseNamed(schema, name);
             super.dropTable(schema, name, ifExists, purge);
             this.lookup.names.taken.remove(name);
@@ -687,6 +676,26 @@ public final class NamedTables {
             super.alterTable(table);
         }
 
+        public void alterTableStats(String schema, String name, Option statistics) {
+            TableDescription found = this.named(schema, name);
+            if (found == null) {
+                super.alterTableStats(schema, name, statistics);
+                return;
+            }
+            Object stored = statistics.isEmpty() ? null : found.statistics((CatalogStatistics) statistics.get());
+            NamedRelation table = NamedRelation.require(this.lookup, SparkSession.active(), found.key);
+            new TableAlteration(table, Collections.EMPTY_LIST, Collections.singletonMap("statistics", stored)).run();
+        }
+
+        /** Drops the file table that a stored table has replaced. It is still there if the driver died in between. */
+        void dropHidden(TableDescription stored) {
+            if (stored != null && stored.isTable && super.databaseExists(stored.schema) && super.tableExists(stored.schema, stored.name)) {
+                this.lookup.announceUse();
+                super.dropTable(stored.schema, stored.name, true, false);
+                this.lookup.names.taken.remove(stored.name);
+            }
+        }
+
         boolean isTaken(String name) {
             Boolean taken = (Boolean) this.lookup.names.taken.get(name);
             if (taken == null) {
@@ -697,19 +706,20 @@ public final class NamedTables {
         }
 
         private boolean isNamed(String schema, String name) {
-            boolean named = NamedTables.SCHEMA.equals(schema) && this.lookup.exists(name) && !this.isTaken(name);
-            if (!named) {
-                this.lookup.announceUse();
-            }
-            return named;
+            return this.named(schema, name) != null;
         }
 
-        private Seq listed(String schema, scala.collection.Seq below, String pattern) {
-            this.lookup.announceUse();
-            if (NamedTables.SCHEMA.equals(schema)) {
-                return this.lookup.withNamed(below, pattern);
+        private TableDescription named(String schema, String name) {
+            TableDescription found = this.lookup.find(schema, name);
+            if (found == null) {
+                this.lookup.announceUse();
             }
-            return NamedTables.seq(JavaConverters.seqAsJavaList(below));
+            return found;
+        }
+
+        private Seq listed(String schema, scala.collection.Seq below, String pattern, boolean tables) {
+            this.lookup.announceUse();
+            return this.lookup.withNamed(below, schema, pattern, tables);
         }
 
         private void refuseNamed(String schema, String name) {
@@ -749,8 +759,7 @@ public final class NamedTables {
             if (changed != null) {
                 return changed;
             }
-            boolean hidden = name.startsWith(NamedTables.HIDDEN);
-            LogicalPlan plan = this.lookup.plan(hidden ? name.substring(NamedTables.HIDDEN.length()) : name);
+            LogicalPlan plan = this.lookup.plan(name);
             if (plan == null || this.covers(name, plan)) {
                 return NamedTables.keepingCache(this.below.get(name));
             }
@@ -768,6 +777,9 @@ public final class NamedTables {
                     this.lookup.names.covered.put(name, new WeakReference(plan));
                 }
                 return;
+            }
+            if (this.lookup.describe(name) != null && !this.lookup.exists(name)) {
+                throw NamedRelation.refuse("A client's global view is stored under its name, but " + name + " is a table. Choose another name.");
             }
             if (!replace && this.exists(name)) {
                 super.create(name, view, true);
@@ -815,7 +827,7 @@ public final class NamedTables {
         }
 
         public Seq listViewNames(String pattern) {
-            return this.lookup.withNamed(this.below.listViewNames(pattern), pattern);
+            return this.lookup.withNamed(this.below.listViewNames(pattern), NamedTables.SCHEMA, pattern, false);
         }
 
         /** Whether the global view `name` is the named DataFrame of that name, which must exist. */

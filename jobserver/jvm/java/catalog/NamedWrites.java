@@ -1,10 +1,12 @@
 /*
- * Lets statements write to and drop named DataFrames, which the catalog presents as views. This analyzer rule runs before Spark
- * looks up the target of a write. It turns every kind of batch write into an INSERT into a NamedRelation, so Spark resolves
- * and casts the columns with the same code as for a Parquet table. A streaming write gets a NamedSink.
+ * Finds the targets of writes to named DataFrames and stored tables, under any of their names. This analyzer rule runs before
+ * Spark looks them up. It turns appends and overwrites into an INSERT into a NamedRelation, so Spark resolves and casts the
+ * columns with the same code as for a Parquet table. Other changes of rows get a StoredTable, and a stream gets a NamedSink.
  */
 package jobserver;
 
+import java.util.Arrays;
+import org.apache.spark.sql.catalyst.AliasIdentifier;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
@@ -27,10 +29,6 @@ import org.apache.spark.sql.connector.catalog.TableCatalog;
 import org.apache.spark.sql.internal.SessionState;
 
 public final class NamedWrites extends Rule {
-    private static final String ROW_CHANGES =
-            " is a named DataFrame, whose rows can only be appended (INSERT INTO) or all"
-                    + " replaced (INSERT OVERWRITE). To update, delete or merge rows, use a Delta Lake or Iceberg table.";
-
     private final SparkSession session;
     private final SessionState state;
     private final NamedTables.Lookup lookup;
@@ -60,13 +58,14 @@ public final class NamedWrites extends Rule {
 
     public TreeNode apply(TreeNode plan) {
         if (!this.installed) { // only now does the analyzer exist, which has the session's catalogs
-            NamedSink.install(this.state);
+            StoredCatalog.install(this.lookup, this.session);
             this.installed = true;
         }
         final NamedWrites rule = this;
         return ((LogicalPlan) plan).resolveOperators(new scala.runtime.AbstractPartialFunction() {
             public boolean isDefinedAt(Object node) {
                 return node instanceof Command
+                        || node instanceof UnresolvedRelation
                         || node instanceof InsertIntoStatement
                         || node instanceof WriteToStreamStatement
                         || node instanceof org.apache.spark.sql.execution.datasources.CreateTable;
@@ -79,13 +78,25 @@ public final class NamedWrites extends Rule {
     }
 
     LogicalPlan rewrite(LogicalPlan write) {
+        if (write instanceof UnresolvedRelation) {
+            NamedRelation hidden = this.hidden((UnresolvedRelation) write);
+            return hidden == null
+                    ? write
+                    : new StoredTable(NamedRelation.forReading(this.lookup, this.session, hidden.description), false)
+                            .plan();
+        }
+        if (write instanceof V2CreateTablePlan && write.nodeName().matches("(Create|Replace)Table(AsSelect)?")) {
+            return TableCreation.markParsed(this.lookup, this.session, write);
+        }
         if (write instanceof InsertIntoStatement) {
             Object[] fields = CaseClasses.fieldsOf(write);
             NamedRelation target = this.targetOf(fields[0]);
             if (target == null) {
                 return write;
             }
-            fields[0] = target.plan();
+            boolean replacesRows =
+                    fields.length > 7 && fields[7] instanceof scala.Some; // REPLACE WHERE since Spark 4.2
+            fields[0] = replacesRows ? new StoredTable(target, true).plan() : target.plan();
             return (LogicalPlan) CaseClasses.create(InsertIntoStatement.class, fields);
         }
         if (write instanceof AppendData
@@ -94,10 +105,7 @@ public final class NamedWrites extends Rule {
             return this.rewriteWriteTo(write);
         }
         if (write instanceof DeleteFromTable || write instanceof UpdateTable || write instanceof MergeIntoTable) {
-            NamedRelation target = this.targetOf(write.productElement(0));
-            if (target != null) {
-                throw NamedRelation.refuse(target.name + ROW_CHANGES);
-            }
+            return this.rewriteChange(write);
         }
         if (write instanceof DropTable && write.productElement(0) instanceof UnresolvedIdentifier) {
             return this.rewriteDrop(write);
@@ -108,7 +116,29 @@ public final class NamedWrites extends Rule {
         boolean saves = write.productArity() == 3
                 && write.productElement(0) instanceof CatalogTable
                 && write.productElement(1) == SaveMode.Append;
-        return saves ? this.rewriteSaveAsTable(write) : write;
+        LogicalPlan result = saves ? this.rewriteSaveAsTable(write) : write;
+        return result instanceof org.apache.spark.sql.execution.datasources.CreateTable
+                ? TableCreation.mark(
+                        this.lookup, this.session, (org.apache.spark.sql.execution.datasources.CreateTable) result)
+                : result;
+    }
+
+    private LogicalPlan rewriteChange(LogicalPlan change) {
+        Object[] fields = CaseClasses.fieldsOf(change);
+        NamedRelation target = this.targetOf(fields[0]);
+        if (target == null) {
+            return change;
+        }
+        if (change instanceof MergeIntoTable && fields.length > 6 && Boolean.TRUE.equals(fields[6])) {
+            throw NamedRelation.refuse(
+                    "WITH SCHEMA EVOLUTION is not supported for " + target.name + ". Use ALTER TABLE first.");
+        }
+        List qualifier = Arrays.asList(new Object[] {NamedTables.CATALOG, target.description.schema});
+        AliasIdentifier name = fields[0] instanceof SubqueryAlias
+                ? ((SubqueryAlias) fields[0]).identifier()
+                : new AliasIdentifier(target.description.name, NamedTables.seq(qualifier));
+        fields[0] = new SubqueryAlias(name, new StoredTable(target, true).plan());
+        return (LogicalPlan) CaseClasses.create(change.getClass(), fields);
     }
 
     /** Leaves the statement to Spark if it names a real table or a global view. */
@@ -119,7 +149,9 @@ public final class NamedWrites extends Rule {
         }
         Object[] name = {NamedTables.seq(parts)};
         NamedRelation target = this.targetOf(CaseClasses.create(UnresolvedRelation.class, name));
-        return target == null || this.isTable(target.name) ? drop : target.drop();
+        return target == null || this.isShadowing(target)
+                ? drop
+                : target.drop(((DropTable) drop).purge()).command();
     }
 
     private LogicalPlan rewriteWriteTo(LogicalPlan plan) {
@@ -130,7 +162,7 @@ public final class NamedWrites extends Rule {
         }
         if (plan instanceof OverwriteByExpression
                 && !Literal.TrueLiteral().equals(((OverwriteByExpression) plan).deleteExpr())) {
-            throw NamedRelation.refuse(target.name + ROW_CHANGES);
+            return (LogicalPlan) CaseClasses.with(plan, "table", new StoredTable(target, true).plan());
         }
         return target.insert(write.query(), !(plan instanceof AppendData), write.isByName());
     }
@@ -142,10 +174,11 @@ public final class NamedWrites extends Rule {
         LogicalPlan query = (LogicalPlan) (given instanceof scala.Option ? SessionParts.orNull(given) : given);
         String schema = (String) SessionParts.orNull(table.identifier().database());
         String name = table.identifier().table().toLowerCase(Locale.ROOT);
-        boolean named =
-                NamedTables.SCHEMA.equalsIgnoreCase(schema == null ? this.lookup.catalog.getCurrentDatabase() : schema);
-        NamedRelation target = named && query != null ? NamedRelation.find(this.lookup, this.session, name) : null;
-        if (target == null || this.isTable(name)) {
+        TableDescription found =
+                this.lookup.find(schema == null ? this.lookup.catalog.getCurrentDatabase() : schema, name);
+        NamedRelation target =
+                found != null && query != null ? NamedRelation.find(this.lookup, this.session, found.key) : null;
+        if (target == null) {
             return write;
         }
         if (table.partitionColumnNames().nonEmpty()
@@ -166,57 +199,65 @@ public final class NamedWrites extends Rule {
         if (!(table instanceof UnresolvedRelation)) {
             return null;
         }
-        List parts = SessionParts.list(((UnresolvedRelation) table).multipartIdentifier());
-        String last = (String) parts.get(parts.size() - 1);
-        String name = last.toLowerCase(Locale.ROOT);
-        if (parts.size() == 1 && name.startsWith(NamedTables.HIDDEN)) { // from `append` of the named objects API
-            return NamedRelation.require(this.lookup, this.session, name.substring(NamedTables.HIDDEN.length()));
-        }
-        NamedRelation target = NamedRelation.find(this.lookup, this.session, name);
-        if (target == null) {
-            return null;
-        }
-        String prefix = String.join("\0", parts.subList(0, parts.size() - 1)).toLowerCase(Locale.ROOT);
-        return this.meansNamed(prefix, last, (UnresolvedRelation) table) ? target : null;
+        NamedRelation hidden = this.hidden((UnresolvedRelation) table);
+        String key = hidden == null ? this.keyOf((UnresolvedRelation) table) : null;
+        return key == null ? hidden : NamedRelation.find(this.lookup, this.session, key);
     }
 
-    /** `prefix` holds the catalog and schema before the name, if there are any, separated by a null character. */
-    private boolean meansNamed(String prefix, String spelled, UnresolvedRelation table) {
+    /** The DataFrame of a name with the prefix HIDDEN. Null for other names. */
+    private NamedRelation hidden(UnresolvedRelation table) {
+        List parts = SessionParts.list(table.multipartIdentifier());
+        String name = ((String) parts.get(0)).toLowerCase(Locale.ROOT);
+        boolean isHidden = parts.size() == 1 && name.startsWith(NamedTables.HIDDEN);
+        return isHidden
+                ? NamedRelation.require(this.lookup, this.session, name.substring(NamedTables.HIDDEN.length()))
+                : null;
+    }
+
+    private String keyOf(UnresolvedRelation table) {
         CatalogManager catalogs = this.state.catalogManager();
+        List parts = SessionParts.list(table.multipartIdentifier());
+        String spelled = (String) parts.get(parts.size() - 1), first = (String) parts.get(0);
         String name = spelled.toLowerCase(Locale.ROOT);
         boolean inCatalog = catalogs.currentCatalog().name().equalsIgnoreCase(NamedTables.CATALOG);
-        if (prefix.equals(this.lookup.names.global)) {
-            return ((NamedTables.Globals) this.lookup.catalog.globalTempViewManager()).meansNamed(name);
+        if (parts.size() == 2 && first.equalsIgnoreCase(this.lookup.names.global)) {
+            NamedTables.Globals views = (NamedTables.Globals) this.lookup.catalog.globalTempViewManager();
+            return this.lookup.exists(name) && views.meansNamed(name) ? name : null;
         }
-        if (prefix.equals(NamedTables.CATALOG + "\0" + NamedTables.SCHEMA)
-                || inCatalog && prefix.equals(NamedTables.SCHEMA)) {
-            return !this.isTable(name) && this.isVisible(name);
+        if (parts.size() > 1) {
+            boolean isOurs = parts.size() == 2
+                    ? inCatalog && !catalogs.isCatalogRegistered(first)
+                    : parts.size() == 3 && first.equalsIgnoreCase(NamedTables.CATALOG);
+            return isOurs ? this.visible((String) parts.get(parts.size() - 2), name) : null;
         }
-        String viewName = this.state.conf().caseSensitiveAnalysis() ? spelled : name;
-        if (!prefix.isEmpty() || this.lookup.catalog.tempViews().contains(viewName)) {
-            return false;
+        if (this.lookup.catalog.tempViews().contains(this.state.conf().caseSensitiveAnalysis() ? spelled : name)) {
+            return null;
         }
-        if (inCatalog && this.lookup.catalog.getCurrentDatabase().equals(NamedTables.SCHEMA)) {
-            return this.isTable(name) || this.isVisible(name);
-        }
-        return NamedTables.startsElsewhere(this.state)
-                && new NamedTables.Qualify(this.lookup, catalogs, true).isDefinedAt(table);
+        String key = inCatalog ? this.visible(this.lookup.catalog.getCurrentDatabase(), name) : null;
+        boolean meansFrame = key == null
+                && (inCatalog && this.lookup.shadows(name)
+                        || NamedTables.startsElsewhere(this.state)
+                                && new NamedTables.Qualify(this.lookup, catalogs, true).isDefinedAt(table));
+        return meansFrame ? name : key;
     }
 
-    /** Whether the schema `default` also has a real table with this name. */
-    private boolean isTable(String name) {
-        return ((NamedTables.Tables) this.lookup.catalog.externalCatalog()).isTaken(name);
+    /** Whether the schema `default` also has a file table with the DataFrame's name. */
+    private boolean isShadowing(NamedRelation frame) {
+        return !frame.description.isTable && this.lookup.tables().isTaken(frame.name);
     }
 
-    /** False if a plugin for the session catalog, such as Iceberg's, hides the DataFrame behind a table of its own. */
-    private boolean isVisible(String name) {
+    /** The object's name. Null also if a plugin for the session catalog, such as Iceberg's, hides it behind a table of its own. */
+    private String visible(String schema, String name) {
+        TableDescription found = this.lookup.find(schema, name);
         Object catalog = this.state.catalogManager().v2SessionCatalog();
-        if (catalog instanceof NamedSink.Catalog) {
-            return true;
+        if (found == null || catalog instanceof StoredCatalog) {
+            return found == null ? null : found.key;
         }
         try {
-            return ((TableCatalog) catalog).loadTable(SessionParts.identifier(new String[] {NamedTables.SCHEMA}, name))
-                    instanceof org.apache.spark.sql.connector.catalog.V1Table;
+            return ((TableCatalog) catalog).loadTable(SessionParts.identifier(new String[] {schema}, name))
+                            instanceof StoredTable
+                    ? found.key
+                    : null;
         } catch (Exception error) {
             throw NamedRelation.rethrow(error);
         }

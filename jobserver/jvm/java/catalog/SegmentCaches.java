@@ -127,7 +127,7 @@ public final class SegmentCaches extends SparkStrategy {
         }
         String location = rows + "+" + parts.size();
         StoredRows.Rows files = new StoredRows.Rows(rows.session, location, new ArrayList(uncached), rows.schema(), 0L);
-        LogicalPlan table = (LogicalPlan) StoredRows.relationOf(files, seq(allColumns(rows, output)));
+        LogicalPlan table = StoredRows.relationOf(files, seq(allColumns(rows, output)));
         SessionState state = rows.session.sessionState();
         parts.add(state.executePlan(new Project(seq(list(output)), table), state.executePlan$default$2())
                 .toRdd());

@@ -7,6 +7,10 @@
  */
 package jobserver;
 
+import org.apache.spark.sql.catalyst.expressions.Literal;
+import org.apache.spark.sql.catalyst.plans.logical.Project;
+import org.apache.spark.sql.catalyst.plans.logical.View;
+import org.apache.spark.sql.connector.catalog.Table;
 import java.io.FileNotFoundException;
 import java.lang.reflect.Constructor;
 import java.lang.reflect.InvocationHandler;
@@ -53,6 +57,9 @@ public final class StoredRows {
     /** The condition that marks a version whose rows are not read from the checkpoint (objects/frames.py). */
     private static final Pattern MARKER = Pattern.compile("(?s)\\((.*)/(\\d+-\\d+) = \\1/\\2\\)");
 
+    /** The option that holds the revisions of the segments in a saved plan. */
+    private static final String REVISION = "jobserver.revision";
+
     /** The one instance in this JVM, for `restored`. */
     private static volatile StoredRows instance;
 
@@ -65,8 +72,8 @@ public final class StoredRows {
         instance = this;
     }
 
-    /** The plan that reads the folder or file at `url`. Lists the files, but opens none. */
-    public Object relation(String url, StructType schema, String checksums) throws Exception {
+    /** The plan that reads the folder or file at `url`. Lists the files, but opens none. `revision` is as in `DataSegment`. */
+    public Object relation(String url, StructType schema, String checksums, String revision) throws Exception {
         Path path = new Path(url);
         FileSystem files = path.getFileSystem(this.session.sessionState().newHadoopConf());
         VectorBuilder roots = new VectorBuilder();
@@ -82,7 +89,7 @@ public final class StoredRows {
         if (index.inputFiles().length == 0) { // Spark writes a file even for no rows
             throw new FileNotFoundException("there are no Parquet files at " + url);
         }
-        return planOf(new Rows(this.session, index, schema, checksums));
+        return planOf(new Rows(this.session, index, schema, checksums, revision));
     }
 
     /**
@@ -99,7 +106,7 @@ public final class StoredRows {
 
     /** Spark's analyzer would take milliseconds, and changes such a plan only to pad CHAR columns. */
     private static LogicalPlan planOf(Rows rows) throws Exception {
-        LogicalPlan plan = (LogicalPlan) relationOf(rows, DataTypeUtils.toAttributes(rows.schema()));
+        LogicalPlan plan = relationOf(rows, DataTypeUtils.toAttributes(rows.schema()));
         if (!rows.schema().json().contains("char(")) {
             plan.setAnalyzed();
         }
@@ -111,14 +118,7 @@ public final class StoredRows {
         Configuration conf = this.session.sessionState().newHadoopConf();
         long rows = 0;
         for (Object file : filesOf(frame)) {
-            ParquetFileReader reader = ParquetFileReader.open(
-                    HadoopInputFile.fromStatus((FileStatus) file, conf),
-                    HadoopReadOptions.builder(conf).build());
-            try {
-                rows += reader.getRecordCount();
-            } finally {
-                reader.close();
-            }
+            rows += StoredFiles.rowsIn((FileStatus) file, conf);
         }
         return rows;
     }
@@ -155,22 +155,28 @@ public final class StoredRows {
     private static Rows tableOf(Object frame) {
         try {
             QueryExecution query = (QueryExecution) Reflection.call(frame, "queryExecution");
-            // The analyzer adds a projection above the table to pad CHAR columns.
-            Object read = SessionParts.list(query.analyzed().collectLeaves()).get(0);
-            return (Rows) ((DataSourceV2Relation) read).table();
+            return rowsOf(query.analyzed());
         } catch (ReflectiveOperationException error) {
             throw new IllegalStateException(error);
         }
     }
 
-    private static FileStatus[] filesOf(Object frame) {
-        Seq files = tableOf(frame).index().allFiles();
-        FileStatus[] all = new FileStatus[files.length()];
-        scala.collection.Iterator each = files.iterator();
-        for (int i = 0; i < all.length; i++) {
-            all[i] = (FileStatus) each.next();
+    /** The table of a version's plan, or null if that is not stored. The analyzer adds a projection to pad CHAR columns. */
+    static Rows rowsOf(LogicalPlan version) {
+        if (version instanceof DataSourceV2Relation) {
+            Object table = ((DataSourceV2Relation) version).table();
+            return table instanceof Rows ? (Rows) table : null;
         }
-        return all;
+        boolean keepsRows = version instanceof View
+                || version instanceof Project
+                || version instanceof Filter && Literal.TrueLiteral().equals(((Filter) version).condition());
+        return keepsRows
+                ? rowsOf((LogicalPlan) SessionParts.list(version.children()).get(0))
+                : null;
+    }
+
+    private static List filesOf(Object frame) {
+        return SessionParts.list(tableOf(frame).index().allFiles());
     }
 
     /** A name for the rows in these folders, in this order. It has the same parent as the folders. */
@@ -199,27 +205,30 @@ public final class StoredRows {
         Seq roots = files.location().rootPaths();
         String root = roots.length() > 0 ? roots.apply(0).toString() : "";
         boolean stored = root.startsWith(checkpoint + "/objects/") || root.startsWith(checkpoint + "/progress/");
-        for (int i = 1; stored && i < roots.length(); i++) { // segments of one object
-            stored = ((Path) roots.apply(i)).getParent().equals(((Path) roots.apply(0)).getParent());
+        for (int i = 1; stored && i < roots.length(); i++) { // segments of one object, which may have been renamed
+            Path folder = (Path) roots.apply(i);
+            stored = files.options().contains(REVISION)
+                    || folder.getParent().equals(((Path) roots.apply(0)).getParent());
         }
         if (!stored || read.output().length() != files.dataSchema().length()) { // the table has no _metadata column
             return read;
         }
         Option saved = ((scala.collection.Map) files.options()).get(Checksums.OPTION);
         String checksums = saved.isEmpty() ? "" : (String) saved.get();
-        Rows rows = new Rows(instance.session, (InMemoryFileIndex) files.location(), files.dataSchema(), checksums);
+        Option revision = ((scala.collection.Map) files.options()).get(REVISION);
+        Rows rows = new Rows(
+                instance.session,
+                (InMemoryFileIndex) files.location(),
+                files.dataSchema(),
+                checksums,
+                revision.isEmpty() ? "" : (String) revision.get());
         return relationOf(rows, read.output());
     }
 
     /** The constructor has more optional parameters since Spark 4.1. */
-    static Object relationOf(Rows rows, Object output) throws Exception {
-        Constructor constructor = DataSourceV2Relation.class.getConstructors()[0];
-        Object[] given = new Object[constructor.getParameterTypes().length];
-        Arrays.fill(given, Option.empty());
-        given[0] = rows;
-        given[1] = output;
-        given[4] = CaseInsensitiveStringMap.empty();
-        return constructor.newInstance(given);
+    static LogicalPlan relationOf(Table table, Object output) {
+        Object[] given = {table, output, Option.empty(), Option.empty(), CaseInsensitiveStringMap.empty()};
+        return (LogicalPlan) CaseClasses.create(DataSourceV2Relation.class, given);
     }
 
     /**
@@ -236,10 +245,17 @@ public final class StoredRows {
         private final String location;
         private InMemoryFileIndex index;
         private String checksums;
+        private String revision = "";
 
-        Rows(SparkSession session, InMemoryFileIndex index, StructType schema, String checksums) {
-            this(session, StoredRows.locationOf((Seq) index.rootPaths()), Collections.emptyList(), schema, 0L);
-            this.index = index;
+        Rows(SparkSession session, InMemoryFileIndex index, StructType schema, String checksums, String revision) {
+            this(
+                    session,
+                    StoredRows.locationOf((Seq) index.rootPaths()) + (revision.isEmpty() ? "" : "/" + revision),
+                    Collections.emptyList(),
+                    schema,
+                    0L);
+            this.index = revision.isEmpty() ? index : StoredFiles.listedIn(checksums, index, session, schema);
+            this.revision = revision;
             this.checksums = checksums;
             Set absent = new TreeSet(Checksums.names(checksums)); // no task would read such a file, or notice its loss
             for (Object file : SessionParts.list(index.allFiles())) {
@@ -272,22 +288,11 @@ public final class StoredRows {
         /** The files. Those of segments are collected on first use, so that an append does not pay for them. */
         synchronized InMemoryFileIndex index() {
             if (this.index == null) {
-                KnownFiles known = new KnownFiles();
-                VectorBuilder roots = new VectorBuilder();
+                List files = new ArrayList();
                 for (Object segment : this.segments) {
-                    Path root =
-                            (Path) ((Seq) StoredRows.tableOf(segment).index().rootPaths()).apply(0);
-                    roots.$plus$eq(root);
-                    known.putLeafFiles(root, StoredRows.filesOf(segment));
+                    files.addAll(StoredRows.filesOf(segment));
                 }
-                this.index = new InMemoryFileIndex(
-                        this.session,
-                        roots.result(),
-                        Map$.MODULE$.empty(),
-                        Option.apply(this.schema),
-                        known,
-                        Option.apply(PartitionSpec.emptySpec()),
-                        Option.empty());
+                this.index = StoredFiles.index(this.session, files, this.schema);
             }
             return this.index;
         }
@@ -331,13 +336,18 @@ public final class StoredRows {
 
         /** The same files as a plain read, which is how PlanWriter saves the table. */
         public Object get() {
+            StringBuilder revisions = new StringBuilder(this.revision);
+            for (Object segment : this.segments) {
+                revisions.append(StoredRows.tableOf(segment).revision);
+            }
             return new HadoopFsRelation(
                     this.index(),
                     new StructType(),
                     this.schema,
                     Option.empty(),
                     new ParquetFileFormat(),
-                    new scala.collection.immutable.Map.Map1(Checksums.OPTION, this.checksums()),
+                    new scala.collection.immutable.Map.Map2(
+                            Checksums.OPTION, this.checksums(), StoredRows.REVISION, revisions.toString()),
                     this.session);
         }
 
@@ -353,21 +363,6 @@ public final class StoredRows {
         public String toString() {
             return this.location;
         }
-    }
-
-    /** Gives an index the files of folders that were listed before. They never change. */
-    private static final class KnownFiles extends FileStatusCache {
-        private final Map files = new HashMap();
-
-        public Option getLeafFiles(Path folder) {
-            return Option.apply(this.files.get(folder));
-        }
-
-        public void putLeafFiles(Path folder, FileStatus[] found) {
-            this.files.put(folder, found);
-        }
-
-        public void invalidateAll() {}
     }
 
     /** Passes columns and filters to Spark's scan builder, and wraps the scan that it builds. */

@@ -1,5 +1,5 @@
 /*
- * Asks the driver to store rows in a named DataFrame, to drop it, to check that a stream may start, or to execute one of the
+ * Asks the driver to store rows in a named DataFrame, to check that a stream may start, or to execute a TableEdit or one of the
  * DerivedStatements (catalog/writes.py). The driver calls the public methods from one of its threads, while the sender waits.
  */
 package jobserver;
@@ -24,6 +24,8 @@ public final class WriteRequest {
     private volatile Throwable failure;
     /** Set if the request is a statement for a materialized view or a streaming table. */
     DerivedStatements.Call statement;
+
+    TableEdit edit;
 
     /** `rows` is null at the start of a stream. `sink` is null for a batch statement. */
     WriteRequest(NamedRelation target, Dataset rows, boolean replace, NamedSink sink) {
@@ -52,6 +54,7 @@ public final class WriteRequest {
                     error.getCause() instanceof InterruptedException ? error.getCause() : (Throwable) error);
         } finally {
             PENDING.remove(id);
+            this.target.lookup.names.responses().clear(); // EXECUTE IMMEDIATE writes during an analysis
         }
         if (this.failure != null) {
             throw NamedRelation.rethrow(this.failure);
@@ -82,8 +85,8 @@ public final class WriteRequest {
         return this.replace;
     }
 
-    public boolean drops() {
-        return this.target.drops;
+    public TableEdit edit() {
+        return this.edit;
     }
 
     public DerivedStatements.Call statement() {

@@ -10,33 +10,38 @@ import org.apache.spark.sql.catalyst.catalog.*;
 
 public final class ReplacedTables implements ExternalCatalogEventListener {
     /** The thread that is replacing each table, by "database.table". */
-    private final Map writers = new ConcurrentHashMap();
+    private static final Map WRITERS = new ConcurrentHashMap();
 
     /** Spark calls this in the thread that changes the catalog. */
     public void onEvent(ExternalCatalogEvent event) {
         if (event instanceof DropTablePreEvent && isSaving(Thread.currentThread())) {
-            this.writers.put(nameOf((TableEvent) event), Thread.currentThread());
+            WRITERS.put(nameOf((TableEvent) event), Thread.currentThread());
         } else if (event instanceof CreateTableEvent) {
-            this.writers.remove(nameOf((TableEvent) event));
+            WRITERS.remove(nameOf((TableEvent) event));
         }
     }
 
     /** The tables that are being replaced now. A failed write sends no event. */
     List names() {
-        for (Object name : this.writers.keySet()) {
-            Thread writer = (Thread) this.writers.get(name);
+        for (Object name : WRITERS.keySet()) {
+            Thread writer = (Thread) WRITERS.get(name);
             if (writer != null && !isSaving(writer)) {
-                this.writers.remove(name, writer);
+                WRITERS.remove(name, writer);
             }
         }
-        return new ArrayList(this.writers.keySet());
+        return new ArrayList(WRITERS.keySet());
+    }
+
+    /** Whether the calling thread is replacing this table. */
+    static boolean isReplacing(String name) {
+        return WRITERS.get(name.toLowerCase(Locale.ROOT)) == Thread.currentThread() && isSaving(Thread.currentThread());
     }
 
     private static String nameOf(TableEvent event) {
         return ((DatabaseEvent) event).database() + "." + event.name();
     }
 
-    private static boolean isSaving(Thread thread) {
+    static boolean isSaving(Thread thread) {
         for (StackTraceElement frame : thread.getStackTrace()) {
             if (frame.getMethodName().equals("saveAsTable")
                     || frame.getClassName().endsWith(".SaveAsV1TableCommand")) {

@@ -149,7 +149,8 @@ final class ViewSources {
                 return otherwise.apply(plan);
             }
             String name = ((View) plan).desc().identifier().table().toLowerCase(Locale.ROOT);
-            return ViewSources.placeholder(name, ((View) plan).output());
+            return ViewSources.placeholder(
+                    TableReads.keyOf(plan) == null ? name : TableReads.keyOf(plan), ((View) plan).output());
         }
     }
 

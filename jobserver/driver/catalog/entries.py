@@ -1,0 +1,50 @@
+"""Describes named DataFrames and tables for Spark's catalog (`TableDescription.java`). Does no I/O."""
+
+from __future__ import annotations
+
+import json
+
+from checkpoint.records import NamedObject, TableDetails
+from jobserver.driver.objects.journal import ContextFolder
+from jobserver.driver.objects.named_objects import Registry
+
+NO_DETAILS = TableDetails("default", "{}")
+
+
+def details_of(record: NamedObject | None) -> TableDetails:
+    return (record and record.table) or NO_DETAILS
+
+
+def names_in(registry: Registry, schema: str, *, tables: bool) -> list[str]:
+    """The lower-case SQL names of a schema's DataFrames. Without `tables`, omits those that SQL has created."""
+    prefix, found = "" if schema == "default" else f"{schema}.", []
+    for name in {name.lower() for name in registry.names() if name.startswith(prefix)}:
+        if known := registry.frame_columns(name):
+            record = registry.record(known[0])
+            if details_of(record).schema == schema and (tables or not (record and record.is_table)):
+                found.append(name.removeprefix(prefix))
+    return found
+
+
+def entry(record: NamedObject | None, folder: ContextFolder | None) -> str:
+    """A JSON object, which has a location if `folder` is given. `record` is None for a DataFrame that is only in memory."""
+    details = details_of(record)
+    return json.dumps(
+        {
+            "schema": details.schema,
+            "description": details.description,
+            "is_table": record and record.is_table,
+            "position": record and f"{record.lineage_id} {record.rows}",
+            "bytes": record and record.size,
+            "location": record and folder and f"{folder.url('objects')}/{_pattern(record)}",
+        }
+    )
+
+
+def _pattern(record: NamedObject) -> str:
+    """A Hadoop glob for exactly the files of this version."""
+    paths = [] if record.segments else list(record.paths)
+    for segment in record.segments:
+        path = segment.path_in(record.name)
+        paths += [f"{path}/{file.name}" for file in segment.entries if segment.revision] or [path]
+    return "{" + ",".join(path.removeprefix("objects/") for path in paths) + "}"

@@ -1,0 +1,91 @@
+"""Executes the statements that create, change and drop stored tables, whichever client sent them (`TableEdit.java`)."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+from pyspark.sql import DataFrame
+
+from checkpoint.contents import Operation
+from checkpoint.records import NamedObject, TableDetails
+from jobserver.driver.catalog.entries import NO_DETAILS, details_of
+from jobserver.driver.catalog.saved import Catalog
+from jobserver.driver.objects import columns
+from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.held import LiveVersion
+from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.objects.tables import Alteration, IfExists, NewRows
+from jobserver.driver.spark.root import Spark
+from jobserver.driver.spark.sessions import plan_of
+from jobserver.driver.threads.jobthreads import current
+from jobserver.model import AttemptRef
+
+
+@dataclass(frozen=True, slots=True)
+class TableEdits:
+    """Thread-safe. Raises AppendRefused, and the errors of Spark and the checkpoint store."""
+
+    spark: Spark
+    registry: Registry
+    catalog: Catalog
+
+    def execute(
+        self,
+        name: str,
+        edit: Any,
+        once_for: Callable[[], AttemptRef | None],
+        forget_lookups: Callable[[], None],
+    ) -> None:
+        """Applies the JVM's `TableEdit` to the object `name`. `once_for` returns the attempt whose retries must not repeat it."""
+        given, tables = json.loads(edit.arguments()), self.registry.tables
+        match operation := Operation(given["operation"]):
+            case Operation.CREATE:
+                self._save_schema(given["schema"])
+                job = attempt.ref.job_id if (attempt := current()) else "unknown"
+                details = TableDetails(given["schema"], given["description"], job)
+                tables.create(
+                    name, self._rows(edit), _storable(given["columns"]), details, IfExists(given["if_exists"])
+                )
+            case Operation.DROP:
+                self.registry.remove(name, free=True)
+            case Operation.RENAME:
+                self._save_schema(given["schema"])
+                tables.rename(name, given["name"], given["schema"])
+            case Operation.TRUNCATE:
+                tables.truncate(name, self._rows(edit))
+            case Operation.ALTER:
+                tables.alter(name, partial(self._alteration, edit))
+            case _:
+                tables.change_rows(name, operation, partial(self._new_rows, edit, forget_lookups), once_for())
+
+    def _save_schema(self, schema: str) -> None:
+        """The table is durable at once, so its schema must not wait for the end of the job that has created it."""
+        if schema != NO_DETAILS.schema:
+            self.catalog.save()
+
+    def _new_rows(self, edit: Any, forget_lookups: Callable[[], None], held: LiveVersion) -> NewRows:
+        forget_lookups()
+        edit.prepare(plan_of(held.value))
+        return NewRows(self._rows(edit), json.loads(edit.arguments())["files"])
+
+    def _alteration(self, edit: Any, held: LiveVersion, record: NamedObject) -> Alteration:
+        edit.prepare(plan_of(held.value), record.schema, details_of(record).description)
+        given = json.loads(edit.arguments())
+        details = replace(details_of(record), description=given["description"])
+        table = None if details == NO_DETAILS else details
+        return Alteration(_storable(given["columns"]), table, self._rows(edit), given["renamed"])
+
+    def _rows(self, edit: Any) -> DataFrame | None:
+        return None if (rows := edit.rows()) is None else DataFrame(rows, self.spark.root)
+
+
+def _storable(schema: str) -> str:
+    try:
+        columns.check_storable(schema, case_sensitive=False)
+    except ValueError as error:
+        raise AppendRefused(str(error)) from error
+    return schema

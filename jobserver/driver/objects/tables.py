@@ -1,0 +1,228 @@
+"""Creates tables, and changes the rows, columns and names of all stored DataFrames. Does not depend on Spark.
+
+Each change takes effect in one manifest. A change of rows reads the version that is current when its turn begins, and keeps
+what was appended since, so it is ordered before those appends. All methods raise the errors of `Appends.commit`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from typing import Any
+
+from checkpoint.appends import segments_of, with_files_replaced
+from checkpoint.contents import Changes, Operation
+from checkpoint.records import Kind, NamedObject, Retention, TableDetails
+from jobserver.driver.objects import columns, retention
+from jobserver.driver.objects.appends import (
+    LOCK_TIMEOUT,
+    AppendRefused,
+    Appends,
+    changed_now,
+    new_revision,
+    refuse_view,
+)
+from jobserver.driver.objects.derived import DerivedFrames
+from jobserver.driver.objects.held import LiveVersion, ObjectStorage, WrittenSegment
+from jobserver.driver.objects.options import DEFAULT_LEVEL
+from jobserver.driver.objects.records import held_of
+from jobserver.driver.objects.turns import Turns
+from jobserver.driver.objects.versions import Versions
+from jobserver.model import AttemptRef
+
+MAX_TRIES = 5
+"""How often a change of rows is computed if overwrites, which do not wait for it, replace the rows that it has read."""
+
+
+class IfExists(StrEnum):
+    """What a new table does to an existing one of its name."""
+
+    FAIL = "fail"
+    KEEP = "keep"
+    REPLACE = "replace"
+
+
+@dataclass(frozen=True, slots=True)
+class NewRows:
+    """The DataFrame `frame` replaces `files`, which are as in `with_files_replaced`."""
+
+    frame: Any
+    files: Mapping[str, Mapping[str, int]]
+
+
+@dataclass(frozen=True, slots=True)
+class Alteration:
+    """The result of ALTER TABLE. `frame` has all rows if the files must be rewritten. `renamed` maps old column names to new."""
+
+    schema: str
+    table: TableDetails | None
+    frame: Any
+    renamed: Mapping[str, str]
+
+
+class Tables:
+    """Thread-safe. `admit` raises ValueError if a new name exceeds the object limit."""
+
+    def __init__(
+        self,
+        versions: Versions,
+        storage: ObjectStorage,
+        appends: Appends,
+        derived: DerivedFrames,
+        turns: Turns,
+        admit: Callable[[list[str]], None],
+    ) -> None:
+        self._versions = versions
+        self._storage = storage
+        self._appends = appends
+        self._derived = derived
+        self._turns = turns
+        self._admit = admit
+
+    def create(self, name: str, frame: Any, schema: str, table: TableDetails, if_exists: IfExists) -> None:
+        """Stores the rows of `frame` as a table with this JSON schema. Streams into a replaced table continue."""
+        record = NamedObject(
+            name, Kind.DATAFRAME, "", "materialize", "sync", DEFAULT_LEVEL, schema, table=table
+        )
+        with _refusing():
+            self._admit([name])
+        read = self._appends.versions_read(name, frame)
+        with self._written(name, frame, schema) as written, self._appends.lock(name):
+            if self._versions.known(name) and if_exists is IfExists.KEEP:
+                return
+            if (old := self._versions.stored.get(name)) is None or if_exists is IfExists.FAIL:
+                self._claim(record)
+                self._appends.overwrite(record, written, Operation.CREATE)
+                return
+            self._appends.check(name)
+            if old.definition is not None:
+                raise AppendRefused(
+                    f"{name} is a {old.definition.kind} and cannot be replaced; drop it first"
+                )
+            self._appends.check_unchanged(old, read)
+            record = replace(record, version=old.version, used=old.used, batches=old.batches)
+            self._appends.overwrite(record, written, Operation.REPLACE)
+
+    def change_rows(
+        self,
+        name: str,
+        operation: Operation,
+        compute: Callable[[LiveVersion], NewRows],
+        once_for: AttemptRef | None,
+    ) -> None:
+        """Replaces the files that `compute` chooses from the current version. `once_for` is as in `Appends.commit`."""
+        self._appends.check(name)
+        with self._turns.take(name):
+            for _ in range(MAX_TRIES):
+                held, read = self._appends.current(name)
+                new = compute(held)
+                with (
+                    self._written(name, new.frame, read.schema or "") as written,
+                    self._appends.locked(name, LOCK_TIMEOUT) as now,
+                ):
+                    now, before = (
+                        self._appends.counted(now),
+                        [each for each in segments_of(read) if each.rows],
+                    )
+                    if now.lineage_id == read.lineage_id and list(segments_of(now)[: len(before)]) == before:
+                        changes = self._appends.changes(operation, once_for, name, written.segment.rows)
+                        self._replace_files(now, new, written, changes)
+                        return
+        raise AppendRefused(
+            f"{name} was overwritten during each of {MAX_TRIES} tries of this statement, which has changed nothing; try again"
+        )
+
+    def _replace_files(
+        self, record: NamedObject, new: NewRows, written: WrittenSegment, changes: Changes
+    ) -> None:
+        if not (new.files or written.segment.rows):
+            self._appends.amend(record, changes.operation)  # the acknowledgement must still pass the fence
+            return
+        segments = with_files_replaced(segments_of(record), new.files, written.segment, new_revision())
+        self._appends.publish(
+            changed_now(record), segments, [written], extends=not new.files, changes=changes
+        )
+
+    def truncate(self, name: str, no_rows: Any) -> None:
+        """Removes all rows without reading any. `no_rows` is an empty DataFrame."""
+        with self._appends.locked(name, LOCK_TIMEOUT) as record:
+            refuse_view(record)
+            with self._written(name, no_rows, record.schema or "") as written:
+                self._appends.overwrite(record, written, Operation.TRUNCATE)
+
+    def alter(self, name: str, compute: Callable[[LiveVersion, NamedObject], Alteration]) -> None:
+        """Changes the columns or the details. Appends wait while files are rewritten, because they have the old columns."""
+        self._appends.check(name)
+        with self._turns.take(name), self._appends.locked(name, LOCK_TIMEOUT) as old:
+            refuse_view(old)
+            new, old = compute(self._appends.loaded(old), old), self._appends.counted(old)
+            if columns.as_nullable(new.schema) == columns.as_nullable(old.schema or "") and new.frame is None:
+                self._appends.amend(replace(old, table=new.table), Operation.ALTER)
+                return
+            record = replace(old, schema=new.schema, table=new.table, retention=_retention_after(old, new))
+            if new.frame is not None:
+                with self._written(name, new.frame, new.schema) as written:
+                    self._appends.overwrite(record, written, Operation.CHANGE_COLUMNS)
+                return
+            segments, same = segments_of(old), columns.difference(old.schema or "", new.schema) is None
+            if not same:
+                segments = tuple(replace(each, revision=new_revision()) for each in segments)
+            self._appends.publish(
+                changed_now(record), segments, (), extends=same, changes=Changes(operation=Operation.ALTER)
+            )
+
+    def rename(self, name: str, new_name: str, schema: str) -> None:
+        """Gives a table the name `new_name`, which is in `schema`. No file moves."""
+        self._appends.check(name)
+        self._appends.current(name)  # commits an async version
+        first, second = sorted((name, new_name))  # all callers take build locks in this order
+        with self._turns.take(name), self._appends.lock(first), self._appends.lock(second):
+            self._appends.check(name)
+            old = self._appends.counted(self._versions.stored[name])
+            if old.definition is not None:
+                raise AppendRefused(f"{name} is a {old.definition.kind} and cannot be renamed")
+            if self._appends.loaded(old).record is None:
+                raise AppendRefused(
+                    f"{name} was updated during this statement, which has changed nothing; try again"
+                )
+            table = replace(old.table or TableDetails(schema, "{}"), schema=schema)
+            record = changed_now(replace(old, name=new_name, table=table))
+            self._claim(record)
+            segments = [replace(each, home=each.home or name) for each in segments_of(old)]
+            with self._derived.removing(name, "renamed"):
+                changes = Changes(remove=[name], operation=Operation.RENAME)
+                self._appends.publish(record, segments, (), extends=False, changes=changes)
+
+    def _claim(self, record: NamedObject) -> None:
+        with self._versions.lock, _refusing():
+            if self._versions.known(record.name):
+                raise ValueError(
+                    f"a table or named object {record.name} already exists; drop it, or choose another name"
+                )
+            self._versions.tell_apart(held_of(record))
+
+    @contextmanager
+    def _written(self, name: str, frame: Any, schema: str) -> Iterator[WrittenSegment]:
+        with self._derived.segment(name, schema) as pending:
+            self._storage.segments.write(pending, frame)
+            yield self._storage.segments.seal(pending)
+
+
+def _retention_after(record: NamedObject, new: Alteration) -> Retention | None:
+    if (old := record.retention) is None:
+        return None
+    try:
+        return retention.resolved(replace(old, column=new.renamed.get(old.column, old.column)), new.schema)
+    except ValueError as error:
+        text = f"the retention period of {record.name} needs the time column {old.column}; remove the period first"
+        raise AppendRefused(text) from error
+
+
+@contextmanager
+def _refusing() -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:
+        raise AppendRefused(str(error)) from error

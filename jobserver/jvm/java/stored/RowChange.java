@@ -1,0 +1,230 @@
+/*
+ * DELETE, UPDATE, MERGE and REPLACE WHERE. Spark has rewritten the statement into a query that returns the new contents of
+ * whatever part of the table it reads. This class finds the files that have a matching row, and makes the query read only those.
+ */
+package jobserver;
+
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Set;
+import org.apache.spark.sql.Dataset;
+import org.apache.spark.sql.Row;
+import org.apache.spark.sql.catalyst.expressions.Alias;
+import org.apache.spark.sql.catalyst.expressions.And;
+import org.apache.spark.sql.catalyst.expressions.Attribute;
+import org.apache.spark.sql.catalyst.expressions.AttributeSet;
+import org.apache.spark.sql.catalyst.expressions.EqualNullSafe;
+import org.apache.spark.sql.catalyst.expressions.Expression;
+import org.apache.spark.sql.catalyst.expressions.InputFileName;
+import org.apache.spark.sql.catalyst.expressions.Literal;
+import org.apache.spark.sql.catalyst.expressions.NamedExpression;
+import org.apache.spark.sql.catalyst.expressions.Not;
+import org.apache.spark.sql.catalyst.expressions.SubqueryExpression;
+import org.apache.spark.sql.catalyst.optimizer.ComputeCurrentTime;
+import org.apache.spark.sql.catalyst.optimizer.InlineCTE;
+import org.apache.spark.sql.catalyst.plans.LeftSemi$;
+import org.apache.spark.sql.catalyst.plans.logical.Distinct;
+import org.apache.spark.sql.catalyst.plans.logical.Filter;
+import org.apache.spark.sql.catalyst.plans.logical.Join;
+import org.apache.spark.sql.catalyst.plans.logical.JoinHint;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.MergeRows;
+import org.apache.spark.sql.catalyst.plans.logical.OverwriteByExpression;
+import org.apache.spark.sql.catalyst.plans.logical.Project;
+import org.apache.spark.sql.catalyst.plans.logical.ReplaceData;
+import org.apache.spark.sql.catalyst.plans.logical.Union;
+import org.apache.spark.sql.catalyst.plans.logical.V2WriteCommand;
+import org.apache.spark.sql.catalyst.plans.logical.View;
+import org.apache.spark.sql.catalyst.rules.Rule;
+import org.apache.spark.sql.catalyst.types.DataTypeUtils;
+import org.apache.spark.sql.execution.LogicalRDD;
+import org.apache.spark.sql.execution.QueryExecution;
+import scala.Option;
+
+public final class RowChange extends TableEdit {
+    private final StoredTable table;
+    private final LogicalPlan statement;
+    /** The plans of the versions that the statement has looked up itself, by name. */
+    private final Map lookedUp;
+
+    private final List storedSources = new ArrayList();
+
+    private RowChange(StoredTable table, LogicalPlan statement, String operation) {
+        super(table.relation, operation);
+        this.table = table;
+        this.statement = statement;
+        this.lookedUp = new HashMap(table.responses);
+    }
+
+    static TableEdit of(StoredTable table, LogicalPlan plan) {
+        // The statement becomes several queries, which cannot share the tables of a WITH clause.
+        Rule inline = (Rule) CaseClasses.create(InlineCTE.class, new Object[] {Boolean.TRUE});
+        LogicalPlan write = (LogicalPlan) inline.apply(plan);
+        if (write instanceof ReplaceData) {
+            return new RowChange(
+                    table, write, ((ReplaceData) write).operation().command().name());
+        }
+        if (!write.nodeName().matches("OverwriteByExpression|AppendData|InsertOnlyMerge")) {
+            throw table.unsupported();
+        }
+        return new RowChange(table, write, write instanceof OverwriteByExpression ? "REPLACE WHERE" : "MERGE");
+    }
+
+    void run() {
+        try {
+            super.run();
+        } finally {
+            for (Object source : this.storedSources) {
+                ((LogicalRDD) source).rdd().unpersist(false);
+            }
+        }
+    }
+
+    /** Computes `rows` and the argument "files" for the plan of the table's current version. */
+    public void prepare(LogicalPlan version) throws Exception {
+        if (!version.schema().sameType(this.target.schema())) {
+            throw NamedRelation.refuse(
+                    "The columns of " + this.target.name + " have changed while the statement waited. Try again.");
+        }
+        StoredRows.Rows all = StoredRows.rowsOf(version);
+        LogicalPlan write = (LogicalPlan) ComputeCurrentTime.apply(this.withCurrentInputs(version));
+        LogicalPlan query = ((V2WriteCommand) write).query();
+        StoredFiles files = new StoredFiles(all);
+        if (write instanceof OverwriteByExpression) {
+            Expression condition = ((OverwriteByExpression) write).deleteExpr();
+            files = this.matching(files, condition, null);
+            Expression differs = new Not(new EqualNullSafe(condition, Literal.TrueLiteral()));
+            LogicalPlan kept = new Filter(differs, this.scan(files.table(), condition.references()));
+            query = new Union(NamedTables.seq(Arrays.asList(new Object[] {kept, query})), false, false);
+        } else if (write instanceof ReplaceData) {
+            Expression condition = ((ReplaceData) write).condition();
+            Join join = null;
+            if (query instanceof MergeRows && !Literal.TrueLiteral().equals(condition)) {
+                join = this.withStoredSource((Join) ((MergeRows) query).child());
+                query = (LogicalPlan) CaseClasses.with(query, "child", join);
+                condition = (Expression) join.condition().get();
+            }
+            files = this.matching(files, condition, join);
+            query = this.reading(query, files.table());
+        } else { // a MERGE that only inserts
+            files = files.only(Collections.EMPTY_SET);
+            query = this.reading(query, all);
+        }
+        List columns = new ArrayList();
+        for (String name : this.target.schema().fieldNames()) {
+            columns.add(Plans.column(query, name));
+        }
+        this.rows = new Project(NamedTables.seq(columns), query);
+        this.with("files", files.rowCounts());
+    }
+
+    /** Other changes may have committed since the analysis. All inputs are fixed now, so that each query sees the same rows. */
+    private LogicalPlan withCurrentInputs(LogicalPlan version) {
+        final Map versions = new HashMap(Collections.singletonMap(this.target.name, version));
+        final Map lookedUp = this.lookedUp;
+        final NamedTables.Lookup lookup = this.target.lookup;
+        return (LogicalPlan) this.statement.transformUpWithSubqueries(new Plans.Rewrite() {
+            LogicalPlan rewrite(LogicalPlan node) {
+                String key = TableReads.keyOf(node);
+                if (key == null
+                        && node instanceof View
+                        && ((View) node).desc().properties().contains(NamedTables.GLOBAL_NAME)) {
+                    key = ((View) node).desc().identifier().table().toLowerCase(Locale.ROOT);
+                }
+                Object seen = lookedUp.get(key);
+                if (!TableReads.isTable(node)
+                        && !(seen instanceof LogicalPlan && TableReads.readsSameRows(node, (LogicalPlan) seen))) {
+                    return node; // a DataFrame from before the statement keeps its rows
+                }
+                if (!versions.containsKey(key)) {
+                    versions.put(key, lookup.version(key));
+                }
+                return ((View) TableReads.rebind(node, (LogicalPlan) versions.get(key))).child();
+            }
+        });
+    }
+
+    /** If the source gave other rows the second time, the merge would miss their matches and insert duplicates. */
+    private Join withStoredSource(Join join) {
+        Dataset stored = Plans.frame(this.target.session, join.right()).localCheckpoint(true);
+        LogicalPlan source = ((QueryExecution) stored.queryExecution()).analyzed();
+        this.storedSources.add(source);
+        return (Join) CaseClasses.with(join, "right", source);
+    }
+
+    /** The files with a row for which the condition is true. `merge` is null unless it is the condition of that join. */
+    private StoredFiles matching(StoredFiles files, Expression condition, Join merge) throws Exception {
+        if (Literal.TrueLiteral().equals(condition)) {
+            return files;
+        }
+        AttributeSet own = merge == null
+                ? condition.references()
+                : condition.references().intersect(merge.left().outputSet());
+        LogicalPlan rows = withSimpleFilters(this.scan(files.table(), own), condition);
+        Alias file = Plans.named(new InputFileName(), "file");
+        List columns = new ArrayList(SessionParts.list(own.toSeq()));
+        columns.add(file);
+        rows = new Project(NamedTables.seq(columns), rows);
+        rows = merge == null
+                ? (LogicalPlan) new Filter(condition, rows)
+                : new Join(rows, merge.right(), LeftSemi$.MODULE$, Option.apply(condition), JoinHint.NONE());
+        rows = new Distinct(new Project(NamedTables.seq(Collections.singleton(file.toAttribute())), rows));
+        Set names = new HashSet();
+        for (Object row : Plans.frame(this.target.session, rows).collectAsList()) {
+            String url = ((Row) row).getString(0);
+            names.add(url.substring(url.lastIndexOf('/') + 1));
+        }
+        return files.only(names);
+    }
+
+    /** Lets Parquet's statistics skip files. Spark pushes no filter through `input_file_name`. */
+    private static LogicalPlan withSimpleFilters(LogicalPlan scan, Expression condition) {
+        if (condition instanceof And) {
+            return withSimpleFilters(withSimpleFilters(scan, ((And) condition).left()), ((And) condition).right());
+        }
+        boolean simple =
+                condition.references().subsetOf(scan.outputSet()) && !SubqueryExpression.hasSubquery(condition);
+        return simple ? (LogicalPlan) new Filter(condition, scan) : scan;
+    }
+
+    /** All columns of `rows`. Those in `known` keep their IDs. */
+    private LogicalPlan scan(StoredRows.Rows rows, AttributeSet known) {
+        List columns = new ArrayList(SessionParts.list(DataTypeUtils.toAttributes(this.target.schema())));
+        for (Object each : SessionParts.list(known.toSeq())) {
+            // A reference has the spelling of the statement.
+            Attribute column = (Attribute) ViewSources.empty(NamedTables.seq(columns))
+                    .resolve(
+                            NamedTables.seq(Collections.singleton(((NamedExpression) each).name())),
+                            Plans.stateOf(this.target.session).conf().resolver())
+                    .get();
+            for (int i = 0; i < columns.size(); i++) {
+                if (column.semanticEquals((Expression) columns.get(i))) {
+                    columns.set(i, ((Attribute) columns.get(i)).withExprId(((NamedExpression) each).exprId()));
+                }
+            }
+        }
+        return read(rows, NamedTables.seq(columns));
+    }
+
+    private LogicalPlan reading(LogicalPlan query, final StoredRows.Rows rows) {
+        final StoredTable table = this.table;
+        return (LogicalPlan) query.transformUpWithSubqueries(new Plans.Rewrite() {
+            LogicalPlan rewrite(LogicalPlan node) {
+                return StoredTable.of(node) == table ? RowChange.read(rows, node.output()) : node;
+            }
+        });
+    }
+
+    /** `rows` is null if there are no files. The analyzer must not give CHAR columns new IDs. */
+    static LogicalPlan read(StoredRows.Rows rows, Object columns) {
+        LogicalPlan plan = rows == null ? ViewSources.empty(columns) : StoredRows.relationOf(rows, columns);
+        plan.setAnalyzed();
+        return plan;
+    }
+}

@@ -1,0 +1,81 @@
+/* Spark's own session catalog, extended by the named DataFrames and the tables in the manifest. Plugins delegate to it. */
+package jobserver;
+
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.Locale;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.catalyst.TableIdentifier;
+import org.apache.spark.sql.catalyst.analysis.TableAlreadyExistsException;
+import org.apache.spark.sql.connector.catalog.CatalogExtension;
+import org.apache.spark.sql.connector.catalog.Identifier;
+import org.apache.spark.sql.connector.catalog.Table;
+import org.apache.spark.sql.execution.datasources.v2.V2SessionCatalog;
+import scala.Option;
+
+final class StoredCatalog extends V2SessionCatalog {
+    private final NamedTables.Lookup lookup;
+    private final SparkSession session;
+
+    private StoredCatalog(NamedTables.Lookup lookup, SparkSession session) {
+        super(lookup.catalog);
+        this.lookup = lookup;
+        this.session = session;
+    }
+
+    /** Idempotent. */
+    static void install(NamedTables.Lookup lookup, SparkSession session) {
+        Object catalogs = Plans.stateOf(session).catalogManager();
+        synchronized (catalogs) {
+            if (SparkInternals.SESSION_CATALOG.get(catalogs).getClass() != V2SessionCatalog.class) {
+                return;
+            }
+            StoredCatalog catalog = new StoredCatalog(lookup, session);
+            SparkInternals.SESSION_CATALOG.set(catalogs, catalog);
+            Object plugin = SessionParts.orNull(
+                    ((scala.collection.Map) SparkInternals.CATALOGS.get(catalogs)).get(NamedTables.CATALOG));
+            if (plugin instanceof CatalogExtension) {
+                ((CatalogExtension) plugin).setDelegateCatalog(catalog);
+            }
+        }
+    }
+
+    public Table loadTable(Identifier name) {
+        NamedRelation found = this.find(name);
+        return found == null ? super.loadTable(name) : (Table) new StoredTable(found, false);
+    }
+
+    public Table alterTable(Identifier name, org.apache.spark.sql.connector.catalog.TableChange... changes) {
+        NamedRelation found = this.find(name);
+        if (found == null) {
+            return super.alterTable(name, changes);
+        }
+        new TableAlteration(found, Arrays.asList((Object[]) changes), Collections.EMPTY_MAP).run();
+        return null; // Spark does not use the result
+    }
+
+    public void renameTable(Identifier name, Identifier newName) {
+        NamedRelation found = this.find(name);
+        if (found == null) {
+            super.renameTable(name, newName);
+            return;
+        }
+        String schema =
+                String.join(".", newName.namespace()).toLowerCase(Locale.ROOT).replaceFirst("^spark_catalog\\.", "");
+        TableCreation.checkName(this.lookup, schema, newName.name());
+        if (this.lookup.catalog.tableExists(new TableIdentifier(newName.name(), Option.apply(schema)))) {
+            throw NamedRelation.rethrow(new TableAlreadyExistsException(schema, newName.name()));
+        }
+        this.lookup.tables().dropHidden(found.description);
+        new TableEdit(found, "RENAME")
+                .with("schema", schema)
+                .with("name", TableDescription.keyOf(schema, newName.name()))
+                .run();
+    }
+
+    private NamedRelation find(Identifier name) {
+        TableDescription found =
+                name.namespace().length == 1 ? this.lookup.find(name.namespace()[0], name.name()) : null;
+        return found == null ? null : NamedRelation.forReading(this.lookup, this.session, found);
+    }
+}

@@ -1,0 +1,160 @@
+/* Some of the Parquet files of a stored version. Spark's file names are unique, also across segments. */
+package jobserver;
+
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.UUID;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.Path;
+import org.apache.parquet.HadoopReadOptions;
+import org.apache.parquet.hadoop.ParquetFileReader;
+import org.apache.parquet.hadoop.util.HadoopInputFile;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.execution.datasources.PartitionSpec;
+import org.apache.spark.sql.execution.datasources.FileStatusCache;
+import org.apache.spark.sql.execution.datasources.InMemoryFileIndex;
+import org.apache.spark.sql.types.StructType;
+import scala.Option;
+
+final class StoredFiles {
+    private final StoredRows.Rows version;
+    private final List files;
+
+    StoredFiles(StoredRows.Rows version) {
+        this(version, SessionParts.list(version.index().allFiles()));
+    }
+
+    private StoredFiles(StoredRows.Rows version, List files) {
+        this.version = version;
+        this.files = files;
+    }
+
+    /** The files with these names. A segment without checksums has no list of its files, so it is taken whole. */
+    StoredFiles only(Set names) {
+        Set listed = new HashSet(Checksums.names(this.version.checksums())),
+                whole = new HashSet(),
+                unknown = new HashSet(names);
+        for (Object file : this.files) {
+            if (unknown.remove(pathOf(file).getName())
+                    && !listed.contains(pathOf(file).getName())) {
+                whole.add(pathOf(file).getParent());
+            }
+        }
+        if (!unknown.isEmpty()) {
+            throw new IllegalStateException("the files " + unknown + " do not belong to " + this.version);
+        }
+        List chosen = new ArrayList();
+        for (Object file : this.files) {
+            if (names.contains(pathOf(file).getName())
+                    || whole.contains(pathOf(file).getParent())) {
+                chosen.add(file);
+            }
+        }
+        return new StoredFiles(this.version, chosen);
+    }
+
+    /** A table that reads these files, and never a cache or the accelerator's copy. Null if there are none. */
+    StoredRows.Rows table() {
+        if (this.files.isEmpty()) {
+            return null;
+        }
+        Set names = new HashSet();
+        for (Object file : this.files) {
+            names.add(pathOf(file).getName());
+        }
+        StringBuilder checksums = new StringBuilder();
+        for (String line : this.version.checksums().split("\n")) {
+            if (names.contains(line.substring(line.lastIndexOf(' ') + 1))) {
+                checksums.append(line).append('\n');
+            }
+        }
+        InMemoryFileIndex index = index(this.version.session, this.files, this.version.schema());
+        return new StoredRows.Rows(
+                this.version.session,
+                index,
+                this.version.schema(),
+                checksums.toString(),
+                UUID.randomUUID().toString());
+    }
+
+    /** The number of rows in each file, by the name of its folder and its own name. Reads the footers. */
+    Map rowCounts() throws java.io.IOException {
+        Configuration conf = Plans.stateOf(this.version.session).newHadoopConf();
+        Map counts = new TreeMap();
+        for (Object file : this.files) {
+            String folder = pathOf(file).getParent().getName();
+            counts.putIfAbsent(folder, new TreeMap());
+            ((Map) counts.get(folder)).put(pathOf(file).getName(), Long.valueOf(rowsIn((FileStatus) file, conf)));
+        }
+        return counts;
+    }
+
+    static long rowsIn(FileStatus file, Configuration conf) throws java.io.IOException {
+        ParquetFileReader reader = ParquetFileReader.open(
+                HadoopInputFile.fromStatus(file, conf),
+                HadoopReadOptions.builder(conf).build());
+        try {
+            return reader.getRecordCount();
+        } finally {
+            reader.close();
+        }
+    }
+
+    /** Omits the files that revised segments have lost: those without a checksum, in a folder where another file has one. */
+    static InMemoryFileIndex listedIn(
+            String checksums, InMemoryFileIndex found, SparkSession session, StructType schema) {
+        Set listed = new HashSet(Checksums.names(checksums)), folders = new HashSet();
+        List all = SessionParts.list(found.allFiles()), files = new ArrayList();
+        for (Object file : all) {
+            if (listed.contains(pathOf(file).getName())) {
+                folders.add(pathOf(file).getParent());
+            }
+        }
+        for (Object file : all) {
+            if (listed.contains(pathOf(file).getName())
+                    || !folders.contains(pathOf(file).getParent())) {
+                files.add(file);
+            }
+        }
+        return files.size() == all.size() ? found : index(session, files, schema);
+    }
+
+    /** An index of these files, with their folders in the same order. Nothing is listed. */
+    static InMemoryFileIndex index(SparkSession session, List files, StructType schema) {
+        KnownFiles known = new KnownFiles();
+        for (Object file : files) {
+            known.byFolder.putIfAbsent(pathOf(file).getParent(), new ArrayList());
+            ((List) known.byFolder.get(pathOf(file).getParent())).add(file);
+        }
+        return new InMemoryFileIndex(
+                session,
+                NamedTables.seq(known.byFolder.keySet()),
+                scala.collection.immutable.Map$.MODULE$.empty(),
+                Option.apply(schema),
+                known,
+                Option.apply(PartitionSpec.emptySpec()),
+                Option.empty());
+    }
+
+    private static Path pathOf(Object file) {
+        return ((FileStatus) file).getPath();
+    }
+
+    private static final class KnownFiles extends FileStatusCache {
+        final Map byFolder = new LinkedHashMap();
+
+        public Option getLeafFiles(Path folder) {
+            return Option.apply((Object) ((List) this.byFolder.get(folder)).toArray(new FileStatus[0]));
+        }
+
+        public void putLeafFiles(Path folder, FileStatus[] found) {}
+
+        public void invalidateAll() {}
+    }
+}

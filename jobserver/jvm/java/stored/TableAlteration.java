@@ -1,0 +1,172 @@
+/*
+ * ALTER TABLE, except for RENAME TO. Parquet files are read by column name, so a new column or another order of the columns
+ * needs no new files. Any other change of names or types rewrites them, which also erases a dropped column.
+ */
+package jobserver;
+
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import org.apache.spark.sql.Dataset;
+import org.apache.spark.sql.catalyst.parser.CatalystSqlParser$;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.Project;
+import org.apache.spark.sql.catalyst.trees.CurrentOrigin;
+import org.apache.spark.sql.catalyst.util.CharVarcharUtils;
+import org.apache.spark.sql.connector.catalog.CatalogV2Util;
+import org.apache.spark.sql.execution.QueryExecution;
+import org.apache.spark.sql.internal.SQLConf;
+import org.apache.spark.sql.types.DataType$;
+import org.apache.spark.sql.types.DataType;
+import org.apache.spark.sql.types.Metadata;
+import org.apache.spark.sql.types.MetadataBuilder;
+import org.apache.spark.sql.types.StructField;
+import org.apache.spark.sql.types.StructType;
+import scala.Option;
+import org.apache.spark.sql.connector.catalog.TableChange.AddColumn;
+import org.apache.spark.sql.connector.catalog.TableChange.ColumnChange;
+import org.apache.spark.sql.connector.catalog.TableChange.RemoveProperty;
+import org.apache.spark.sql.connector.catalog.TableChange.RenameColumn;
+import org.apache.spark.sql.connector.catalog.TableChange.SetProperty;
+import org.apache.spark.sql.connector.catalog.TableChange.UpdateColumnPosition;
+import org.apache.spark.sql.connector.catalog.TableChange.UpdateColumnType;
+
+public final class TableAlteration extends TableEdit {
+    /** The value of a column in the files that lack it. */
+    private static final String EXISTS_DEFAULT = "EXISTS_DEFAULT";
+
+    /** Spark accepts these as wider types, but they lose digits or change the meaning. */
+    private static final String LOSSY =
+            "(int|bigint) to float|bigint to (double|timestamp)|timestamp to bigint|timestamp\\w* to timestamp\\w*|binary to .*";
+
+    private final List changes;
+    private final Map members;
+
+    /** `changes` are Spark's. `members` replace those of the stored description. */
+    TableAlteration(NamedRelation target, List changes, Map members) {
+        super(target, "ALTER");
+        this.changes = changes;
+        this.members = members;
+    }
+
+    /** Computes `rows` and the arguments, from the plan, the JSON schema and the stored description of the current version. */
+    public void prepare(LogicalPlan version, String columns, String stored) {
+        Map description = TableDescription.parse(stored), renamed = new TreeMap();
+        description.putAll(this.members);
+        StructType old = ((StructType) DataType.fromJson(columns)).asNullable(), schema = old;
+        LogicalPlan rows = version;
+        boolean rewrites = false;
+        for (Object change : this.changes) {
+            if (!(change instanceof ColumnChange)) {
+                this.describe(description, change);
+                continue;
+            }
+            String[] path = ((ColumnChange) change).fieldNames();
+            StructType next = this.changed(schema, (ColumnChange) change);
+            boolean byName =
+                    path.length == 1 && (change instanceof AddColumn || change instanceof UpdateColumnPosition);
+            rewrites |= !byName && !DataType$.MODULE$.equalsIgnoreNullability(schema, next);
+            if (change instanceof RenameColumn && path.length == 1) {
+                renamed.put(path[0], ((RenameColumn) change).newName());
+            }
+            rows = converted(rows, next, change instanceof RenameColumn || change instanceof UpdateColumnType);
+            schema = next;
+        }
+        this.rows = rewrites ? rows : null;
+        this.with("columns", withOldValues(schema, old).json()).with("renamed", renamed);
+        this.with("description", NamedTables.json(description)).with("schema", this.target.description.schema);
+    }
+
+    private StructType changed(StructType schema, ColumnChange change) {
+        String column = String.join(".", change.fieldNames());
+        if (change instanceof AddColumn && !((AddColumn) change).isNullable()) {
+            throw NamedRelation.refuse(
+                    "The new column " + column + " cannot be NOT NULL, because all columns of a table accept nulls.");
+        }
+        StructType raw = CharVarcharUtils.getRawSchema(schema);
+        if (change instanceof UpdateColumnType) {
+            Option found = raw.findNestedField(
+                    NamedTables.seq(Arrays.asList(change.fieldNames())),
+                    true,
+                    SQLConf.get().resolver(),
+                    CurrentOrigin.get());
+            DataType from = ((StructField) ((scala.Tuple2) found.get())._2()).dataType(),
+                    to = ((UpdateColumnType) change).newDataType();
+            String types = from.catalogString() + " to " + to.catalogString();
+            if (!from.equals(to) && (types.matches(LOSSY) || !schema.sameType(this.target.schema()))) {
+                throw NamedRelation.refuse("Changing the column " + column + " from " + types
+                        + " could change its values. Use CREATE OR REPLACE TABLE with a CAST.");
+            }
+        }
+        StructType next = CatalogV2Util.applySchemaChanges(
+                raw, NamedTables.seq(Collections.singleton(change)), Option.apply("parquet"), "ALTER TABLE");
+        return TableCreation.stored(withoutRawTypes(next));
+    }
+
+    /** Spark keeps the length of a CHAR column in its metadata, which must not outlast a change of the type. */
+    private static StructType withoutRawTypes(StructType schema) {
+        StructType result = new StructType();
+        for (StructField field : schema.fields()) {
+            Metadata metadata = new MetadataBuilder()
+                    .withMetadata(field.metadata())
+                    .remove("__CHAR_VARCHAR_TYPE_STRING")
+                    .build();
+            result = result.add((StructField) CaseClasses.with(field, "metadata", metadata));
+        }
+        return result;
+    }
+
+    /** Spark 3.5 would give the old rows a column's current default whenever another column is added. */
+    private static StructType withOldValues(StructType schema, StructType old) {
+        StructType result = new StructType();
+        for (StructField field : schema.fields()) {
+            if (Arrays.asList(old.fieldNames()).contains(field.name())
+                    && field.metadata().contains(EXISTS_DEFAULT)) {
+                Metadata before = old.apply(field.name()).metadata();
+                field = field.withExistenceDefaultValue(
+                        before.contains(EXISTS_DEFAULT) ? before.getString(EXISTS_DEFAULT) : "NULL");
+            }
+            result = result.add(field);
+        }
+        return result;
+    }
+
+    private LogicalPlan converted(LogicalPlan rows, StructType schema, boolean byPosition) {
+        List columns = new ArrayList();
+        for (StructField field : schema.fields()) {
+            Object value = byPosition
+                    ? SessionParts.list(rows.output()).get(columns.size())
+                    : (Object) Plans.column(rows, field.name());
+            if (value == null) {
+                String text = field.metadata().contains(EXISTS_DEFAULT)
+                        ? field.metadata().getString(EXISTS_DEFAULT)
+                        : "NULL";
+                value = Plans.cast(CatalystSqlParser$.MODULE$.parseExpression(text), field.dataType());
+            }
+            columns.add(Plans.named(byPosition ? (Object) Plans.cast(value, field.dataType()) : value, field.name()));
+        }
+        Dataset frame = Plans.frame(this.target.session, new Project(NamedTables.seq(columns), rows));
+        return ((QueryExecution) (byPosition ? frame : frame.to(schema)).queryExecution()).analyzed();
+    }
+
+    private void describe(Map description, Object change) {
+        String key = change instanceof SetProperty
+                ? ((SetProperty) change).property()
+                : change instanceof RemoveProperty ? ((RemoveProperty) change).property() : "location";
+        if (key.equals("location")) {
+            throw NamedRelation.refuse(this.target.name
+                    + " is stored by the job server, so it cannot get a location, clustering or constraints."
+                    + " Copy it to a table USING another format.");
+        }
+        description.putIfAbsent("properties", new TreeMap());
+        Map place = key.matches("comment|collation") ? description : (Map) description.get("properties");
+        if (change instanceof SetProperty) {
+            place.put(key, ((SetProperty) change).value());
+        } else {
+            place.remove(key);
+        }
+    }
+}

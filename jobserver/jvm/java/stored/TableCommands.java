@@ -1,0 +1,82 @@
+/*
+ * Runs after Spark has analyzed and checked a statement, and before it looks for cached data. It replaces the commands that
+ * change stored tables with requests to the driver. It also makes a DataFrame read the newest version of each table that SQL has
+ * created, as with Spark's own tables.
+ */
+package jobserver;
+
+import java.util.HashMap;
+import java.util.Map;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.SparkSessionExtensions;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.TruncateTable;
+import org.apache.spark.sql.catalyst.plans.logical.V2WriteCommand;
+import org.apache.spark.sql.catalyst.plans.logical.WithCTE;
+import org.apache.spark.sql.catalyst.rules.Rule;
+import org.apache.spark.sql.catalyst.trees.TreeNode;
+import org.apache.spark.sql.execution.command.CreateDataSourceTableAsSelectCommand;
+import org.apache.spark.sql.execution.command.CreateDataSourceTableCommand;
+
+public final class TableCommands extends Rule {
+    private final NamedTables names;
+    private final SparkSession session;
+
+    TableCommands(NamedTables names, SparkSession session) {
+        this.names = names;
+        this.session = session;
+    }
+
+    static void install(final NamedTables names, SparkSessionExtensions extensions) {
+        TableCreation.markDefaultFormat();
+        extensions.injectResolutionRule(new scala.runtime.AbstractFunction1() {
+            public Object apply(Object session) {
+                return new TableReads();
+            }
+        });
+        extensions.injectPlanNormalizationRule(new scala.runtime.AbstractFunction1() {
+            public Object apply(Object session) {
+                return new TableCommands(names, (SparkSession) session);
+            }
+        });
+    }
+
+    public TreeNode apply(TreeNode plan) {
+        final TableCommands rule = this;
+        final Map versions = new HashMap();
+        return (TreeNode) ((LogicalPlan) plan).transformDownWithSubqueries(new Plans.Rewrite() {
+            LogicalPlan rewrite(LogicalPlan node) {
+                if (TableReads.isTable(node)) {
+                    String key = TableReads.keyOf(node);
+                    if (!versions.containsKey(key)) {
+                        versions.put(key, rule.lookup().version(key));
+                    }
+                    return TableReads.rebind(node, (LogicalPlan) versions.get(key));
+                }
+                TableEdit edit = rule.editFor(node);
+                return edit == null ? node : edit.command();
+            }
+        });
+    }
+
+    NamedTables.Lookup lookup() {
+        return this.names.lookupOf(Plans.stateOf(this.session).catalog());
+    }
+
+    TableEdit editFor(LogicalPlan node) {
+        Object command = node instanceof WithCTE ? ((WithCTE) node).plan() : node;
+        if (command instanceof V2WriteCommand) {
+            StoredTable target = StoredTable.of(((V2WriteCommand) command).table());
+            return target == null ? null : RowChange.of(target, node);
+        }
+        if (node instanceof TruncateTable && StoredTable.of(node.productElement(0)) != null) {
+            NamedRelation target = StoredTable.of(node.productElement(0)).relation;
+            TableEdit edit = new TableEdit(target, "TRUNCATE");
+            edit.rows = Plans.noRows(target.schema());
+            return edit;
+        }
+        boolean creates =
+                node instanceof CreateDataSourceTableCommand || node instanceof CreateDataSourceTableAsSelectCommand;
+        return creates ? TableCreation.of(this.lookup(), this.session, node) : null;
+    }
+}

@@ -1,0 +1,141 @@
+/*
+ * What Spark's catalog shows of a named DataFrame or a table (catalog/entries.py). The member "description" is stored in the
+ * manifest as `TableDetails.description`, so its keys must not change.
+ */
+package jobserver;
+
+import java.util.Collections;
+import java.util.Locale;
+import java.util.Map;
+import java.util.TreeMap;
+import org.apache.hadoop.fs.Path;
+import org.apache.spark.sql.catalyst.TableIdentifier;
+import org.apache.spark.sql.catalyst.catalog.CatalogColumnStat;
+import org.apache.spark.sql.catalyst.catalog.CatalogStatistics;
+import org.apache.spark.sql.catalyst.catalog.CatalogStorageFormat;
+import org.apache.spark.sql.catalyst.catalog.CatalogTable;
+import org.apache.spark.sql.catalyst.catalog.CatalogTableType;
+import org.apache.spark.sql.catalyst.util.CharVarcharUtils;
+import org.apache.spark.sql.types.StructType;
+import scala.Option;
+import scala.collection.JavaConverters;
+import scala.math.BigInt;
+
+final class TableDescription {
+    /** The name of the object: `TABLE` or `SCHEMA.TABLE`, in lower case. */
+    final String key;
+
+    final String schema;
+    final String name;
+    /** Whether SQL has created it. The catalog lists other DataFrames as views, and also has them as global views. */
+    final boolean isTable;
+
+    private final Map entry;
+    private final Map stored;
+
+    TableDescription(String key, String json) {
+        this.key = key;
+        this.entry = parse(json);
+        this.stored = parse((String) this.entry.get("description"));
+        this.schema = (String) this.entry.get("schema");
+        this.name = this.schema.equals(NamedTables.SCHEMA) ? key : key.substring(this.schema.length() + 1);
+        this.isTable = Boolean.TRUE.equals(this.entry.get("is_table"));
+    }
+
+    static String keyOf(String schema, String name) {
+        return (NamedTables.SCHEMA.equalsIgnoreCase(schema) ? name : schema + "." + name).toLowerCase(Locale.ROOT);
+    }
+
+    static Map parse(String json) {
+        try {
+            return (Map) NamedTables.JSON.readValue(json, Map.class);
+        } catch (java.io.IOException error) {
+            throw new IllegalStateException(error);
+        }
+    }
+
+    /** The stored description of a new table. */
+    static Map of(CatalogTable table) {
+        Map found = new TreeMap();
+        Map properties = new TreeMap(JavaConverters.mapAsJavaMap(table.properties()));
+        properties.remove(TableCreation.MARKER);
+        found.put("properties", properties);
+        found.put("comment", SessionParts.orNull(table.comment()));
+        found.put("createTime", Long.valueOf(table.createTime()));
+        found.put("createVersion", table.createVersion());
+        if (CaseClasses.has(table, "collation")) {
+            found.put("collation", SessionParts.orNull(Reflection.get(table, "collation")));
+        }
+        return found;
+    }
+
+    /** The stored form of the result of ANALYZE. It is shown until the rows change. */
+    Map statistics(CatalogStatistics computed) {
+        Map columns = new TreeMap(), found = new TreeMap();
+        for (Object each : JavaConverters.mapAsJavaMap(computed.colStats()).entrySet()) {
+            CatalogColumnStat column = (CatalogColumnStat) ((Map.Entry) each).getValue();
+            columns.put(((Map.Entry) each).getKey(), JavaConverters.mapAsJavaMap(column.toMap("")));
+        }
+        found.put("columns", columns);
+        found.put(
+                "rows",
+                computed.rowCount().isEmpty() ? null : computed.rowCount().get().toString());
+        found.put("position", this.entry.get("position"));
+        return found;
+    }
+
+    /** A managed table. Requires an entry with files. */
+    CatalogTable asTable(StructType columns) {
+        String location = (String) this.entry.get("location");
+        Object uri = Option.apply(location == null ? null : new Path(location).toUri());
+        Object table = SqlSessionState.view(
+                this.schema, this.name, CharVarcharUtils.getRawSchema(columns), null, new String[0]);
+        table = CaseClasses.with(table, "identifier", this.identifier());
+        table = CaseClasses.with(table, "tableType", CatalogTableType.MANAGED());
+        table = CaseClasses.with(table, "provider", Option.apply(DefaultSource.NAME));
+        table = CaseClasses.with(table, "storage", CaseClasses.with(CatalogStorageFormat.empty(), "locationUri", uri));
+        return this.addTo((CatalogTable) CaseClasses.with(table, "stats", Option.apply(this.currentStatistics())));
+    }
+
+    TableIdentifier identifier() {
+        return new TableIdentifier(this.name, Option.apply(this.schema), Option.apply(NamedTables.CATALOG));
+    }
+
+    /** Adds the comment, the properties and the like. */
+    CatalogTable addTo(CatalogTable plain) {
+        Map properties = new TreeMap((Map) this.stored.getOrDefault("properties", Collections.EMPTY_MAP));
+        properties.putAll(JavaConverters.mapAsJavaMap(plain.properties()));
+        Object table = CaseClasses.with(plain, "properties", scalaMap(properties));
+        for (String field : new String[] {"comment", "collation", "createTime", "createVersion"}) {
+            Object value = this.stored.get(field);
+            if (value != null && CaseClasses.has(table, field)) {
+                table = CaseClasses.with(
+                        table, field, field.startsWith("create") ? value : (Object) Option.apply(value));
+            }
+        }
+        return (CatalogTable) table;
+    }
+
+    private CatalogStatistics currentStatistics() {
+        Map found = (Map) this.stored.get("statistics");
+        if (found == null || !found.get("position").equals(this.entry.get("position"))) {
+            return null;
+        }
+        Map columns = new TreeMap();
+        for (Object each : ((Map) found.get("columns")).entrySet()) {
+            Option column = CatalogColumnStat.fromMap(this.key, "", scalaMap((Map) ((Map.Entry) each).getValue()));
+            columns.put(((Map.Entry) each).getKey(), column.get());
+        }
+        BigInt rows = found.get("rows") == null ? null : BigInt.apply((String) found.get("rows"));
+        return new CatalogStatistics(
+                BigInt.apply(this.entry.get("bytes").toString()), Option.apply(rows), scalaMap(columns));
+    }
+
+    private static scala.collection.immutable.Map scalaMap(Map entries) {
+        scala.collection.immutable.Map map = scala.collection.immutable.Map$.MODULE$.empty();
+        for (Object key : entries.keySet()) {
+            map = ScalaCopies.updated(map, key, entries.get(key));
+        }
+        return map;
+    }
+}

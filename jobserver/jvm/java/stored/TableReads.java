@@ -1,0 +1,129 @@
+/*
+ * The analyzer rule that binds each read of a StoredTable to a version. The result is a View node, from which access checks,
+ * the result cache and materialized views learn what a query reads.
+ */
+package jobserver;
+
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import org.apache.spark.sql.catalyst.analysis.ResolvedTable;
+import org.apache.spark.sql.catalyst.catalog.CatalogTable;
+import org.apache.spark.sql.catalyst.expressions.Attribute;
+import org.apache.spark.sql.catalyst.expressions.Cast;
+import org.apache.spark.sql.catalyst.expressions.Expression;
+import org.apache.spark.sql.catalyst.expressions.Literal;
+import org.apache.spark.sql.catalyst.expressions.NamedExpression;
+import org.apache.spark.sql.catalyst.plans.logical.Command;
+import org.apache.spark.sql.catalyst.plans.logical.Filter;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.Project;
+import org.apache.spark.sql.catalyst.plans.logical.View;
+import org.apache.spark.sql.catalyst.rules.Rule;
+import org.apache.spark.sql.catalyst.trees.TreeNode;
+import org.apache.spark.sql.connector.catalog.V1Table;
+import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
+import org.apache.spark.sql.types.DataType;
+
+public final class TableReads extends Rule {
+    /** Properties of such a node. The first has the name of the object, and the second marks a table that SQL has created. */
+    static final String OBJECT = "jobserver.object", TABLE = "jobserver.table";
+
+    public TreeNode apply(TreeNode plan) {
+        return ((LogicalPlan) plan).resolveOperatorsUp(new Plans.Rewrite() {
+            LogicalPlan rewrite(LogicalPlan node) {
+                StoredTable table = node instanceof DataSourceV2Relation ? StoredTable.of(node) : null;
+                if (table != null && !table.isTarget && ((DataSourceV2Relation) node).table() == table) {
+                    return TableReads.bind(table.relation, node);
+                }
+                return node instanceof Command ? TableReads.describing(node) : node;
+            }
+        });
+    }
+
+    /** The name of the object that a node reads. Null unless the node is a result of this rule. */
+    static String keyOf(Object node) {
+        return node instanceof View
+                ? (String) SessionParts.orNull(
+                        ((scala.collection.Map) ((View) node).desc().properties()).get(OBJECT))
+                : null;
+    }
+
+    static boolean isTable(Object node) {
+        return node instanceof View && ((View) node).desc().properties().contains(TABLE);
+    }
+
+    /** Makes a result of this rule read the plan `version`. Keeps it if that is null or lacks a column. */
+    static LogicalPlan rebind(LogicalPlan view, LogicalPlan version) {
+        LogicalPlan rows = version == null || readsSameRows(view, version) ? null : withColumnsOf(view, version);
+        return rows == null ? view : (LogicalPlan) CaseClasses.with(view, "child", rows);
+    }
+
+    static boolean readsSameRows(LogicalPlan one, LogicalPlan other) {
+        StoredRows.Rows rows = StoredRows.rowsOf(one);
+        return rows != null && rows.equals(StoredRows.rowsOf(other));
+    }
+
+    static LogicalPlan bind(NamedRelation table, LogicalPlan read) {
+        LogicalPlan version = table.lookup.version(table.name);
+        LogicalPlan rows = version == null ? null : withColumnsOf(read, version);
+        if (rows == null) {
+            throw NamedRelation.refuse(
+                    table.name + " was dropped or got other columns while the statement was analyzed. Try again.");
+        }
+        TableDescription found = table.description;
+        String[] properties = {"jobserver.named", "true", OBJECT, found.key, found.isTable ? TABLE : OBJECT, found.key};
+        Object view = SqlSessionState.view(found.schema, found.name, rows.schema(), null, properties);
+        view = CaseClasses.with(view, "identifier", found.identifier());
+        return (LogicalPlan) CaseClasses.create(View.class, new Object[] {view, Boolean.FALSE, rows});
+    }
+
+    /**
+     * The rows of `version` with the column IDs of `read`, or null if the columns do not fit. The plan always differs from
+     * `version`, so that UNCACHE does not free the cache that all jobs share.
+     */
+    static LogicalPlan withColumnsOf(LogicalPlan read, LogicalPlan version) {
+        boolean same = Arrays.equals((Object[]) read.schema().fieldNames(), (Object[])
+                version.schema().fieldNames());
+        boolean direct =
+                version instanceof DataSourceV2Relation && same && read.schema().sameType(version.schema());
+        List given = SessionParts.list(version.output()), columns = new ArrayList();
+        for (Object each : SessionParts.list(read.output())) {
+            NamedExpression wanted = (NamedExpression) each;
+            Attribute column = same ? (Attribute) given.get(columns.size()) : Plans.column(version, wanted.name());
+            DataType type = ((Expression) each).dataType();
+            if (column == null
+                    || !(column.dataType().sameType(type) || Cast.canUpCast(column.dataType(), type))
+                    || column.nullable() && !((Expression) each).nullable()) {
+                return null;
+            }
+            Object value = column.dataType().sameType(type) ? (Object) column : Plans.cast(column, type);
+            columns.add(direct ? (Object) column.withExprId(wanted.exprId()) : ViewSources.alias(value, wanted));
+        }
+        if (direct) {
+            return new Filter(
+                    Literal.TrueLiteral(), (LogicalPlan) CaseClasses.with(version, "output", NamedTables.seq(columns)));
+        }
+        return new Project(NamedTables.seq(columns), version);
+    }
+
+    /** Gives DESCRIBE, SHOW, ANALYZE and the like the catalog's entry, so that their output is that of Spark's own tables. */
+    static LogicalPlan describing(LogicalPlan command) {
+        final String kind = command.nodeName();
+        if (!kind.matches("(Describe|Show|Analyze|Refresh|Repair|Recover).*|CreateTableLike|.*Partitions?")) {
+            return command;
+        }
+        return (LogicalPlan) command.mapChildren(new Plans.Rewrite() {
+            LogicalPlan rewrite(LogicalPlan child) {
+                StoredTable table = child instanceof ResolvedTable ? StoredTable.of(child) : null;
+                if (table == null) {
+                    return child;
+                }
+                NamedRelation found = table.relation;
+                CatalogTable entry = found.lookup.entry(found.description, kind.equals("ShowCreateTable"));
+                Object shown = CaseClasses.with(entry, "schema", found.schema());
+                return (LogicalPlan) CaseClasses.with(child, "table", new V1Table((CatalogTable) shown));
+            }
+        });
+    }
+}

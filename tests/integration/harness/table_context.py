@@ -1,0 +1,70 @@
+"""One context without a server, for tests of tables."""
+
+import os
+import signal
+
+from checkpoint import layout
+from tests.integration.harness.driver_client import LIMIT, DriverProcess, Running, eventually
+
+JOB = """
+import json, os, time
+
+def rows(spark, text):
+    return sorted(json.loads(json.dumps(spark.sql(text).collect(), default=str)), key=str)
+
+def run(spark, env, config):
+    return [rows(spark, text) for text in config["statements"]]
+
+def wait(path):
+    open(path + ".reached", "w").close()
+    while not os.path.exists(path):
+        time.sleep(0.02)
+    return 0
+
+def gated(spark, env, config):
+    spark.udf.register("gate", wait, "int")
+    return run(spark, env, config)
+"""
+
+
+class Context:
+    """The drivers of one context, one after the other."""
+
+    def __init__(self, folder):
+        self.folder, self.checkpoint = folder, folder / "checkpoints/test/ctx-1"
+        self.warehouse = self.checkpoint / layout.TABLES
+        self.start_driver(1)
+
+    def start_driver(self, epoch):
+        self.process = DriverProcess(
+            self.folder / str(epoch), checkpoint_root=str(self.folder / "checkpoints")
+        )
+        self.driver = Running(self.process, self.folder, epoch)
+
+    def fail_over(self):
+        os.killpg(self.process.process.pid, signal.SIGKILL)
+        self.process.stop()
+        self.start_driver(self.driver.epoch + 1)
+
+    def results(self, *statements):
+        """The sorted rows of each statement."""
+        return self.driver.value(JOB, statements=statements)
+
+    def sql(self, *statements):
+        return self.results(*statements)[-1]
+
+    def error(self, *statements):
+        event = self.driver.run(JOB, "job:run", statements=statements)
+        assert event["kind"] != "finished", event
+        return event["error"]["message"]
+
+    def python(self, body, **config):
+        """Runs the indented body of a job's function."""
+        return self.driver.value(f"def run(spark, env, config):{body}", **config)
+
+    def start_gated(self, gate, *statements):
+        """Returns the job once it has reached the expression GATE, which is 0 as soon as the file `gate` exists."""
+        texts = [text.replace("GATE", f"gate('{gate}')") for text in statements]
+        job = self.driver.start(JOB, "job:gated", statements=texts)
+        assert eventually(gate.with_suffix(".reached").exists, LIMIT)
+        return job
