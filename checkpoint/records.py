@@ -129,15 +129,32 @@ class Definition:
 
 
 @dataclass(frozen=True, slots=True)
+class RowNumbers:
+    """How streams count the rows of a table (`row_numbers.py`). `generation` grows whenever all rows are replaced.
+
+    The other fields apply only to `lineage`: from `first` on, row n of `sequence` is at the position n - `removed`.
+    """
+
+    generation: int = 0
+    sequence: str = ""
+    lineage: str = ""
+    first: int = 0
+    removed: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class TableDetails:
     """What SQL has stated about a table. Outside the schema `default`, the table's object is named `SCHEMA.TABLE`.
 
     `description` is JSON with the comment, properties and statistics (`TableDescription.java`). `created_by` is a job's ID.
+    `former_columns` maps earlier column names, in lower case, to the current ones, or to None for a dropped column.
     """
 
     schema: str
     description: str
     created_by: str = ""
+    former_columns: Mapping[str, str | None] = field(default_factory=dict, hash=False)
+    numbers: RowNumbers = RowNumbers()
 
 
 @dataclass(frozen=True, slots=True)
@@ -395,7 +412,7 @@ def _object(plain: Mapping[str, Any]) -> NamedObject:
         positions = {name: Position(*each) for name, each in definition["positions"].items()}
         fields["definition"] = Definition(**{**definition, "positions": positions})
     if (table := fields.get("table")) is not None:
-        fields["table"] = TableDetails(**table)
+        fields["table"] = TableDetails(**{**table, "numbers": RowNumbers(**table.get("numbers", {}))})
     return NamedObject(**fields)
 
 

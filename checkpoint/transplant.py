@@ -25,6 +25,7 @@ from checkpoint.keys import Secret
 from checkpoint.manifest import FileEntry, NamedObject, encode
 from checkpoint.records import DataSegment, Definition, Position
 from checkpoint.relocation import UNUSABLE_OFFSETS, FormerFolder, relocate
+from checkpoint.row_numbers import copied
 from checkpoint.sealing import persist, seal
 from checkpoint.transplant_catalog import copy_catalog, has_tables
 
@@ -111,12 +112,12 @@ def _moved(
         segments = tuple(
             _moved_segment(files, source, item, one, target, next(names)) for one in item.segments
         )
-        return replace(item, version=version, segments=segments, ancestors=(), lineage="")
+        return copied(item, replace(item, version=version, segments=segments, ancestors=(), lineage=""))
     path = layout.object_path(item.name, version)
     for entry in item.files:
         origin = f"{layout.in_context(source, item.path)}/{entry.name}"
         _copy(files, origin, f"{layout.in_context(target, path)}/{entry.name}", item, entry)
-    return replace(item, version=version, path=path, lineage="")
+    return copied(item, replace(item, version=version, path=path, lineage=""))
 
 
 def _moved_definition(

@@ -88,7 +88,7 @@ def assemble_context(
         journal, registry, inputs, views, tables, statements, sessions, shared
     )
 
-    edits = TableEdits(spark, registry, catalog)
+    edits = TableEdits(spark, registry, catalog, statements)
     runtime.names.serve(
         registry, inputs, catalog, NamedWrites(spark, registry, folder, runtime.streaming, statements, edits)
     )

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import islice
 
-from jobserver.model.derived import DerivedKind, ScheduleClause, StatementRefused
+from jobserver.model.derived import DerivedKind, Description, ScheduleClause, StatementRefused
 from jobserver.model.sql_text import is_string, tokens, unquoted, words
-from jobserver.model.units import duration_text
+from jobserver.model.units import duration_text, seconds_of
 
 _HEAD = re.compile(
     r"(?P<verb>create|refresh|alter|drop|show|desc|describe)( or (?P<or>\w+)| extended)? "
@@ -29,7 +29,7 @@ _FORMS = {
     "[TBLPROPERTIES ('key' = 'value', ...)] AS query",
     "alter materialized view": "CREATE OR REPLACE MATERIALIZED VIEW name AS query",
     "alter streaming table": "ALTER STREAMING TABLE name SET TBLPROPERTIES ('key' = 'value', ...) "
-    "| UNSET TBLPROPERTIES ('key', ...)",
+    "| UNSET TBLPROPERTIES ('key', ...). To change columns or the name, use ALTER TABLE",
     "refresh": "REFRESH {} name [FULL]",
     "drop": "DROP {} [IF EXISTS] name",
     "show": "SHOW {}S [LIKE 'pattern']",
@@ -118,6 +118,26 @@ def parse(sql: str) -> Statement | None:
     statement = _other(text, verb, kind)
     text.expect_end()
     return statement
+
+
+def create_text(name: str, found: Description) -> str:
+    """The statement that creates a DataFrame with this definition."""
+    lines = [f"CREATE {found.kind.upper()} `{name}`"]
+    if found.comment is not None:
+        lines.append(f"COMMENT {_quoted(found.comment)}")
+    if found.schedule and found.schedule.every:
+        seconds = round(seconds_of(found.schedule.every))
+        unit = next(unit for unit in reversed(_UNITS) if seconds % _UNITS[unit] == 0)
+        lines.append(f"SCHEDULE EVERY {seconds // _UNITS[unit]} {unit.upper()}S")
+    elif found.schedule:
+        lines.append(f"SCHEDULE {found.schedule}")
+    if pairs := [f"{_quoted(key)} = {_quoted(value)}" for key, value in found.properties.items()]:
+        lines.append(f"TBLPROPERTIES ({', '.join(pairs)})")
+    return "\n".join([*lines, f"AS {found.query}"])
+
+
+def _quoted(text: str) -> str:
+    return "'" + re.sub(r"['\\]|(?<=\$)\{", r"\\\g<0>", text) + "'"  # `${` would be substituted
 
 
 def _head(sql: str) -> re.Match[str] | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 from checkpoint.records import NamedObject, TableDetails
+from jobserver.driver.objects.former_columns import current_names
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.objects.named_objects import Registry
 
@@ -34,6 +35,8 @@ def entry(record: NamedObject | None, folder: ContextFolder | None) -> str:
             "schema": details.schema,
             "description": details.description,
             "is_table": record and record.is_table,
+            "is_derived": record and record.definition is not None,
+            "partitions": _partitions(record),
             "position": record and f"{record.lineage_id} {record.rows}",
             "bytes": record and record.size,
             "location": record and folder and f"{folder.url('objects')}/{_pattern(record)}",
@@ -48,3 +51,11 @@ def _pattern(record: NamedObject) -> str:
         path = segment.path_in(record.name)
         paths += [f"{path}/{file.name}" for file in segment.entries if segment.revision] or [path]
     return "{" + ",".join(path.removeprefix("objects/") for path in paths) + "}"
+
+
+def _partitions(record: NamedObject | None) -> list[str]:
+    """The partition columns of a streaming table's source, by their current names. The table may lack some."""
+    if record is None or record.definition is None:
+        return []
+    names = record.definition.details.get("partitions", ())
+    return [now or name for name, now in zip(names, current_names(record, names), strict=True)]

@@ -18,7 +18,7 @@ from py4j.protocol import Py4JError
 from pyspark.sql import DataFrame
 
 from checkpoint.errors import CheckpointError
-from jobserver.driver.catalog import entries, requests
+from jobserver.driver.catalog import entries, requests, table_source
 from jobserver.driver.catalog.requests import Caller, Request
 from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.catalog.statements import outline
@@ -45,6 +45,7 @@ _NEVER_WAITING = (
     requests.Description
     | requests.GetSchema
     | requests.GetColumns
+    | requests.GetOffset
     | requests.IsUpdating
     | requests.UseCatalog
 )
@@ -206,6 +207,8 @@ class Names:
                 return self._look_up(request, attempts, found)
             case _ if not self._serving:
                 return None
+            case requests.GetOffset() | requests.GetBatch():
+                return table_source.respond(self._spark, self._registry, request)
             case requests.IsUpdating(name):
                 return any(self._registry.is_updated_by(name, attempt) for attempt in attempts)
             case requests.ParseStatement(text):

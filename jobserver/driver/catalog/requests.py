@@ -75,6 +75,23 @@ class GetColumns:
 
 
 @dataclass(frozen=True, slots=True)
+class GetOffset:
+    """Returns the offset after the last row of a table, or `start` if no row follows that. A new stream has the offset "", before all rows."""
+
+    name: str
+    start: str
+
+
+@dataclass(frozen=True, slots=True)
+class GetBatch:
+    """Returns the plan of a table's rows between two offsets."""
+
+    name: str
+    start: str
+    end: str
+
+
+@dataclass(frozen=True, slots=True)
 class IsUpdating:
     """Returns whether the caller is building the next version of a DataFrame."""
 
@@ -134,8 +151,17 @@ Description = ListNames | GetEntry | HasObject
 FrameLookup = GetSchema | GetPlan | GetColumns
 CatalogUse = UseCatalog | BeforeCreate | AfterCreate
 TableAccess = BeforeTableRead | BeforeTableWrite
+StreamRead = GetOffset | GetBatch
 Request = (
-    Description | FrameLookup | IsUpdating | ParseStatement | Write | CatalogUse | TableAccess | AwaitFence
+    Description
+    | FrameLookup
+    | StreamRead
+    | IsUpdating
+    | ParseStatement
+    | Write
+    | CatalogUse
+    | TableAccess
+    | AwaitFence
 )
 TYPES: dict[str, type[Request]] = {each.__name__: each for each in get_args(Request)}
 

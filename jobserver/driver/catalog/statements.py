@@ -6,7 +6,7 @@ import json
 import re
 import threading
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, Protocol, cast
@@ -28,6 +28,7 @@ from jobserver.model.derived_statements import (
     Existing,
     Refresh,
     Show,
+    create_text,
     parse,
 )
 from jobserver.model.errors import BadRequest
@@ -67,6 +68,9 @@ class Derived(Protocol):
 class DerivedTables(Derived, Protocol):
     def alter(self, statement: Alter, origin: Origin) -> None:
         """Changes the properties of an existing table."""
+
+    def stopped(self, name: str) -> AbstractContextManager[None]:
+        """Keeps the stream of an existing table stopped, and its offsets in place. The table then needs a new job."""
 
 
 def outline(sql: str) -> str | None:
@@ -126,6 +130,26 @@ class Statements:
             self._change(statement, Origin(session, attempt.ref.job_id, attempt))
             found = self._existing(statement.kind, statement.name)
             return [[statement.name, found.kind, found.mode, SECRETS.text(found.reason)]]
+
+    def show_create(self, lower_name: str) -> Rows:
+        """The result of SHOW CREATE TABLE. Raises StatementRefused."""
+        if (found := self.describe(self._spelling(lower_name))) is None:
+            raise StatementRefused(f"There is no materialized view or streaming table {lower_name}.")
+        return [[create_text(lower_name, _masked(found))]]
+
+    @contextmanager
+    def renaming(self, name: str, new_name: str) -> Iterator[None]:
+        """Surrounds every rename, so that the stream of a streaming table continues under the new name."""
+        first, second = sorted((name.lower(), new_name))
+        with self._turn(first), self._turn(second):
+            if (found := self.describe(name)) is None or found.stream is None:
+                yield
+                return
+            parse(f"DESCRIBE STREAMING TABLE {new_name}")  # refuses a name that these statements cannot use
+            job = attempt.ref.job_id if (attempt := current()) else found.created_by
+            tables = cast(DerivedTables, self._kinds[found.kind])
+            with self.upkeep.after(new_name, job), self.upkeep.after(name, job), tables.stopped(name):
+                yield
 
     @contextmanager
     def removing(self, name: str) -> Iterator[None]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from checkpoint import layout
 from checkpoint.appends import StreamBatch
 
 NO_BATCH = -1
@@ -36,6 +37,18 @@ class StreamCheckpoint:
 def default_stream_name(frame: str, query_name: str | None) -> str:
     """The checkpoint folder name for a stream without a `checkpointLocation`. Existing checkpoints rely on this naming scheme."""
     return f"table:{frame}" if query_name is None else f"table:{frame}:{query_name}"
+
+
+def default_location(frame: str, query_name: str | None, stored: Sequence[StreamBatch]) -> str:
+    """The relative path of that folder. A stream keeps the folder that it had before its table was renamed."""
+    for batch in stored:
+        text = layout.text_of(batch.location.rpartition("/")[2]) or ""
+        former = text.removeprefix("table:").partition(":")[0]
+        if ":" not in frame and batch.location == layout.streaming_path(
+            default_stream_name(former, query_name)
+        ):
+            return batch.location
+    return layout.streaming_path(default_stream_name(frame, query_name))
 
 
 def start_refusal(frame: str, stored: Sequence[StreamBatch], saved: StreamCheckpoint) -> str | None:

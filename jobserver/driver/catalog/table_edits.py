@@ -14,6 +14,7 @@ from checkpoint.contents import Operation
 from checkpoint.records import NamedObject, TableDetails
 from jobserver.driver.catalog.entries import NO_DETAILS, details_of
 from jobserver.driver.catalog.saved import Catalog
+from jobserver.driver.catalog.statements import Statements
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.appends import AppendRefused
 from jobserver.driver.objects.held import LiveVersion
@@ -32,6 +33,7 @@ class TableEdits:
     spark: Spark
     registry: Registry
     catalog: Catalog
+    statements: Statements
 
     def execute(
         self,
@@ -54,7 +56,8 @@ class TableEdits:
                 self.registry.remove(name, free=True)
             case Operation.RENAME:
                 self._save_schema(given["schema"])
-                tables.rename(name, given["name"], given["schema"])
+                with self.statements.renaming(name, given["name"]):
+                    tables.rename(name, given["name"], given["schema"])
             case Operation.TRUNCATE:
                 tables.truncate(name, self._rows(edit))
             case Operation.ALTER:

@@ -19,6 +19,7 @@ from jobserver.driver.catalog.table_edits import TableEdits
 from jobserver.driver.jobs.streaming import StreamingJobs
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.former_columns import current_names
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.spark.root import Spark
@@ -75,7 +76,11 @@ class NamedWrites:
     def _execute(self, request: Any, job: RunningAttempt | None, forget_lookups: Callable[[], None]) -> None:
         if (call := request.statement()) is not None:
             tables = None if (granted := call.tables()) is None else tuple(granted.split(","))
-            result = self.statements.execute(call.text(), call.session(), tables)
+            result = (
+                self.statements.show_create(request.name())
+                if call.text() is None
+                else self.statements.execute(call.text(), call.session(), tables)
+            )
             call.setRows(json.dumps([json.dumps(row) for row in result]))
             return
         word, rows, sink = request.name(), request.rows(), request.sink()
@@ -89,18 +94,38 @@ class NamedWrites:
             self._edits.execute(name, edit, lambda: job and self._once_for(job, name), forget_lookups)
             return
         self._registry.appends.check(name)
-        if rows is None:
-            self._prepare_stream(name, sink, job)
+        if sink is not None:
+            if sink.queryId() is None:
+                self._for_table(name, sink, rows)  # checks the columns
+                self._prepare_stream(name, sink, job)
+            else:
+                self._store_batch(name, sink, rows, replace=request.replace())
             return
-        batch = (
-            None
-            if sink is None
-            else StreamBatch(query_id=sink.queryId(), number=sink.batch(), location=sink.key())
-        )
         replace = request.replace()
-        once_for = None if job is None or batch is not None or replace else self._once_for(job, name)
+        once_for = None if job is None or replace else self._once_for(job, name)
         frame = DataFrame(rows, self._spark.root)
-        self._registry.appends.append(name, frame, replace=replace, batch=batch, once_for=once_for)
+        self._registry.appends.append(name, frame, replace=replace, once_for=once_for)
+
+    def _store_batch(self, name: str, sink: Any, rows: Any, *, replace: bool) -> None:
+        """Writes the batch again if ALTER TABLE commits first."""
+        appends, batch = self._registry.appends, StreamBatch(sink.key(), sink.queryId(), sink.batch())
+        while True:
+            schema = appends.check(name)
+            try:
+                appends.append(name, self._for_table(name, sink, rows), replace=replace, batch=batch)
+            except AppendRefused:
+                if appends.check(name) == schema:
+                    raise
+            else:
+                return
+
+    def _for_table(self, name: str, sink: Any, rows: Any) -> DataFrame:
+        """A stream's rows with the current columns of its table."""
+        record, given = self._registry.record(name), json.loads(rows.schema().json())["fields"]
+        names, schema = [field["name"] for field in given], self._registry.appends.check(name)
+        if record is not None and record.table is not None:
+            names, schema = current_names(record, names), record.schema or schema
+        return DataFrame(sink.cast(rows, json.dumps(names), schema), self._spark.root)
 
     def _once_for(self, job: RunningAttempt, name: str) -> AttemptRef | None:
         """The attempt, if a retry must not repeat its append. Otherwise returns None, and warns if this is a retry."""
@@ -117,8 +142,8 @@ class NamedWrites:
         """Give the sink its checkpoint location. Raises AppendRefused if that checkpoint does not match the stored rows."""
         folder, chosen = self.folder, sink.location()
         assert folder is not None, "only a context with a checkpoint has DataFrames that accept rows"
-        default = stream_rules.default_stream_name(name.lower(), sink.queryName())
-        url = sink.qualified(chosen or folder.url_to_write(layout.streaming_path(default)))
+        default = stream_rules.default_location(name.lower(), sink.queryName(), self._batches(name))
+        url = sink.qualified(chosen or folder.url_to_write(default))
         # A location in the context's folder is recorded as a relative path, which stays valid after `restore-from`.
         key = url.removeprefix(sink.qualified(folder.url("")) + "/")
         if layout.is_streaming(key) and (

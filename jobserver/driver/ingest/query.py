@@ -13,11 +13,14 @@ from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame
 from pyspark.sql.types import StructType
 
+from checkpoint.records import NamedObject
 from jobserver.driver.ingest import source
 from jobserver.driver.ingest.definition import StreamingTable
 from jobserver.driver.ingest.files import Files
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects import build_settings
+from jobserver.driver.objects.columns import nested_fields
+from jobserver.driver.objects.former_columns import current_names
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.loading import error_info
@@ -87,8 +90,8 @@ class TableQuery:
         rows = self.session.sql(self.source.query)
         return rows.drop("_metadata") if self.source.after_metadata == {"."} else rows
 
-    def checked_empty_frame(self) -> DataFrame:
-        """A DataFrame without rows, with the query's columns. Raises if a stream could not append the query's rows."""
+    def checked_empty_frame(self, schema: str | None = None) -> DataFrame:
+        """A DataFrame without rows, with the JSON `schema` or the query's. Raises if a stream could not append its rows."""
         jvm, rows = handles.jvm(self.session), handles.java_frame(self.rows)
         plan, sql = rows.queryExecution().analyzed(), jvm.org.apache.spark.sql
         leaves = [
@@ -107,8 +110,22 @@ class TableQuery:
             raise StatementRefused(
                 f"A streaming table can only append rows. Aggregate or sort them in a materialized view. {cause}"
             ) from None
-        empty = handles.java_session(self.session).createDataFrame(jvm.java.util.ArrayList(), rows.schema())
+        columns = rows.schema() if schema is None else sql.types.DataType.fromJson(schema)
+        empty = handles.java_session(self.session).createDataFrame(jvm.java.util.ArrayList(), columns)
         return DataFrame(empty, self.session)
+
+    def filled_columns(self, table: NamedObject) -> dict[str, bool]:
+        """The columns of `table` that the query fills, in lower case, and whether each exists and is wide enough."""
+        sql, given = handles.jvm(self.session).org.apache.spark.sql, handles.java_frame(self.rows).schema()
+        stored = sql.types.DataType.fromJson(table.schema).asNullable()
+        types = {field.name().lower(): field.dataType() for field in stored.fields()}
+        return {
+            name.lower(): name.lower() in types
+            and sql.catalyst.expressions.Cast.canUpCast(field.dataType(), types[name.lower()])
+            and nested_fields(given.json())[field.name()] == nested_fields(stored.json()).get(name, {""})
+            for field, name in zip(given.fields(), current_names(table, self.rows.columns), strict=True)
+            if name is not None
+        }
 
     def unreadable_file(self, failed: Any) -> tuple[str, Exception] | None:
         """The path and the error of the file that has caused the failure of this StreamingQuery, if a file has."""

@@ -14,7 +14,7 @@ from typing import Any
 
 from checkpoint import layout
 from checkpoint.errors import CheckpointError
-from checkpoint.records import Definition, Retention
+from checkpoint.records import Definition, NamedObject, Retention
 from jobserver.driver.catalog.statements import Origin
 from jobserver.driver.ingest import definition, source
 from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
@@ -42,6 +42,7 @@ class StreamingTables:
         self._registry = registry
         self._folder = folder
         self._turns: defaultdict[str, threading.Lock] = defaultdict(threading.Lock)
+        self._renaming = threading.Lock()
         self._queries: dict[str, Any] = {}
         self._running_tokens: list[str] = []
         self._start_deadlines: dict[str, float] = {}
@@ -86,15 +87,15 @@ class StreamingTables:
             )
         empty = query.checked_empty_frame()
         schema = self._storable_schema(empty)
+        if before is not None and (record := self._registry.record(name)) is not None:
+            if columns.difference(record.schema or "", schema):
+                _check_columns(record, TableQuery(self.spark, before, origin.attempt), query)
+            schema = self._registry.appends.check(name)
         retention, skipped = definition.apply(table.skipped, statement.properties, schema)
         table = replace(query.table, skipped=skipped)
         if before is None:
             self._start_from_scratch(name, table, empty, retention)
             return
-        if difference := columns.difference(self._registry.appends.check(name), schema):
-            raise StatementRefused(
-                f"The columns of {name} cannot change: {difference}. Drop the table, and create it again."
-            )
         self._set_retention(name, retention)
         self.update(name, table.id, lambda _: table)
 
@@ -111,7 +112,9 @@ class StreamingTables:
         if table.id.startswith(prefix) and not is_repeated:
             return
         table = replace(_restarted(table), id=prefix + _new_id()[:8], malformed=0, malformed_in=None)
-        empty = TableQuery(self.spark, table, origin.attempt).checked_empty_frame()
+        empty = TableQuery(self.spark, table, origin.attempt).checked_empty_frame(
+            self._registry.appends.check(name)
+        )
         self._start_from_scratch(name, table, empty, retention)
 
     def alter(self, statement: Alter, origin: Origin) -> None:
@@ -151,6 +154,14 @@ class StreamingTables:
             query = self._queries[name] = start()
             return query
 
+    @contextmanager
+    def stopped(self, name: str) -> Iterator[None]:
+        with self._turns[name]:
+            self.update(name, self._existing(name)[0].id, _restarted)
+            self._stop(name)
+            with self._renaming:
+                yield
+
     def is_current(self, name: str, token: str) -> bool:
         return (table := self.find(name)) is not None and table.stream == token
 
@@ -166,7 +177,8 @@ class StreamingTables:
             stored = files.names(
                 parent
             )  # list first, because a table is committed before its checkpoint exists
-            used = {OFFSETS + table.id for name in self._registry.names() if (table := self.find(name))}
+            with self._renaming:  # or a table could be missed under both of its names
+                used = {OFFSETS + table.id for name in self._registry.names() if (table := self.find(name))}
             for folder in stored:
                 if (text := layout.text_of(folder) or "").startswith(OFFSETS) and text not in used:
                     files.remove(f"{parent}/{folder}")
@@ -206,6 +218,16 @@ class StreamingTables:
         except ValueError as error:
             raise StatementRefused(str(error)) from None
         return str(handles.java_frame(frame).schema().json())
+
+
+def _check_columns(table: NamedObject, old: TableQuery, new: TableQuery) -> None:
+    filled = new.filled_columns(table)
+    wrong = [name for name, fits in filled.items() if not fits]
+    if wrong := wrong or sorted(old.filled_columns(table).keys() - filled.keys()):
+        raise StatementRefused(
+            f"The columns of {table.name} cannot change with this statement, but its query adds, omits or changes "
+            f"{', '.join(wrong)}. Use ALTER TABLE first."
+        )
 
 
 def _new_id() -> str:

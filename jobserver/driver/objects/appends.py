@@ -23,6 +23,7 @@ from checkpoint.contents import Changes, Operation
 from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import Appended, Kind, NamedObject
 from checkpoint.records import VIEW, DataSegment, Retention
+from checkpoint.row_numbers import renumbered
 from jobserver.driver.objects import columns, retention
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, PendingSegment, WrittenSegment
 from jobserver.driver.objects.journal import Journal
@@ -87,9 +88,12 @@ class Appends:
         once_for: AttemptRef | None = None,
     ) -> int | None:
         """Writes the rows of `frame` in the calling thread, then calls `commit`. The columns must match the named DataFrame's."""
-        pending = self.reserve(name, self.check(name))
+        table, given = self.check(name), self._storage.segments.schema_of(frame)
+        self._check_columns(name, table, given)
+        pending = self.reserve(
+            name, columns.as_nullable(given) if columns.difference(table, given) else table
+        )
         try:
-            self._check_columns(name, pending.schema, self._storage.segments.schema_of(frame))
             read = self.versions_read(name, frame) if replace else []
             self._storage.segments.write(pending, frame)
         except BaseException:
@@ -355,6 +359,11 @@ class Appends:
         changes: Changes,
     ) -> LiveVersion:
         """Commits a new version and makes it visible to readers."""
+        old = self._versions.stored.get(
+            next(iter(changes.remove), record.name)
+        )  # a rename removes the old name
+        # Maintenance begins a lineage only when it deletes expired rows.
+        record = renumbered(old, record, Operation.DELETE if rows_since else changes.operation, time.time())
         held = self._storage.segments.open(record, written)
         held.rows_since = rows_since
         try:

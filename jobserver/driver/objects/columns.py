@@ -67,6 +67,11 @@ def is_part_of(part: str, whole: str) -> bool:
     return all(field in every for field in some)
 
 
+def nested_fields(schema: str) -> dict[str, set[str]]:
+    """The dotted names of the fields within each column."""
+    return {each["name"]: {path for path, _ in _types(each["type"])} for each in json.loads(schema)["fields"]}
+
+
 def _nullable(kind: Any, *, metadata: bool) -> Any:
     if not isinstance(kind, dict) or kind["type"] == "udt":
         return kind

@@ -155,7 +155,8 @@ class DerivedFrames:
             self._check_name(record, definition.kind)
             self.check_sources(name, definition)
             old = self._versions.stored.get(name, record)
-            self._appends.store(replace(record, version=old.version, used=old.used), written, extends=False)
+            record = replace(record, version=old.version, used=old.used, table=old.table)
+            self._appends.store(record, written, extends=False)
 
     def renew(self, pending: PendingSegment, before: Definition, after: Definition, *, extends: bool) -> None:
         """Commits a refresh of a view: written rows that extend or replace its rows, and its new positions.
@@ -203,8 +204,9 @@ class DerivedFrames:
         refuse_view(self._versions.stored.get(older.name))
         older = replace(older, definition=self.definition(older.name))
         with self._dependencies:
-            if self._journal is not None and older.strategy == "materialize" and self._readers(older.name):
-                # Later appends would continue the old lineage with other rows than the views have seen.
+            has_readers = older.is_table or self._readers(older.name)
+            if self._journal is not None and older.strategy == "materialize" and has_readers:
+                # Later appends would continue the old lineage with other rows than views and streams have seen.
                 older = replace(older, lineage=self._journal.next_version())
                 self._journal.release(older.lineage)
             try:

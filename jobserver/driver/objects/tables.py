@@ -14,8 +14,8 @@ from typing import Any
 
 from checkpoint.appends import segments_of, with_files_replaced
 from checkpoint.contents import Changes, Operation
-from checkpoint.records import Kind, NamedObject, Retention, TableDetails
-from jobserver.driver.objects import columns, retention
+from checkpoint.records import VIEW, Kind, NamedObject, Retention, TableDetails
+from jobserver.driver.objects import columns, former_columns, retention
 from jobserver.driver.objects.appends import (
     LOCK_TIMEOUT,
     AppendRefused,
@@ -162,6 +162,8 @@ class Tables:
                 self._appends.amend(replace(old, table=new.table), Operation.ALTER)
                 return
             record = replace(old, schema=new.schema, table=new.table, retention=_retention_after(old, new))
+            with _refusing():
+                record = former_columns.noted(old, record, new.renamed)
             if new.frame is not None:
                 with self._written(name, new.frame, new.schema) as written:
                     self._appends.overwrite(record, written, Operation.CHANGE_COLUMNS)
@@ -181,8 +183,8 @@ class Tables:
         with self._turns.take(name), self._appends.lock(first), self._appends.lock(second):
             self._appends.check(name)
             old = self._appends.counted(self._versions.stored[name])
-            if old.definition is not None:
-                raise AppendRefused(f"{name} is a {old.definition.kind} and cannot be renamed")
+            if old.definition is not None and old.definition.kind == VIEW:
+                raise AppendRefused(f"{name} is a {VIEW} and cannot be renamed")
             if self._appends.loaded(old).record is None:
                 raise AppendRefused(
                     f"{name} was updated during this statement, which has changed nothing; try again"

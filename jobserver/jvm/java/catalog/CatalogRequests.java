@@ -18,6 +18,8 @@ public final class CatalogRequests {
         GetColumns,
         GetEntry,
         HasObject,
+        GetOffset,
+        GetBatch,
         IsUpdating,
         ParseStatement,
         Write,
@@ -57,6 +59,14 @@ public final class CatalogRequests {
 
     boolean hasObject(String caller, String name) {
         return Boolean.TRUE.equals(this.send(caller, request(Type.HasObject).put("name", name)));
+    }
+
+    String getOffset(String name, String start) {
+        return (String) this.sendForStream(request(Type.GetOffset).put("name", name).put("start", start));
+    }
+
+    LogicalPlan getBatch(String name, String start, String end) {
+        return (LogicalPlan) this.sendForStream(request(Type.GetBatch).put("name", name).put("start", start).put("end", end));
     }
 
     boolean isUpdating(String caller, String name) {
@@ -107,6 +117,15 @@ public final class CatalogRequests {
     /** `kind` is the class of the Python exception. */
     public void fail(String id, String kind, String message) {
         this.respond(id, new NamedTables.Unavailable(kind, message));
+    }
+
+    /** Spark interrupts a stream's thread to stop it, and reports any other exception as a failure. */
+    private Object sendForStream(ObjectNode request) {
+        try {
+            return this.send("", request);
+        } catch (IllegalStateException error) {
+            throw NamedRelation.rethrow(error.getCause() instanceof InterruptedException ? error.getCause() : (Throwable) error);
+        }
     }
 
     private Object send(String caller, ObjectNode request) {

@@ -11,6 +11,7 @@ import java.util.Collections;
 import java.util.regex.Pattern;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.SparkSessionExtensions;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.types.DataTypeUtils;
 import org.apache.spark.sql.connector.ExternalCommandRunner;
 import org.apache.spark.sql.internal.SessionState;
@@ -37,6 +38,13 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
         extensions.injectParser(new DerivedStatements(names));
         Buffer builders = (Buffer) SparkInternals.PARSER_BUILDERS.get(extensions);
         Collections.rotate(JavaConverters.bufferAsJavaList(builders), 1);
+    }
+
+    /** The command for SHOW CREATE TABLE. Spark has parsed that statement, so its Call has no text. */
+    static LogicalPlan showCreate(NamedRelation table) {
+        StructType result = StructType.fromDDL("createtab_stmt string");
+        Call call = new Call(new NamedRelation(table.lookup, table.session, table.name, result), null);
+        return new DerivedCommand(call, "SHOW CREATE", Map$.MODULE$.empty());
     }
 
     public Object apply(Object session, Object parser) {

@@ -7,7 +7,9 @@ package jobserver;
 
 import java.io.IOException;
 import java.io.InputStream;
+import java.util.ArrayList;
 import java.util.Collections;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
@@ -21,6 +23,7 @@ import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.catalyst.catalog.CatalogTable;
 import org.apache.spark.sql.catalyst.catalog.SessionCatalog;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.Project;
 import org.apache.spark.sql.catalyst.streaming.WriteToStreamStatement;
 import org.apache.spark.sql.connector.catalog.CatalogExtension;
 import org.apache.spark.sql.connector.catalog.Identifier;
@@ -39,6 +42,7 @@ import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.internal.SharedState;
 import org.apache.spark.sql.streaming.OutputMode;
 import org.apache.spark.sql.streaming.StreamingQuery;
+import org.apache.spark.sql.types.DataType;
 import org.apache.spark.sql.types.StructType;
 import scala.Option;
 
@@ -86,8 +90,7 @@ public final class NamedSink implements Sink {
         }
         NamedSink sink = new NamedSink(NamedRelation.require(lookup, session, name), write);
         RDD none = lookup.names.context.emptyRDD(scala.reflect.ClassTag$.MODULE$.AnyRef());
-        sink.cast(session, none, write.inputQuery().schema());
-        new WriteRequest(sink.target, null, sink.complete, sink).send();
+        sink.send(session, none, write.inputQuery().schema());
         fields[position - 3] = Option.apply(sink.location);
         fields[position] = sink;
         return (LogicalPlan) CaseClasses.create(WriteToStreamStatement.class, fields);
@@ -100,8 +103,7 @@ public final class NamedSink implements Sink {
         // Only this physical plan may compute the batch, because it updates the stream's state, also for a repeated
         // batch.
         RDD computed = ((QueryExecution) data.queryExecution()).toRdd();
-        Dataset rows = this.cast((SparkSession) data.sparkSession(), computed, data.schema());
-        new WriteRequest(this.target, rows, this.complete, this).send();
+        this.send((SparkSession) data.sparkSession(), computed, data.schema());
         // A drill sets this property, so that faults often fall between this commit and Spark's own.
         String pause = context.getLocalProperty("jobserver.drill.commitPause");
         try {
@@ -111,17 +113,11 @@ public final class NamedSink implements Sink {
         }
     }
 
-    /** The rows with the columns of the target, which are matched by name. Throws AnalysisException if they do not fit. */
-    private Dataset cast(SparkSession session, RDD rows, StructType schema) {
+    private void send(SparkSession session, RDD rows, StructType schema) {
         try {
             Dataset batch = (Dataset)
                     Reflection.call(session, "internalCreateDataFrame", new Object[] {rows, schema, Boolean.FALSE});
-            LogicalPlan insert = this.target.insert(((QueryExecution) batch.queryExecution()).analyzed(), false, true);
-            SessionState state = Plans.stateOf(session);
-            LogicalPlan resolved =
-                    state.executePlan(insert, state.executePlan$default$2()).analyzed();
-            Object[] given = {session, ((InsertIntoDataSourceCommand) resolved).query()};
-            return (Dataset) Reflection.call(batch, "ofRows", given);
+            new WriteRequest(this.target, batch, this.complete, this).send();
         } catch (ReflectiveOperationException error) {
             throw NamedRelation.rethrow(error);
         }
@@ -144,6 +140,29 @@ public final class NamedSink implements Sink {
     }
 
     // Called by the driver
+
+    /**
+     * Renames the columns of a batch to `names`, a JSON array in which null omits a column. Then matches them by name with those of
+     * the JSON schema. Throws AnalysisException if they do not fit.
+     */
+    public Dataset cast(Dataset batch, String names, String schema) {
+        SparkSession session = (SparkSession) batch.sparkSession();
+        LogicalPlan rows = ((QueryExecution) batch.queryExecution()).analyzed();
+        List given = SessionParts.list(rows.output()), columns = new ArrayList();
+        String[] wanted = NamedTables.strings(names);
+        for (int i = 0; i < wanted.length; i++) {
+            if (wanted[i] != null) {
+                columns.add(Plans.named(given.get(i), wanted[i]));
+            }
+        }
+        StructType current = ((StructType) DataType.fromJson(schema)).asNullable();
+        NamedRelation table = new NamedRelation(this.target.lookup, session, this.target.name, current);
+        table.description = this.target.description;
+        LogicalPlan insert = table.insert(new Project(NamedTables.seq(columns), rows), false, true);
+        SessionState state = Plans.stateOf(session);
+        LogicalPlan resolved = state.executePlan(insert, state.executePlan$default$2()).analyzed();
+        return Plans.frame(session, ((InsertIntoDataSourceCommand) resolved).query());
+    }
 
     /** Null if the query has no name. */
     public String queryName() {
@@ -171,7 +190,7 @@ public final class NamedSink implements Sink {
         return path.getFileSystem(this.hadoop).makeQualified(path).toString();
     }
 
-    /** The ID of the query whose batch is being written. */
+    /** The ID of the query whose batch is being written. Null until the stream has started. */
     public String queryId() {
         return this.queryId;
     }

@@ -96,6 +96,11 @@ public final class NamedWrites extends Rule {
             }
             boolean replacesRows =
                     fields.length > 7 && fields[7] instanceof scala.Some; // REPLACE WHERE since Spark 4.2
+            InsertIntoStatement insert = (InsertIntoStatement) write;
+            replacesRows |= insert.overwrite()
+                    && !target.description.partitions().isEmpty()
+                    && (!insert.partitionSpec().isEmpty()
+                            || this.state.conf().partitionOverwriteMode().toString().equals("DYNAMIC"));
             fields[0] = replacesRows ? new StoredTable(target, true).plan() : target.plan();
             return (LogicalPlan) CaseClasses.create(InsertIntoStatement.class, fields);
         }
@@ -160,7 +165,7 @@ public final class NamedWrites extends Rule {
         if (target == null) {
             return plan;
         }
-        if (plan instanceof OverwriteByExpression
+        if (plan instanceof OverwritePartitionsDynamic && !target.description.partitions().isEmpty() || plan instanceof OverwriteByExpression
                 && !Literal.TrueLiteral().equals(((OverwriteByExpression) plan).deleteExpr())) {
             return (LogicalPlan) CaseClasses.with(plan, "table", new StoredTable(target, true).plan());
         }

@@ -27,7 +27,7 @@ public final class WriteRequest {
 
     TableEdit edit;
 
-    /** `rows` is null at the start of a stream. `sink` is null for a batch statement. */
+    /** `rows` is empty at the start of a stream. `sink` is null for a batch statement. */
     WriteRequest(NamedRelation target, Dataset rows, boolean replace, NamedSink sink) {
         this.target = target;
         this.rows = rows;

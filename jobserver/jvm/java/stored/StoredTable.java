@@ -9,6 +9,7 @@ import java.util.HashSet;
 import java.util.Map;
 import java.util.Set;
 import org.apache.spark.sql.catalyst.analysis.ResolvedTable;
+import org.apache.spark.sql.catalyst.catalog.CatalogTable;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.types.DataTypeUtils;
 import org.apache.spark.sql.connector.catalog.SupportsRead;
@@ -16,6 +17,9 @@ import org.apache.spark.sql.connector.catalog.SupportsRowLevelOperations;
 import org.apache.spark.sql.connector.catalog.SupportsWrite;
 import org.apache.spark.sql.connector.catalog.Table;
 import org.apache.spark.sql.connector.catalog.TableCapability;
+import org.apache.spark.sql.connector.catalog.V2TableWithV1Fallback;
+import org.apache.spark.sql.connector.expressions.Expressions;
+import org.apache.spark.sql.connector.expressions.Transform;
 import org.apache.spark.sql.connector.read.ScanBuilder;
 import org.apache.spark.sql.connector.write.LogicalWriteInfo;
 import org.apache.spark.sql.connector.write.RowLevelOperation;
@@ -27,7 +31,7 @@ import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
 import org.apache.spark.sql.types.StructType;
 import org.apache.spark.sql.util.CaseInsensitiveStringMap;
 
-public final class StoredTable implements SupportsRead, SupportsWrite, SupportsRowLevelOperations {
+public final class StoredTable implements V2TableWithV1Fallback, SupportsRead, SupportsWrite, SupportsRowLevelOperations {
     final NamedRelation relation;
     /** Whether a statement changes its rows. Such a table is bound to a version only when the statement has its turn. */
     final boolean isTarget;
@@ -63,11 +67,27 @@ public final class StoredTable implements SupportsRead, SupportsWrite, SupportsR
         return this.relation.schema();
     }
 
+    /** Spark uses this only for `readStream.table`. */
+    public CatalogTable v1Table() {
+        return TableSource.entryOf(this.relation);
+    }
+
+    /** Only overwrites use the partition columns. The files are not partitioned. */
+    public Transform[] partitioning() {
+        Transform[] columns = new Transform[this.isTarget ? this.relation.description.partitions().size() : 0];
+        for (int i = 0; i < columns.length; i++) {
+            String name = (String) this.relation.description.partitions().get(i);
+            columns[i] = Expressions.identity("`" + name.replace("`", "``") + "`");
+        }
+        return columns;
+    }
+
     public Set capabilities() {
         return new HashSet(Arrays.asList(new Object[] {
             TableCapability.BATCH_READ,
             TableCapability.BATCH_WRITE,
             TableCapability.OVERWRITE_BY_FILTER,
+            TableCapability.OVERWRITE_DYNAMIC,
             TableCapability.STREAMING_WRITE
         }));
     }

@@ -5,6 +5,7 @@
 package jobserver;
 
 import java.util.Collections;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.TreeMap;
@@ -95,6 +96,16 @@ final class TableDescription {
         table = CaseClasses.with(table, "provider", Option.apply(DefaultSource.NAME));
         table = CaseClasses.with(table, "storage", CaseClasses.with(CatalogStorageFormat.empty(), "locationUri", uri));
         return this.addTo((CatalogTable) CaseClasses.with(table, "stats", Option.apply(this.currentStatistics())));
+    }
+
+    /** Whether it is a materialized view or a streaming table. */
+    boolean isDerived() {
+        return Boolean.TRUE.equals(this.entry.get("is_derived"));
+    }
+
+    /** The names of a streaming table's partition columns. */
+    List partitions() {
+        return (List) this.entry.get("partitions");
     }
 
     TableIdentifier identifier() {

@@ -36,6 +36,7 @@ public final class TableReads extends Rule {
                 if (table != null && !table.isTarget && ((DataSourceV2Relation) node).table() == table) {
                     return TableReads.bind(table.relation, node);
                 }
+                TableSource.refuseLocation(node);
                 return node instanceof Command ? TableReads.describing(node) : node;
             }
         });
@@ -112,6 +113,10 @@ public final class TableReads extends Rule {
         final String kind = command.nodeName();
         if (!kind.matches("(Describe|Show|Analyze|Refresh|Repair|Recover).*|CreateTableLike|.*Partitions?")) {
             return command;
+        }
+        StoredTable named = kind.equals("ShowCreateTable") ? StoredTable.of(command.productElement(0)) : null;
+        if (named != null && named.relation.description.isDerived()) {
+            return DerivedStatements.showCreate(named.relation);
         }
         return (LogicalPlan) command.mapChildren(new Plans.Rewrite() {
             LogicalPlan rewrite(LogicalPlan child) {

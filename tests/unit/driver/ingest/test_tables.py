@@ -31,7 +31,7 @@ class Registry:
 
     def __init__(self):
         self.stored = StreamingTable(QUERY, {}, "id", "token", "job", skipped={"skip.1": f"{URL}/a"}).stored()
-        self.derived, self.resets = self, 0
+        self.derived, self.appends, self.resets = self, Mock(), 0
 
     def definition(self, name):
         return self.stored

@@ -1,0 +1,83 @@
+"""Numbers the rows that are appended to a table, so that a stream reads each of them once. No I/O.
+
+Within a lineage, a row's number follows from its position. `renumbered` carries the numbers into the next lineage only for
+changes that are known to keep them. Any other change begins a new sequence, which stops the table's readers.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from hashlib import sha256
+from itertools import takewhile
+
+from checkpoint.contents import Operation
+from checkpoint.records import NamedObject, RowNumbers
+
+_REPLACING = (Operation.CREATE, Operation.REPLACE, Operation.OVERWRITE, Operation.TRUNCATE)
+_KEEPING_ROWS = (Operation.ALTER, Operation.CHANGE_COLUMNS, Operation.RENAME)
+
+
+class PositionLost(ValueError):
+    """The rows that a stream has read can no longer be distinguished from the others."""
+
+
+@dataclass(frozen=True, slots=True)
+class Offset:
+    """The first `rows` rows of a sequence (see `RowNumbers`). The field names are the keys in Spark's offset log."""
+
+    generation: int
+    sequence: str
+    rows: int
+
+
+def end_of(table: NamedObject) -> Offset:
+    numbers = _numbers_of(table)
+    return Offset(numbers.generation, numbers.sequence, numbers.removed + (table.rows or 0))
+
+
+def position_of(offset: Offset | None, table: NamedObject) -> int:
+    """How many of the table's current rows precede the offset. Raises PositionLost."""
+    numbers = _numbers_of(table)
+    if offset is None or offset.generation < numbers.generation:
+        return 0
+    end = end_of(table)
+    if replace(offset, rows=end.rows) != end or offset.rows > end.rows:
+        raise PositionLost("its rows were updated, merged, partly replaced or restored")
+    if offset.rows < numbers.first:
+        raise PositionLost("rows were deleted from files that the stream had not finished reading")
+    return offset.rows - numbers.removed
+
+
+def renumbered(
+    old: NamedObject | None, new: NamedObject, operation: Operation | None, now: float
+) -> NamedObject:
+    """The record to commit if `operation` turns `old` into `new` at the Unix time `now`."""
+    if new.table is None or not new.is_table or (old and old.lineage_id == new.lineage_id):
+        return new
+    numbers = _numbers_of(old or new)
+    if operation in _REPLACING:
+        # The time also orders a dropped table and its successor.
+        numbers = RowNumbers(max(numbers.generation + 1, int(now * 1000)), new.lineage_id)
+    elif old is not None and operation is Operation.DELETE:
+        pairs = zip(reversed(old.segments), reversed(new.segments), strict=False)
+        untouched = sum(one.rows for one, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
+        end = end_of(old).rows
+        numbers = replace(numbers, first=max(numbers.first, end - untouched), removed=end - (new.rows or 0))
+    elif old is None or operation not in _KEEPING_ROWS:
+        return new
+    return replace(new, table=replace(new.table, numbers=replace(numbers, lineage=new.lineage_id)))
+
+
+def copied(old: NamedObject, new: NamedObject) -> NamedObject:
+    """`new`, which has the rows of `old` in another lineage, with their numbers."""
+    return renumbered(old, new, Operation.RENAME, 0)
+
+
+def _numbers_of(table: NamedObject) -> RowNumbers:
+    stored = table.table.numbers if table.table else RowNumbers()
+    if stored.lineage == table.lineage_id:
+        return stored
+    # The lineage alone is not unique, because a restored context uses the same version IDs again.
+    return RowNumbers(
+        stored.generation, sha256(f"{stored.sequence} {table.lineage_id}".encode()).hexdigest()[:16]
+    )

@@ -1,0 +1,132 @@
+/* The source of `readStream.table` for a stored table. The driver chooses its offsets and rows (catalog/table_source.py). */
+package jobserver;
+
+import org.apache.spark.sql.Dataset;
+import org.apache.spark.sql.SQLContext;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.catalyst.catalog.CatalogTable;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.connector.read.streaming.Offset;
+import org.apache.spark.sql.connector.read.streaming.ReadLimit;
+import org.apache.spark.sql.connector.read.streaming.SupportsTriggerAvailableNow;
+import org.apache.spark.sql.errors.QueryCompilationErrors$;
+import org.apache.spark.sql.execution.QueryExecution;
+import org.apache.spark.sql.execution.datasources.DataSource;
+import org.apache.spark.sql.execution.streaming.Source;
+import org.apache.spark.sql.sources.StreamSourceProvider;
+import org.apache.spark.sql.types.StructType;
+import scala.Option;
+import scala.Tuple2;
+import scala.collection.immutable.Map;
+
+public final class TableSource implements StreamSourceProvider {
+    /** The entry from which Spark creates this source. */
+    static CatalogTable entryOf(NamedRelation table) {
+        TableDescription found = table.description;
+        if (!found.isTable) {
+            throw NamedRelation.rethrow(
+                    QueryCompilationErrors$.MODULE$.permanentViewNotSupportedByStreamingReadingAPIError(
+                            found.schema + "." + found.name));
+        }
+        CatalogTable entry = SqlSessionState.view(found.schema, found.name, table.schema(), null, new String[0]);
+        Object storage = CaseClasses.with(entry.storage(), "properties", new Map.Map1(TableReads.OBJECT, found.key));
+        return (CatalogTable) CaseClasses.with(
+                CaseClasses.with(entry, "storage", storage), "provider", Option.apply(TableSource.class.getName()));
+    }
+
+    /** A table's location names the files of one version, so a file stream would never see another row. */
+    static void refuseLocation(LogicalPlan node) {
+        if (node.nodeName().equals("StreamingRelation")) {
+            Option path = ((scala.collection.Map) ((DataSource) node.productElement(0)).options()).get("path");
+            if (path.isDefined() && ((String) path.get()).matches(".*/objects/\\{.*/\\d+-\\d+.*\\}/?")) {
+                throw NamedRelation.refuse(
+                        "The location of a stored table does not get the table's new rows. Use readStream.table.");
+            }
+        }
+    }
+
+    public Tuple2 sourceSchema(SQLContext context, Option schema, String provider, Map options) {
+        return new Tuple2("table " + keyIn(options), schema.get());
+    }
+
+    public Source createSource(SQLContext context, String metadata, Option schema, String provider, Map options) {
+        SparkSession session = context.sparkSession();
+        Object lookup = Reflection.get(Plans.stateOf(session).catalog().tempViews(), "lookup");
+        return new Reader(
+                new NamedRelation((NamedTables.Lookup) lookup, session, keyIn(options), (StructType) schema.get()));
+    }
+
+    private static String keyIn(Map options) {
+        return (String) ((scala.collection.Map) options).get(TableReads.OBJECT).get();
+    }
+
+    static final class Position extends org.apache.spark.sql.execution.streaming.Offset {
+        private final String json;
+
+        Position(String json) {
+            this.json = json;
+        }
+
+        public String json() {
+            return this.json;
+        }
+    }
+
+    /** Only the stream's thread uses it. */
+    static final class Reader implements Source, SupportsTriggerAvailableNow {
+        private final NamedRelation table;
+        private long pollsLeft = Long.MAX_VALUE;
+
+        Reader(NamedRelation table) {
+            this.table = table;
+        }
+
+        public StructType schema() {
+            return this.table.schema();
+        }
+
+        /** A batch has all available rows. */
+        public void prepareForTriggerAvailableNow() {
+            this.pollsLeft = 1;
+        }
+
+        public Offset latestOffset(Offset start, ReadLimit limit) {
+            if (this.pollsLeft-- <= 0) {
+                return start;
+            }
+            String end = this.table.lookup.names.requests.getOffset(this.table.name, jsonOf(start));
+            return end.isEmpty() ? null : new Position(end);
+        }
+
+        public Dataset getBatch(Option start, org.apache.spark.sql.execution.streaming.Offset end) {
+            LogicalPlan stored = this.table.lookup.names.requests.getBatch(
+                    this.table.name, jsonOf(SessionParts.orNull(start)), end.json());
+            LogicalPlan rows = TableReads.withColumnsOf(Plans.noRows(this.schema()), stored);
+            if (rows == null) {
+                throw NamedRelation.refuse("A column of " + this.table.name + " was renamed, dropped or changed."
+                        + " Call readStream.table again, and restart the stream from its checkpoint.");
+            }
+            QueryExecution query = (QueryExecution) Plans.frame(this.table.session, rows).queryExecution();
+            Object[] given = {query.toRdd(), this.schema(), Boolean.TRUE};
+            try {
+                return (Dataset) Reflection.call(this.table.session, "internalCreateDataFrame", given);
+            } catch (ReflectiveOperationException error) {
+                throw NamedRelation.rethrow(error);
+            }
+        }
+
+        public Option getOffset() {
+            throw new UnsupportedOperationException("Spark calls latestOffset instead");
+        }
+
+        public void stop() {}
+
+        public String toString() {
+            return "table " + this.table.name;
+        }
+
+        private static String jsonOf(Object offset) {
+            return offset == null ? "" : ((Offset) offset).json();
+        }
+    }
+}
