@@ -45,8 +45,8 @@ def entry(record: NamedObject | None, folder: ContextFolder | None) -> str:
 
 
 def _pattern(record: NamedObject) -> str:
-    """A Hadoop glob for exactly the files of this version."""
-    paths = [] if record.segments else list(record.paths)
+    """A Hadoop glob for exactly the files of this version. Its first part only names the table (`TableLocations.java`)."""
+    paths = [f"@{record.name}", *(() if record.segments else record.paths)]
     for segment in record.segments:
         path = segment.path_in(record.name)
         paths += [f"{path}/{file.name}" for file in segment.entries if segment.revision] or [path]

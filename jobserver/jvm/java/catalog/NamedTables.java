@@ -650,12 +650,16 @@ public final class NamedTables {
         public void dropTable(String schema, String name, boolean ifExists, boolean purge) {
             TableDescription found = this.named(schema, name);
             if (found != null && found.isTable) {
-                if (!ReplacedTables.isSaving(Thread.currentThread())) { // for `saveAsTable`, TableCreation replaces it in one step
+                if (!FileTableReplacement.isEarlyDrop()) { // for `saveAsTable`, TableCreation replaces it in one step
                     NamedRelation.require(this.lookup, SparkSession.active(), found.key).drop(purge).run();
                 }
                 return;
             }
             this.refuseNamed(schema, name);
+            if (FileTableReplacement.isEarlyDrop() && this.unwrapped() instanceof org.apache.spark.sql.catalyst.catalog.InMemoryCatalog
+                    && this.lookup.names.tableAccess().fileTable(Option.apply(super.getTable(schema, name))) != null) {
+                return;
+            }
             super.dropTable(schema, name, ifExists, purge);
             this.lookup.names.taken.remove(name);
         }

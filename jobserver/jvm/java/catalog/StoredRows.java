@@ -195,6 +195,10 @@ public final class StoredRows {
         this.checkpoint = files.makeQualified(path).toString();
     }
 
+    static boolean isInCheckpoint(String url) {
+        return instance != null && url.startsWith(instance.checkpoint + "/");
+    }
+
     /** A saved plan describes stored rows as a plain read of files. Returns their table, and any other read unchanged. */
     public static Object restored(LogicalRelation read) throws Exception {
         String checkpoint = instance == null ? null : instance.checkpoint;

@@ -59,6 +59,7 @@ public final class WriteRequest {
         if (this.failure != null) {
             throw NamedRelation.rethrow(this.failure);
         }
+        TableCaches.refresh(this.target.lookup.names, this.target.session, this.target.name, null);
     }
 
     /** Gives the calling thread the sender's job group, scheduler pool and classes, so that the write belongs to its job. */

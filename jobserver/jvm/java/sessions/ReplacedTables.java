@@ -1,5 +1,5 @@
 /*
- * Tracks the tables that `saveAsTable` has dropped and not yet created again. Its whole query runs in between. If another job
+ * Tracks the tables that `saveAsTable` has dropped and not yet created again. Its query may run in between. If another job
  * saved the catalog without such a table, a backup or a failover could not tell that the table is missing.
  */
 package jobserver;
@@ -41,10 +41,13 @@ public final class ReplacedTables implements ExternalCatalogEventListener {
         return ((DatabaseEvent) event).database() + "." + event.name();
     }
 
-    static boolean isSaving(Thread thread) {
+    static boolean isSaveAsTable(StackTraceElement frame) {
+        return frame.getMethodName().equals("saveAsTable") || frame.getClassName().endsWith(".SaveAsV1TableCommand");
+    }
+
+    private static boolean isSaving(Thread thread) {
         for (StackTraceElement frame : thread.getStackTrace()) {
-            if (frame.getMethodName().equals("saveAsTable")
-                    || frame.getClassName().endsWith(".SaveAsV1TableCommand")) {
+            if (isSaveAsTable(frame)) {
                 return true;
             }
         }

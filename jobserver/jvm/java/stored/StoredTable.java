@@ -82,6 +82,10 @@ public final class StoredTable implements V2TableWithV1Fallback, SupportsRead, S
         return columns;
     }
 
+    public Map properties() {
+        return this.relation.description.reservedProperties();
+    }
+
     public Set capabilities() {
         return new HashSet(Arrays.asList(new Object[] {
             TableCapability.BATCH_READ,

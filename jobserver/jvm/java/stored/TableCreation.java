@@ -4,7 +4,6 @@
  */
 package jobserver;
 
-import org.apache.spark.sql.types.MetadataBuilder;
 import java.util.Locale;
 import org.apache.hadoop.fs.Path;
 import org.apache.spark.sql.SaveMode;
@@ -22,10 +21,10 @@ import org.apache.spark.sql.connector.catalog.Identifier;
 import org.apache.spark.sql.errors.QueryCompilationErrors$;
 import org.apache.spark.sql.execution.command.CreateDataSourceTableAsSelectCommand;
 import org.apache.spark.sql.execution.command.CreateDataSourceTableCommand;
-import org.apache.spark.sql.execution.command.RunnableCommand;
 import org.apache.spark.sql.execution.datasources.parquet.ParquetFileFormat;
 import org.apache.spark.sql.internal.SQLConf;
 import org.apache.spark.sql.internal.SessionState;
+import org.apache.spark.sql.types.MetadataBuilder;
 import org.apache.spark.sql.types.StructField;
 import org.apache.spark.sql.types.StructType;
 import scala.Option;
@@ -41,8 +40,6 @@ public final class TableCreation extends TableEdit {
 
     private final CatalogTable table;
     private final SaveMode mode;
-    /** Spark's command, if `saveAsTable` replaces a stored table with a file table. Otherwise null. */
-    private RunnableCommand fileTable;
 
     /** `query` is null for an empty table. */
     TableCreation(
@@ -176,8 +173,11 @@ public final class TableCreation extends TableEdit {
         }
         CreateDataSourceTableAsSelectCommand select = (CreateDataSourceTableAsSelectCommand) command;
         TableCreation creation = new TableCreation(lookup, session, table, select.mode(), select.query());
-        creation.fileTable = isMarked ? null : select;
-        return isMarked || select.mode() == SaveMode.Overwrite && creation.existing() != null ? creation : null;
+        if (isMarked) {
+            return creation;
+        }
+        boolean replaces = select.mode() == SaveMode.Overwrite && lookup.catalog.tableExists(table.identifier());
+        return replaces ? new FileTableReplacement(creation.target, select, creation.columnsOfQuery()) : null;
     }
 
     /** Throws Spark's errors for an invalid name and for a missing schema. */
@@ -203,11 +203,6 @@ public final class TableCreation extends TableEdit {
 
     void run() {
         NamedTables.Lookup lookup = this.target.lookup;
-        if (this.fileTable != null) {
-            this.target.drop(false).run();
-            this.fileTable.run(this.target.session);
-            return;
-        }
         String schema = schemaOf(lookup, this.table),
                 name = this.table.identifier().table();
         Object kind = SessionParts.orNull(((scala.collection.Map) this.table.properties()).get(MARKER));

@@ -108,6 +108,17 @@ final class TableDescription {
         return (List) this.entry.get("partitions");
     }
 
+    /** What Spark reads from the properties of a V2 table: for `spark.catalog`, and for the types of added columns. */
+    Map reservedProperties() {
+        Map found = new TreeMap();
+        for (String name : new String[] {"comment", "collation"}) {
+            if (this.stored.get(name) != null) {
+                found.put(name, this.stored.get(name));
+            }
+        }
+        return found;
+    }
+
     TableIdentifier identifier() {
         return new TableIdentifier(this.name, Option.apply(this.schema), Option.apply(NamedTables.CATALOG));
     }

@@ -37,7 +37,7 @@ public final class TableReads extends Rule {
                     return TableReads.bind(table.relation, node);
                 }
                 TableSource.refuseLocation(node);
-                return node instanceof Command ? TableReads.describing(node) : node;
+                return node instanceof Command ? TableReads.describing(node) : TableFiles.resolveMetadata(node);
             }
         });
     }
@@ -84,6 +84,7 @@ public final class TableReads extends Rule {
      * `version`, so that UNCACHE does not free the cache that all jobs share.
      */
     static LogicalPlan withColumnsOf(LogicalPlan read, LogicalPlan version) {
+        version = TableFiles.withMetadataFor(read, version);
         boolean same = Arrays.equals((Object[]) read.schema().fieldNames(), (Object[])
                 version.schema().fieldNames());
         boolean direct =

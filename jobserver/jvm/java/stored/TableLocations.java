@@ -1,0 +1,61 @@
+/*
+ * Handles uses of a stored table's reported location, which is a glob of one version's files and names the table
+ * (catalog/entries.py). A batch read gets the current rows. As a check of the analyzer, this class refuses the other uses.
+ */
+package jobserver;
+
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.catalyst.catalog.CatalogTable;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.trees.TreeNode;
+import org.apache.spark.sql.execution.datasources.HadoopFsRelation;
+import org.apache.spark.sql.execution.datasources.LogicalRelation;
+import org.apache.spark.sql.execution.datasources.parquet.ParquetFileFormat;
+
+final class TableLocations extends scala.runtime.AbstractFunction1 {
+    private static final Pattern LOCATION = Pattern.compile("/objects/(?:\\{|%7B)@([\\w.]+),");
+    private static final Pattern REFUSED = Pattern.compile(
+            "(InsertInto(HadoopFsRelation|\\w+Dir)|SaveIntoDataSource|Create(DataSource|Hive)?Table(AsSelect|Like)?"
+                    + "|AlterTable(SetLocation|AddPartition))Command|WriteToStream|StreamingRelation");
+
+    /** Replaces a read of the location of one of this context's tables with a read of that table. Keeps other nodes. */
+    static LogicalPlan resolve(TableCommands rule, SparkSession session, LogicalRelation read) {
+        HadoopFsRelation files = read.relation() instanceof HadoopFsRelation ? (HadoopFsRelation) read.relation() : null;
+        if (files == null || !(files.fileFormat() instanceof ParquetFileFormat)) {
+            return read;
+        }
+        Matcher location = LOCATION.matcher(((scala.collection.Map) files.options()).get("path").toString());
+        if (!location.find() || !StoredRows.isInCheckpoint(files.location().rootPaths().apply(0).toString())) {
+            return read;
+        }
+        NamedTables.Lookup lookup = rule.lookup();
+        String key = location.group(1);
+        TableDescription found = lookup.describe(key);
+        LogicalPlan version = found == null ? null : lookup.version(key);
+        if (version == null || TableReads.withColumnsOf(read, version) == null) {
+            throw NamedRelation.refuse("This path was the location of the table " + key
+                    + ", which was dropped or renamed, or has other columns. Read the table by its name.");
+        }
+        return TableReads.bind(NamedRelation.forReading(lookup, session, found), read);
+    }
+
+    public Object apply(Object plan) {
+        if (REFUSED.matcher(((TreeNode) plan).nodeName()).matches()) {
+            for (Object field : CaseClasses.fieldsOf((scala.Product) plan)) {
+                Object paths = field instanceof CatalogTable ? (Object) ((CatalogTable) field).storage().locationUri() : field;
+                Matcher location = LOCATION.matcher(paths instanceof TreeNode ? "" : String.valueOf(paths));
+                if (location.find()) {
+                    throw NamedRelation.refuse("The location of the table " + location.group(1)
+                            + " changes with every write, so it supports only batch reads. Use the table's name or a view,"
+                            + " or create the table with USING parquet.");
+                }
+            }
+        }
+        for (Object child : SessionParts.list(((TreeNode) plan).children())) {
+            this.apply(child);
+        }
+        return scala.runtime.BoxedUnit.UNIT;
+    }
+}
