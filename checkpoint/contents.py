@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import TypeVar
 
 from checkpoint.errors import StaleAttempt
-from checkpoint.manifest import Appended, BaseRef, Manifest, NamedObject, Progress
+from checkpoint.manifest import Appended, BaseRef, Created, Manifest, NamedObject, Progress
 from checkpoint.records import Records
 
 V = TypeVar("V")
@@ -50,6 +50,7 @@ class Changes:
     * `progress`: the progress to save, by job id. `forget`: ids of finished jobs, whose progress can be discarded.
     * `appended`: by job id, the job's new total for the DataFrame to which this commit appends rows.
     * `operation`: set in the one commit with which a user's change of a table takes effect, and never for maintenance.
+    * `author`: the ID of the job that commits, if known. `created`: the table that it creates.
     """
 
     put: Sequence[NamedObject] = ()
@@ -59,6 +60,8 @@ class Changes:
     forget: Sequence[str] = ()
     appended: Mapping[str, Appended] = field(default_factory=dict)
     operation: Operation | None = None
+    author: str | None = None
+    created: Created | None = None
 
     @property
     def touched(self) -> set[str]:
@@ -83,9 +86,52 @@ def changed(contents: Contents, changes: Changes) -> Contents:
         saved = progress.get(job, Progress(total.attempt))
         others = (each for each in saved.appended if each.name != total.name)
         progress[job] = replace(saved, appended=(*others, total))
+    for job, saved in progress.items():
+        if saved.created:
+            progress[job] = replace(saved, created=_still_created(job, saved.created, contents, changes))
+    if changes.author is not None and (table := changes.created) is not None:
+        progress[changes.author] = _with_created(progress.get(changes.author, Progress(table.attempt)), table)
     for job in changes.forget:
         progress.pop(job, None)
     return Contents(objects, progress)
+
+
+def _with_created(saved: Progress, table: Created) -> Progress:
+    """If a retry has replaced the table, the rows that earlier attempts wrote to it are gone."""
+    appended = (
+        one
+        for one in saved.appended
+        if not (table.replaceable and one.name == table.name and one.attempt < table.attempt)
+    )
+    others = (one for one in saved.created if one.name != table.name)
+    return replace(saved, appended=tuple(appended), created=(*others, table))
+
+
+def _still_created(
+    job: str, tables: Sequence[Created], before: Contents, changes: Changes
+) -> tuple[Created, ...]:
+    """A table stops being replaceable when someone else or a stream writes to it.
+
+    So it does when its job removes rows from another table, because it may now have their only copy.
+    """
+    pairs = [(before.objects[new.name], new) for new in changes.put if new.name in before.objects]
+    written = {new.name for old, new in pairs if _user_state(old) != _user_state(new)}
+    replaceable = {one.name for one in tables if one.replaceable}
+    if changes.author != job:
+        replaceable -= written
+    elif (
+        changes.operation not in (None, Operation.INSERT) and not written.union(changes.remove) <= replaceable
+    ):
+        replaceable.clear()
+    replaceable -= {new.name for old, new in pairs if old.batches != new.batches}
+    return tuple(
+        replace(one, replaceable=one.name in replaceable) for one in tables if one.name not in changes.remove
+    )
+
+
+def _user_state(record: NamedObject) -> tuple[object, ...]:
+    """What a compaction leaves unchanged. The origin has the time of the last write."""
+    return record.origin, record.rows, record.lineage_id, record.table, record.retention
 
 
 def full_manifest(

@@ -18,6 +18,7 @@ The file ends with a newline. The keys of "manifest" are:
                               format 6 adds "table", and "revised" inside "live"
     progress                  each job's saved progress, with its attempt
     appended                  the rows that each unfinished job has appended. Omitted if empty, and ignored by release 0.2.0
+    created                   the tables that each unfinished job has created. Omitted if empty
 
 `names` lists the object names in line order, so a reader can parse only the lines that it needs. The text is split into lines
 only when an object is first accessed, so a takeover verifies the file without parsing any object.
@@ -62,6 +63,7 @@ __all__ = [
     "LIVE_FORMAT",
     "Appended",
     "BaseRef",
+    "Created",
     "FileEntry",
     "Kind",
     "Manifest",
@@ -109,6 +111,20 @@ class Appended:
 
 
 @dataclass(frozen=True, slots=True)
+class Created:
+    """A table that one attempt of a job has created with `rows` rows, after the job last saved its progress.
+
+    `mode` is Spark's save mode. While it is `replaceable`, a retry loses nothing by creating the table again.
+    """
+
+    name: str
+    attempt: int
+    mode: str
+    rows: int = 0
+    replaceable: bool = True
+
+
+@dataclass(frozen=True, slots=True)
 class Progress:
     """A job's saved progress: `inline` bytes, a `path` relative to the context's folder, or neither if nothing was saved.
 
@@ -122,6 +138,7 @@ class Progress:
     size: int = 0
     sha256: str | None = None
     appended: tuple[Appended, ...] = ()
+    created: tuple[Created, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,6 +245,11 @@ def _proof(number: int, body: bytes | memoryview, secret: bytes) -> str:
 def _plain(manifest: Manifest) -> dict[str, Any]:
     jobs = sorted(job for job, saved in manifest.progress.items() if saved.appended)
     appended = {job: [astuple(each) for each in manifest.progress[job].appended] for job in jobs}
+    created = {
+        job: list(map(astuple, saved.created))
+        for job, saved in sorted(manifest.progress.items())
+        if saved.created
+    }
     return {
         "context_id": manifest.context_id,
         "epoch": manifest.epoch,
@@ -238,6 +260,7 @@ def _plain(manifest: Manifest) -> dict[str, Any]:
         "progress": {job: _plain_progress(manifest.progress[job]) for job in sorted(manifest.progress)},
         "forgotten": list(manifest.forgotten),
         **({"appended": appended} if appended else {}),
+        **({"created": created} if created else {}),
     }
 
 
@@ -290,7 +313,7 @@ def _records(data: bytes, first: int, names: bytes, manifest: str) -> Records:
 
 
 def _manifest(plain: dict[str, Any], objects: Records) -> Manifest:
-    appended = plain.get("appended", {})
+    appended, created = plain.get("appended", {}), plain.get("created", {})
     manifest = Manifest(
         context_id=plain["context_id"],
         epoch=plain["epoch"],
@@ -299,7 +322,10 @@ def _manifest(plain: dict[str, Any], objects: Records) -> Manifest:
         full=plain["full"],
         objects=objects,
         removed=tuple(plain["removed"]),
-        progress={job: _progress(saved, appended.get(job, [])) for job, saved in plain["progress"].items()},
+        progress={
+            job: _progress(saved, appended.get(job, []), created.get(job, []))
+            for job, saved in plain["progress"].items()
+        },
         forgotten=tuple(plain["forgotten"]),
     )
     if not manifest.full and manifest.base is None:
@@ -307,6 +333,10 @@ def _manifest(plain: dict[str, Any], objects: Records) -> Manifest:
     return manifest
 
 
-def _progress(plain: dict[str, Any], appended: list[list[Any]]) -> Progress:
+def _progress(plain: dict[str, Any], appended: list[list[Any]], created: list[list[Any]]) -> Progress:
     fields = {**plain, "inline": bytes_of(plain["inline"])}
-    return Progress(**fields, appended=tuple(Appended(*each) for each in appended))
+    return Progress(
+        **fields,
+        appended=tuple(Appended(*each) for each in appended),
+        created=tuple(Created(*each) for each in created),
+    )

@@ -7,7 +7,7 @@ import logging
 import threading
 import uuid
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import IO
 
 from checkpoint import layout, reserve
@@ -21,6 +21,7 @@ from checkpoint.manifest import Appended, Manifest, NamedObject, Progress
 from checkpoint.replicated import is_replicated
 from checkpoint.writer import CheckpointWriter
 from jobserver.driver.objects.hooks import CommitHooks
+from jobserver.driver.threads.jobthreads import current
 
 log = logging.getLogger(__name__)
 
@@ -104,6 +105,7 @@ class Journal:
         self._superseded = superseded
         self._changed = threading.Condition()
         self._adoptions = 0
+        self._ended_jobs: set[str] = set()
         self._commits = 0
         self._swept_commits = 0
         self._due_commits = SWEEP_EVERY
@@ -151,8 +153,23 @@ class Journal:
     def next_progress_path(self, job_id: str, attempt: int) -> str:
         return self._writer.next_progress_path(job_id, attempt)
 
+    def forget_later(self, job_id: str) -> None:
+        """Removes an ended job's records with the next commit, so that a write does not cost a second manifest."""
+        with self._changed:
+            self._ended_jobs.add(job_id)
+
+    def _with_job_records(self, changes: Changes) -> Changes:
+        if (attempt := current()) is not None and attempt.tracked is not None:
+            changes = attempt.tracked.recorded(changes)
+        elif attempt is not None:
+            changes = replace(changes, author=attempt.ref.job_id)
+        with self._changed:
+            self._ended_jobs.intersection_update(self._writer.contents().progress)
+            return replace(changes, forget=(*changes.forget, *self._ended_jobs))
+
     def commit(self, changes: Changes) -> str:
         """Returns the new manifest's name. Blocks while this driver is superseded. Raises StoreUnavailable, StaleAttempt."""
+        changes = self._with_job_records(changes)
         before = self.objects()
         replaced = _replaced_bytes(before, changes)
         if exposed := _new_for_replicas(before, changes) if self.has_replicas else []:

@@ -21,6 +21,7 @@ if TYPE_CHECKING:  # these modules import this one
     from jobserver.driver.jobs.processes import JobProcess
     from jobserver.driver.jobs.progress_board import ProgressBoard
     from jobserver.driver.masking import JobSecrets
+    from jobserver.driver.objects.tracked_writes import TrackedWrite
     from jobserver.driver.spark.sessions import JobSession
 
 _KEPT_IDLE = 32
@@ -49,6 +50,7 @@ class RunningAttempt:
     * `rebuilds`: the named object that it rebuilds by rerunning a job.
     * `uses_catalog`: it has used tables, schemas, functions or global views, and so may have changed them.
     * `appends_once`: a retry must not repeat its appends to named DataFrames.
+    * `tracked`: set if it runs a SQL statement that may write to a stored table.
     * `restricted`: it has the access level `query`, so its errors must not quote the sources of a materialized view.
     * `warnings`: stored in the job's record.
     * `names`: its group, followed by its aliases. `marks`: the start times of its phases (`profile_document.Mark`).
@@ -70,6 +72,7 @@ class RunningAttempt:
     rebuilds: str | None = None
     uses_catalog: bool = False
     appends_once: bool = False
+    tracked: TrackedWrite | None = None
     restricted: bool = False
     query: QueryState = field(default_factory=QueryState)
     streams: StreamUse = field(default_factory=StreamUse)
