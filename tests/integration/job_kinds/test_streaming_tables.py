@@ -21,6 +21,14 @@ def create(spark, env, config):
     spark.conf.set("spark.sql.files.ignoreCorruptFiles", "true")
     return spark.sql({!r}).first().mode
 """
+CORRECTIONS = """
+def run(spark, env, config):
+    spark.sql("select * from values ('1', 11), (null, 5) t(d, id)").writeTo("plays").overwritePartitions()
+    spark.conf.set("spark.sql.sources.partitionOverwriteMode", "dynamic")
+    spark.sql("insert overwrite plays select id + 10, d from plays where d = '2'")
+    spark.sql("insert overwrite plays select * from plays where false")
+    spark.sql("select 6, null").write.insertInto("plays", overwrite=True)
+"""
 
 
 class Site:
@@ -248,3 +256,50 @@ def test_an_invalid_definition_creates_nothing(site):
     ]:
         assert re.search(message, site.ask(statement).body.decode()), statement
     assert site.sql("SHOW STREAMING TABLES LIKE 'plays'") == []
+
+
+@pytest.mark.extended
+@pytest.mark.spark35
+def test_rows_columns_and_the_name_change_beside_the_stream(site):
+    def deliver(number, rows, table="plays"):
+        site.put(f"{number}.json", json.dumps({"id": number, "v": 10 * number, "ip": "x", "n": 7}))
+        site.becomes(f"SELECT * FROM {table} ORDER BY id", rows)
+
+    options = "format => 'json', schema => 'id int, v int, ip string, n int'"
+    site.sql(site.create(options, "id, v, ip"))
+    deliver(1, [[1, 10, "x"]])
+    site.sql("UPDATE plays SET v = 11")
+    for change in (
+        "RENAME COLUMN v TO ms",
+        "ALTER COLUMN ms TYPE long",
+        "DROP COLUMN ip",
+        "ADD COLUMN n int",
+    ):
+        site.sql(f"ALTER TABLE plays {change}")
+    deliver(2, [[1, 11, None], [2, 20, None]])
+    site.sql("MERGE INTO plays USING (SELECT 1 k) s ON id = k WHEN MATCHED THEN DELETE")
+    site.sql("DELETE FROM plays WHERE id = 2")
+    assert "Use ALTER TABLE first" in str(site.ask(site.create(options, "id, n", "CREATE OR REFRESH")))
+    site.sql(site.create(options, "id, v, ip, n", "CREATE OR REFRESH"))
+    site.sql("ALTER TABLE plays RENAME TO played")
+    deliver(3, [[3, 30, 7]], "played")
+    site.streams(["RUNNING"])
+    site.sql("ALTER TABLE played RENAME TO plays")
+    site.sql("REFRESH STREAMING TABLE plays FULL")
+    site.becomes("SELECT sum(ms), sum(n) FROM plays", [[60, 21]])
+    ((text,),) = site.sql("SHOW CREATE TABLE plays")
+    assert text.replace("`", "").split() == site.create(options, "id, v, ip, n").split()
+
+
+@pytest.mark.extended
+@pytest.mark.spark35
+def test_a_dynamic_overwrite_replaces_only_the_partitions_that_it_writes(site):
+    for day in range(4):
+        site.put(f"day={day}/a.json", ids(day, day + 1))
+    site.sql(site.create("format => 'json'", "id, day"))
+    site.becomes("SELECT count(*) FROM plays", [[4]])
+    site.sql("INSERT OVERWRITE plays PARTITION (day = '0') VALUES (10)")
+    site.sql("ALTER TABLE plays RENAME COLUMN day TO d")
+    site.live.value(site.live.upload(CORRECTIONS, name="corrections"), "corrections:run", site.context)
+    site.put("day=4/a.json", ids(4, 5))
+    site.becomes("SELECT id FROM plays ORDER BY d", [[6], [10], [11], [12], [3], [4]])

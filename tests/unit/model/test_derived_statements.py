@@ -2,7 +2,7 @@
 
 import pytest
 
-from jobserver.model.derived import DerivedKind, ScheduleClause, StatementRefused
+from jobserver.model.derived import DerivedKind, Description, ScheduleClause, StatementRefused
 from jobserver.model.derived_statements import (
     Alter,
     Create,
@@ -11,6 +11,7 @@ from jobserver.model.derived_statements import (
     Existing,
     Refresh,
     Show,
+    create_text,
     is_derived,
     parse,
 )
@@ -93,3 +94,19 @@ def test_an_unsupported_clause_is_named_in_the_error(sql):
 )
 def test_other_statements_are_left_to_spark(sql):
     assert (parse(sql), is_derived(sql)) == (None, False)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        r"create materialized view v comment 'it\'s \\' schedule every 90 minutes as select 1",
+        "create materialized view v schedule cron '0 6 * * *' at time zone 'Europe/Paris' as select 1",
+        "create streaming table v tblproperties ('retention' = '7d', 'skip.1' = '/a') as select 1",
+    ],
+)
+def test_the_text_for_show_create_table_has_the_same_definition(text):
+    given = parse(text)
+    found = Description(
+        given.kind, given.query, "job", given.comment, properties=given.properties, schedule=given.schedule
+    )
+    assert parse(create_text("v", found)) == given

@@ -138,3 +138,9 @@ def test_the_jvm_asks_the_driver_only_about_likely_statements(sql):
     java = (Path(jobserver.__file__).parent / "jvm/java/catalog/DerivedStatements.java").read_text()
     pattern = json.loads(re.search(r'Pattern\.compile\((".*")\)', java)[1]).replace("(?iU)", "(?i)")
     assert bool(re.search(pattern, sql)) == is_derived(sql)
+
+
+def test_show_create_table_masks_credentials(registry):
+    ((text,),) = Statements(registry, None, {DerivedKind.TABLE: new_driver(registry)}).show_create("t")
+    assert "hunter22" not in text
+    assert text.count(MASK) == 2
