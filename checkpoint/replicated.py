@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Position
@@ -41,6 +41,21 @@ def live_sources(record: NamedObject | None) -> Mapping[str, Position]:
     if definition is None or definition.kind != VIEW or ViewDetails.of(definition).mode == "snapshot":
         return {}
     return definition.positions
+
+
+def with_sources(names: Iterable[str], find: Callable[[str], NamedObject | None]) -> list[NamedObject]:
+    """The records that have these names and, recursively, those of their `live_sources`."""
+    found, pending = {}, list(names)
+    for name in pending:
+        if name not in found and (record := find(name)):
+            found[name] = record
+            pending += live_sources(record)
+    return list(found.values())
+
+
+def followed_by(record: NamedObject | None) -> Mapping[str, str]:
+    """`ViewDetails.follows` of a materialized view. Empty for any other object."""
+    return (record.definition.details.get("follows") or {}) if record and record.definition else {}
 
 
 def is_at(record: NamedObject, position: Position) -> bool:

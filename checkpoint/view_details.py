@@ -17,6 +17,8 @@ class ViewDetails:
     * `current_schema` has the catalog and the schema in which the query's names are resolved.
     * `mode` is `incremental`, `full` or `snapshot`, and `reason` explains it. `last_refresh` is the method that last ran.
     * `state` describes the stored state of an aggregation, if the view has one.
+    * `follows` has the digests of the ordinary views and SQL functions that the rows reflect, and is empty for a snapshot.
+      It is None if release 0.4.0 created the view, which is then a snapshot if it uses any.
     """
 
     id: str
@@ -28,6 +30,7 @@ class ViewDetails:
     reason: str = ""
     state: str | None = None
     last_refresh: str | None = None
+    follows: Mapping[str, str] | None = None
 
     @classmethod
     def of(cls, view: Definition) -> ViewDetails:

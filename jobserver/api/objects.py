@@ -14,7 +14,7 @@ from jobserver.api.requests.parameters import IntegerParameter, StringParameter
 from jobserver.api.routing import Route
 from jobserver.model import NamedObjectInfo, ObjectAction, ObjectRequest
 from jobserver.model.access.grants import Kind, Level, allows
-from jobserver.model.access.table_names import covers
+from jobserver.model.access.table_names import Tables, covers_object
 from jobserver.model.ages import age_of
 from jobserver.model.derived import public_part
 from jobserver.model.errors import BadRequest, Forbidden
@@ -49,7 +49,7 @@ async def list_objects(call: Call) -> HttpResponse:
     tables = await listed_tables(call)
     detailed = await _may_see_definitions(call, found)
     return json_response(
-        [_shown(call, item, detailed=detailed) for item in found if covers(tables, item.name)]
+        [_shown(call, item, detailed=detailed) for item in found if _is_granted(tables, item)]
     )
 
 
@@ -66,7 +66,12 @@ async def list_objects(call: Call) -> HttpResponse:
 )
 async def get_object(call: Call) -> HttpResponse:
     """Returns a named object and its schema."""
-    if not covers(await listed_tables(call), call.item):
+    tables = await listed_tables(call)
+    is_granted = covers_object(tables, call.item, "default")
+    if tables is not None and "." in call.item:  # only the object knows its schema
+        found = await of_context(call, call.name, call.service.objects.list)
+        is_granted = any(item.name == call.item and _is_granted(tables, item) for item in found)
+    if not is_granted:
         raise Forbidden(
             f"the query grant of {call.principal} does not cover {call.item}; ask the context's owner"
         )
@@ -123,6 +128,10 @@ async def post_object(call: Call) -> HttpResponse:
             raise BadRequest("discard-damaged takes no value; omit the parameter to keep the segments")
         order = ObjectRequest(call.item, ObjectAction(wanted[0]), float(wait))
     return await _respond(call, await _carried_out(call, order))
+
+
+def _is_granted(tables: Tables | None, item: NamedObjectInfo) -> bool:
+    return covers_object(tables, item.name, str(item.details.get("table_schema", "default")))
 
 
 def _retention_request(call: Call) -> ObjectRequest:

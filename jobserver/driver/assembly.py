@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import partial
 
 from checkpoint.base import Base
 from checkpoint.errors import CheckpointError
@@ -31,6 +32,7 @@ from jobserver.driver.runtime import Runtime
 from jobserver.driver.sessions.livy import Sessions
 from jobserver.driver.spark.sessions import shared_session
 from jobserver.driver.standby.following import Standby
+from jobserver.driver.views.column_changes import check_views
 from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.driver.views.views import Views
 from jobserver.model.contexts.settings import ContextSettings
@@ -73,22 +75,25 @@ def assemble_context(
     )  # fmt: skip
     shared = shared_session(settings, spark)
     inputs = ActiveInputs(registry, journal, shares_session=shared is not None)
-    views: Views = Views(registry, SparkViewEngine(spark, folder))
+    engine = SparkViewEngine(
+        spark, folder, lambda: sessions.restore_catalog() if sessions.catalog_waits else None
+    )
+    views: Views = Views(registry, engine)
     tables = StreamingTables(spark, registry, folder)
     statements: Statements = Statements(
         registry, journal, {DerivedKind.VIEW: views, DerivedKind.TABLE: tables}
     )
     facts = runtime.python.context = facts_of(settings, "" if shared is None else SESSION)
     runtime.jars.scopes.configure(json.dumps(settings))
-    catalog: Catalog = Catalog(spark, config.dir, journal, registry, runtime.names.java.tableAccess())
-    sessions = Sessions(
+    catalog: Catalog = Catalog(spark, config.dir, journal, registry, runtime.names.java)
+    sessions: Sessions = Sessions(
         config, spark, runtime.processes, registry, journal, catalog, facts.paths, runtime.accelerator
     )
     context = runtime.context = ActiveContext(
         journal, registry, inputs, views, tables, statements, sessions, shared
     )
 
-    edits = TableEdits(spark, registry, catalog, statements)
+    edits = TableEdits(spark, registry, catalog, partial(check_views, registry.derived, engine), statements)
     runtime.names.serve(
         registry, inputs, catalog, NamedWrites(spark, registry, folder, runtime.streaming, statements, edits)
     )

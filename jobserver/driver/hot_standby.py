@@ -24,6 +24,7 @@ from jobserver.driver.standby.stream_warm_up import StreamWarmUp
 from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.messages.values import ContextRef
+from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
 
@@ -91,8 +92,11 @@ class HotStandby:
                 self.follower = standby
                 if is_replica:
                     views = ComputedViews(SparkViewEngine(self._spark, folder))
+                    java = self._runtime.names.java.definitions()
+                    java.replicate(handles.java_session(self._spark.root), self._spark.context.pythonExec)
                     self._runtime.replicate(
-                        Replica(standby, folder, lambda: self._store.keys, views), context.settings
+                        Replica(standby, folder, lambda: self._store.keys, views, java.deserialize),
+                        context.settings,
                     )
                 standby.follow(fills=self._needs_caches)
         if self.follower is not None:

@@ -11,6 +11,7 @@ from jobserver.model.messages.replies import Offer
 from jobserver.model.operations import JDBC, operation_of
 from jobserver.model.records.jobs import JobRecord, JobSpec, OnFailover
 from jobserver.model.sql_effects import Effect, effect_of
+from jobserver.model.sql_names import schema_in
 from jobserver.model.sql_text import words
 
 K = TypeVar("K")
@@ -49,6 +50,11 @@ def query_of(spec: JobSpec) -> tuple[str, Tables | None] | None:
         and effect_of(text) is Effect.QUERY
     )
     return (text, tables) if is_query else None
+
+
+def current_schema(spec: JobSpec) -> str:
+    """The current schema of a job that `query_of` accepts."""
+    return schema_in(None if spec.sql else operation_of(spec.config).details["state"])
 
 
 def _is_plain(details: Mapping[str, Any]) -> bool:

@@ -8,7 +8,7 @@ from functools import partial
 
 from ha.clock import seconds_left
 from jobserver.model import AttemptOutcome, JobRecord, OutcomeKind
-from jobserver.model.replicas import query_of
+from jobserver.model.replicas import current_schema, query_of
 from jobserver.model.sql_names import names_in
 from jobserver.owner.jobs.outcomes import kill_error
 from jobserver.peers.requests import Accepted, NewJob, Until
@@ -39,7 +39,8 @@ class ReplicaQueries:
         drivers = self._directory.contexts.get(new.record.context_id)
         if drivers is None or new.record.id in self._running or (text := query_of(new.record.spec)) is None:
             return None
-        query = Query(self._parts, drivers, new, tuple(sorted(names_in(*text))), until, deadline)
+        names = names_in(*text, current_schema(new.record.spec))
+        query = Query(self._parts, drivers, new, tuple(sorted(names)), until, deadline)
         task = asyncio.create_task(query.run(), name="query")
         self._running[new.record.id] = query, task
         task.add_done_callback(partial(self._ended, new.record.id, query))

@@ -118,6 +118,12 @@ const sqlName = (...parts) => parts.flat().filter(Boolean).map(quoted).join(".")
 const groupOf = ({ type, catalog, schema }) =>
   !type ? "Other named objects" : !schema ? "Temporary views" : catalog === OWN.catalog ? schema : `${catalog}.${schema}`;
 
+function tableOf(object) {
+  const schema = object.table_schema ?? OWN.schema;
+  const name = object.name.slice(schema === OWN.schema ? 0 : schema.length + 1).toLowerCase();
+  return { ...OWN, schema, name, type: "TABLE", object };
+}
+
 /** Joins the catalog with the named objects, which add sizes and versions. Either may be unavailable to the user. */
 async function read({ context, session }, wake) {
   if (!context) return {};
@@ -128,12 +134,12 @@ async function read({ context, session }, wake) {
     get(withQuery(`${address}/catalog`, { session })).catch(unavailable),
     may("contexts:read") ? get(`${address}/objects`) : [],
   ]);
-  const frames = new Map(objects.filter(({ kind }) => kind === "dataframe").map((object) => [object.name.toLowerCase(), object]));
+  const frames = objects.filter(({ kind }) => kind === "dataframe").map(tableOf);
+  const keyOf = ({ catalog, schema, name }) => sqlName(catalog, schema, name);
+  const stored = new Set(frames.map(keyOf));
   const isOwn = ({ catalog, schema }) => catalog === OWN.catalog && schema === OWN.schema;
-  const all = [
-    ...[...frames].map(([name, object]) => ({ ...OWN, name, type: "TABLE", object })),
-    ...tables.filter((table) => !isOwn(table) || !frames.has(table.name)),
-  ].sort((a, b) => groupOf(a).localeCompare(groupOf(b)) || a.name.localeCompare(b.name));
+  const all = [...frames, ...tables.filter((table) => !stored.has(keyOf(table)))];
+  all.sort((a, b) => groupOf(a).localeCompare(groupOf(b)) || a.name.localeCompare(b.name));
   const pathOf = (table) =>
     sqlName(table.catalog !== OWN.catalog && table.catalog, !isOwn(table) && table.schema.split("."), table.name);
   return {

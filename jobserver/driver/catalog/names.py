@@ -28,7 +28,7 @@ from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.orders import JobFailed
-from jobserver.driver.queries.inputs import ActiveInputs, confined_versions
+from jobserver.driver.queries.inputs import ActiveInputs, confined_definition, confined_versions
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.threads.jobthreads import (
@@ -43,6 +43,7 @@ from jobserver.pyspark_compat import handles
 
 _NEVER_WAITING = (
     requests.Description
+    | requests.Definitions
     | requests.GetSchema
     | requests.GetColumns
     | requests.GetOffset
@@ -205,8 +206,12 @@ class Names:
                 return self._describe(request, attempts, found)
             case requests.GetSchema() | requests.GetPlan() | requests.GetColumns():
                 return self._look_up(request, attempts, found)
+            case requests.GetDefinition(name):
+                return confined_definition(attempts, name)
             case _ if not self._serving:
                 return None
+            case requests.DefinitionsChanged(changes):
+                return self._catalog.note_definitions(json.loads(changes))
             case requests.GetOffset() | requests.GetBatch():
                 return table_source.respond(self._spark, self._registry, request)
             case requests.IsUpdating(name):

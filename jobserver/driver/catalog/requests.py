@@ -47,6 +47,20 @@ class GetEntry:
 
 
 @dataclass(frozen=True, slots=True)
+class GetDefinition:
+    """For a replica's query, returns a view or a function of the saved catalog, or true for a schema. `name` is its key."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class DefinitionsChanged:
+    """`changes` is a JSON object with the fields of each `SqlDefinition` by its key, or null for one that was dropped."""
+
+    changes: str
+
+
+@dataclass(frozen=True, slots=True)
 class HasObject:
     """Returns whether a named object of any kind has this name."""
 
@@ -148,12 +162,14 @@ class AwaitFence:
 
 
 Description = ListNames | GetEntry | HasObject
+Definitions = GetDefinition | DefinitionsChanged
 FrameLookup = GetSchema | GetPlan | GetColumns
 CatalogUse = UseCatalog | BeforeCreate | AfterCreate
 TableAccess = BeforeTableRead | BeforeTableWrite
 StreamRead = GetOffset | GetBatch
 Request = (
     Description
+    | Definitions
     | FrameLookup
     | StreamRead
     | IsUpdating

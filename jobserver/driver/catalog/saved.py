@@ -30,6 +30,7 @@ from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.job_process.livy.definitions import Definitions
 from jobserver.job_process.livy.saved import ALL, Loss, SnapshotBuilder
 from jobserver.model import ErrorInfo
+from jobserver.model.sql_definitions import SqlDefinition
 from jobserver.model.sql_names import words_in
 from jobserver.pyspark_compat import handles
 
@@ -45,18 +46,19 @@ _METASTORE = ("hive.metastore.uris", "javax.jdo.option.ConnectionURL")
 class Catalog:
     """The context's catalog. Thread-safe. Methods raise CheckpointError.
 
-    `folder`: the driver's folder. `table_access`: the JVM's `TableAccess`.
+    `folder`: the driver's folder. `names`: the JVM's `NamedTables`.
     `moved`: the old and new URL of the warehouse, if it moved to the checkpoint. `lost`: the items that `use` could not restore.
     """
 
     def __init__(
-        self, spark: Spark, folder: Path, journal: Journal | None, registry: Registry, table_access: Any
+        self, spark: Spark, folder: Path, journal: Journal | None, registry: Registry, names: Any
     ) -> None:
         self._spark = spark
         self._folder = folder
         self._journal = journal
         self._registry = registry
-        self._table_access = table_access
+        self._table_access = names.tableAccess()
+        self._names = names
         # Do not save or restore in a job's thread: killing the job could interrupt a read and make an intact table seem damaged.
         self._thread = UnkillableThreads("catalog", 1)
         self._definitions: Definitions | None = None
@@ -83,6 +85,12 @@ class Catalog:
     def save(self) -> None:
         """Save any changes to the checkpoint. Does nothing if `use` has not restored the catalog yet."""
         self._thread.submit(self._save).result()
+
+    def note_definitions(self, changes: dict[str, dict[str, str] | None]) -> None:
+        """Receives the changes of views and SQL functions, one call at a time. Never waits."""
+        derived = self._registry.derived
+        kept = {key: each for key, each in derived.sql_definitions.items() if key not in changes}
+        derived.sql_definitions = kept | {key: SqlDefinition(**new) for key, new in changes.items() if new}
 
     def await_fence(self) -> None:
         """Blocks while this driver is superseded."""
@@ -147,6 +155,8 @@ class Catalog:
             records = [parts[one] for one in tables.referenced(self.store.saved.reads) if one in parts]
             self.checksums = TableChecksums(store, self._table_access, records)
             self._table_access.start(session.sharedState().externalCatalog(), self.moved[1])
+        self._names.definitions().follow(session, session.sharedState().externalCatalog())
+        self._registry.derived.saved_sql_definitions = self._registry.derived.sql_definitions
         self._definitions = definitions
 
     def _recover_writes(self, session: Any) -> None:
@@ -207,6 +217,7 @@ class Catalog:
         if self._definitions is not None:
             commits = self._table_access.fileTables().beforeSave() if self.checksums else 0
             saving = SnapshotBuilder(LIMIT, self.store.stored)
+            sql_definitions = self._registry.derived.sql_definitions
             self._definitions.save(saving)
             saved = saving.finish(self.lost)
             self.lost = saved.lost
@@ -215,5 +226,6 @@ class Catalog:
                 saved.reads.extend(tables.REFERENCE + digest for digest in sorted(records))
                 saving.parts |= {digest: records[digest] for digest in records.keys() - saving.stored}
             self.store.save(saved, saving.parts)
+            self._registry.derived.saved_sql_definitions = sql_definitions
             if commits:
                 self._table_access.fileTables().afterSave(commits)

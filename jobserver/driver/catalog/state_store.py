@@ -36,15 +36,12 @@ _SEALED = "sealed"
 _VERSION = re.compile(r"/objects/[^/]+/(\d{12}-\d{12})")
 
 
-def saved_names(folder: ContextFolder, key: str, entry: bytes) -> set[tuple[str, str]]:
-    """The kind and name of each item that the manifest's `entry` for `key` has saved. Raises CheckpointError."""
-    told, index = json.loads(entry), io.BytesIO()
-    folder.read_checked(f"{layout.cells_path(key)}/{told['file']}", told["digest"], index)
-    return {
-        (item.kind, name)
-        for item in saved_of(json.loads(index.getvalue())["saved"]).items
-        for name in item.names
-    }
+def read_part(folder: ContextFolder, key: str, place: Mapping[str, str]) -> bytes:
+    """Reads an index or a binary part, given its inline `data`, or its `file` and `digest`. Raises CheckpointError."""
+    if "data" in place:
+        return base64.b64decode(place["data"])
+    folder.read_checked(f"{layout.cells_path(key)}/{place['file']}", place["digest"], data := io.BytesIO())
+    return data.getvalue()
 
 
 class StateStore:

@@ -33,6 +33,8 @@ class TableEdits:
     spark: Spark
     registry: Registry
     catalog: Catalog
+    check_views: Callable[[str, str], None]
+    """Gets the name of a table and its new JSON schema, and raises if that would break a view."""
     statements: Statements
 
     def execute(
@@ -78,6 +80,8 @@ class TableEdits:
     def _alteration(self, edit: Any, held: LiveVersion, record: NamedObject) -> Alteration:
         edit.prepare(plan_of(held.value), record.schema, details_of(record).description)
         given = json.loads(edit.arguments())
+        if columns.difference(record.schema or "", given["columns"]):
+            self.check_views(record.name, given["columns"])
         details = replace(details_of(record), description=given["description"])
         table = None if details == NO_DETAILS else details
         return Alteration(_storable(given["columns"]), table, self._rows(edit), given["renamed"])

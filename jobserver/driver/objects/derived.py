@@ -7,14 +7,14 @@ DataFrame that was dropped: these rules are checked and committed under one lock
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar
 
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Definition, Position, Retention
-from checkpoint.replicated import is_at, live_sources
+from checkpoint.replicated import followed_by, is_at, live_sources
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.appends import AppendRefused, Appends, refuse_view
@@ -24,6 +24,7 @@ from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.records import held_of
 from jobserver.driver.objects.retention import resolved
 from jobserver.driver.objects.versions import Versions
+from jobserver.model.sql_definitions import SqlDefinition, have_changed
 
 T = TypeVar("T")
 
@@ -32,6 +33,8 @@ class DerivedFrames:
     """The materialized views and streaming tables of one context. `admit` raises if a new name exceeds the object limit.
 
     `rollbacks` counts the rollbacks of named objects in this driver. `recompute` starts to recompute a view.
+    `sql_definitions` has the catalog's views and functions, and `saved_sql_definitions` those that replicas can read.
+    Both are replaced instead of changed.
     """
 
     def __init__(
@@ -50,6 +53,8 @@ class DerivedFrames:
         self._admit = admit
         self._dependencies = threading.Lock()
         self.rollbacks = 0
+        self.sql_definitions: Mapping[str, SqlDefinition] = {}
+        self.saved_sql_definitions = self.sql_definitions
         self._catch_up, self.recompute = hooks.catch_up_view, hooks.recompute_view
 
     def definition(self, name: str) -> Definition | None:
@@ -57,9 +62,19 @@ class DerivedFrames:
         record = self._versions.stored.get(name)
         return None if record is None else record.definition
 
+    def definitions(self) -> dict[str, Definition]:
+        """The committed definitions of all objects that have one."""
+        return {name: one for name in self._versions.stored.derived_names() if (one := self.definition(name))}
+
+    def is_redefined(self, name: str) -> bool:
+        """Whether an ordinary view or a function that the view `name` follows has changed since its last refresh."""
+        return have_changed(followed_by(self._versions.stored.get(name)), self.sql_definitions.get)
+
     def is_stale(self, name: str) -> bool:
         """Whether `name` is a view that must be refreshed before it is read. Does no I/O."""
-        if not (sources := live_sources(self._versions.stored.get(name))):
+        if (record := self._versions.stored.get(name)) and self.is_redefined(name):
+            return True
+        if not (sources := live_sources(record)):
             return False
         with self._versions.lock:
             return any(
@@ -234,8 +249,7 @@ class DerivedFrames:
         return found
 
     def _readers(self, name: str) -> list[str]:
-        definitions = {each: self.definition(each) for each in self._versions.stored.derived_names()}
-        return sorted(each for each, found in definitions.items() if found and name in found.positions)
+        return sorted(each for each, found in self.definitions().items() if name in found.positions)
 
     def _check_name(self, record: NamedObject, kind: str) -> None:
         old = self.definition(record.name)

@@ -29,6 +29,7 @@ def shown_record(record: NamedObject) -> dict[str, Any]:
         "behind_seconds": 0.0,
         "rebuilt": origin.rebuilt,
         "changed_at": _instant(origin.changed_at),
+        **({"table_schema": record.table.schema} if record.table else {}),
         **({"segments": len(record.segments)} if record.segments else {}),
         **({"streams": len(record.batches)} if record.batches else {}),
         **(

@@ -139,6 +139,8 @@ class Versions:
             names = [name for word in words for name in self._spelt(word)]
             for name in names:
                 names += live_sources(self.stored.get(name)).keys() - set(names)
+            # A session's current schema may be unknown, so a word stands for its tables in all schemas.
+            names += [name for name in committing if name.rpartition(".")[2] in words]
             return {name: one for name, one in committing.items() if name in names or name.lower() in words}
 
     def await_commits(self, words: Collection[str]) -> None:

@@ -12,21 +12,30 @@ Spark refreshes a view (`DerivedFrames.read`). Only this module asks the registr
 
 from __future__ import annotations
 
+import time
 from collections import ChainMap
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from functools import partial
+from typing import Any, Protocol
 
-from checkpoint.replicated import is_refresh_due, replicated_frames
+from checkpoint.records import NamedObject
+from checkpoint.replicated import followed_by, is_refresh_due, replicated_frames, with_sources
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.named_objects import Registry
-from jobserver.driver.orders import RunOrder
+from jobserver.driver.orders import JobFailed, RunOrder
+from jobserver.driver.queries.snapshots import age_warning, snapshots_among
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
-from jobserver.model import SqlQuery
+from jobserver.model import ErrorInfo, SqlQuery
 from jobserver.model.derived_statements import is_derived
 from jobserver.model.operations import ENDPOINTS, Operation, operation_of
-from jobserver.model.sql_names import names_in, words_in
+from jobserver.model.sql_definitions import VIEW, FindDefinition, through_views
+from jobserver.model.sql_names import MAX_CACHED_LENGTH, from_clauses, names_in, schema_in
+
+FindRecord = Callable[[str], NamedObject | None]
+OnPinned = Callable[[FindRecord, FindDefinition], None]
+"""Gets the state that a replica has pinned for a query."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +82,7 @@ class InputSource(Protocol):
     def for_job(self, attempt: RunningAttempt, query: SqlQuery, *, restore: bool) -> QueryInputs:
         """The inputs of a SQL job, which Spark's lookups then get too. Without `restore`, they may omit unrestored DataFrames."""
 
-    def for_session(self, attempt: RunningAttempt, text: str) -> QueryInputs:
+    def for_session(self, attempt: RunningAttempt, text: str, schema: str = "default") -> QueryInputs:
         """The inputs for the shape of a JDBC or Spark Connect query. Restores nothing. Raises TimeoutError."""
 
 
@@ -86,8 +95,13 @@ class ActiveInputs:
         self._shares_session = shares_session
 
     def admit(self, attempt: RunningAttempt, order: RunOrder) -> None:
-        if self._journal and self._journal.has_replicas and (query := _query_in(order)):
-            self._registry.await_commits(words_in(query.text))
+        if (query := _query_in(order)) is None:
+            return
+        find = self._registry.derived.sql_definitions.get
+        if self._journal and self._journal.has_replicas:
+            self._registry.await_commits(through_views(names_in(query.text, None, _schema_of(query)), find))
+        if self._journal:
+            _report_snapshots(attempt, query, self._journal.objects().get, find)
 
     def for_job(self, attempt: RunningAttempt, query: SqlQuery, *, restore: bool) -> QueryInputs:
         # In a shared session, other jobs could change what a query means. A statement about a view must not read that view.
@@ -99,8 +113,8 @@ class ActiveInputs:
         attempt.query.pin(versions)
         return QueryInputs(versions, allows_shape=not self._has_stale_view(candidate_names))
 
-    def for_session(self, attempt: RunningAttempt, text: str) -> QueryInputs:
-        candidate_names = words_in(text)
+    def for_session(self, attempt: RunningAttempt, text: str, schema: str = "default") -> QueryInputs:
+        candidate_names = names_in(text, None, schema)
         self._registry.await_commits(candidate_names)  # Spark Connect also looks up shapes without a job
         if self._has_stale_view(candidate_names):
             return QueryInputs({})
@@ -112,6 +126,8 @@ class ActiveInputs:
         if self._registry.commits_of(candidate_names):
             return QueryInputs({})
         found = self._registry.frames_at_hand(candidate_names) or ()
+        if snapshots_among((version.name for version in found), self._registry.record):
+            return QueryInputs({})  # only a job can report their age
         return QueryInputs({version.name.lower(): version for version in found})
 
     def count_cache_hit(self, inputs: QueryInputs) -> None:
@@ -139,11 +155,23 @@ class ActiveInputs:
         """Confirms a manifest for a replica's query. None if that must wait for a commit, and `may_block` is false."""
         if self._journal is None or not self._journal.has_replicas:
             return Confirmation()
+        candidate_names = through_views(candidate_names, self._registry.derived.sql_definitions.get)
         if not may_block and self._registry.commits_of(candidate_names):
             return None
         self._registry.await_commits(candidate_names)
         frames = replicated_frames(objects := self._journal.objects(), candidate_names)
-        return Confirmation(self._journal.last_commit, bool(frames), is_refresh_due(objects, frames.values()))
+        is_readable = bool(frames) and self._are_definitions_saved(
+            candidate_names, with_sources(frames, objects.get)
+        )
+        return Confirmation(self._journal.last_commit, is_readable, is_refresh_due(objects, frames.values()))
+
+    def _are_definitions_saved(self, names: Collection[str], records: Sequence[NamedObject]) -> bool:
+        """Whether the checkpoint has the current ordinary views among `names`, and the stored rows reflect theirs."""
+        derived = self._registry.derived
+        keys = {VIEW + name for name in names}.union(*map(followed_by, records))
+        return not any(derived.is_redefined(record.name) for record in records) and all(
+            derived.sql_definitions.get(key) == derived.saved_sql_definitions.get(key) for key in keys
+        )
 
     def _has_stale_view(self, candidate_names: Collection[str]) -> bool:
         return any(map(self._registry.derived.is_stale, candidate_names))
@@ -152,19 +180,23 @@ class ActiveInputs:
 class ReplicaInputs:
     """The `InputSource` of the queries that a driver has accepted as a replica. Thread-safe. `pin` is `Replica.pin`."""
 
-    def __init__(self, pin: Callable[[RunningAttempt, str, Collection[str]], object]) -> None:
+    def __init__(self, pin: Callable[[RunningAttempt, str, Collection[str], OnPinned], object]) -> None:
         self._pin = pin
 
     def admit(self, attempt: RunningAttempt, order: RunOrder) -> None:
         query = _query_in(order)
         assert query is not None
         assert order.manifest is not None
-        self._pin(attempt, order.manifest, frozenset(names_in(query.text, query.tables)))
+        names = names_in(query.text, query.tables, _schema_of(query))
+        self._pin(attempt, order.manifest, names, partial(_report_snapshots, attempt, query))
+        attempt.query.restrict(query.tables)
+        if not attempt.query.replica_tables:
+            raise JobFailed(ErrorInfo("the query names no granted table"))
 
     def for_job(self, attempt: RunningAttempt, query: SqlQuery, *, restore: bool) -> QueryInputs:
         return self.for_session(attempt, query.text)
 
-    def for_session(self, attempt: RunningAttempt, text: str) -> QueryInputs:
+    def for_session(self, attempt: RunningAttempt, text: str, schema: str = "default") -> QueryInputs:
         versions = attempt.query.frames or {}
         # A view that was computed in memory has no record, and the accelerator cannot plan a shape on its rows.
         return QueryInputs(versions, allows_shape=all(each.record is not None for each in versions.values()))
@@ -178,6 +210,30 @@ def confined_versions(attempts: Sequence[RunningAttempt]) -> Mapping[str, LiveVe
     queries = [attempt.query for attempt in attempts if attempt.query.on_replica]
     queries.sort(key=lambda query: query.manifest, reverse=True)
     return ChainMap(*(query.frames or {} for query in queries)) if queries else None
+
+
+def confined_definition(attempts: Sequence[RunningAttempt], key: str) -> Any:
+    """Like `confined_versions`, for a schema, an ordinary view or a function. None if no attempt has it."""
+    queries = [attempt.query for attempt in attempts if key in attempt.query.definitions]
+    return max(queries, key=lambda query: query.manifest).definitions[key] if queries else None
+
+
+def _report_snapshots(
+    attempt: RunningAttempt, query: SqlQuery | Operation, record: FindRecord, definition: FindDefinition
+) -> None:
+    """Uses the text, because the result cache and planned shapes bypass Spark's lookups."""
+
+    def snapshots_in(text: str) -> list[NamedObject]:
+        names = names_in(text, query.tables, _schema_of(query))
+        return snapshots_among(sorted(through_views(names, definition, only_from=True)), record)
+
+    if len(query.text) <= MAX_CACHED_LENGTH and snapshots_in(query.text):  # rules out most queries cheaply
+        for snapshot in snapshots_in(from_clauses(query.text)):
+            attempt.warn(age_warning(snapshot, query.tables, time.time()))
+
+
+def _schema_of(query: SqlQuery | Operation) -> str:
+    return schema_in(query.details.get("state") if isinstance(query, Operation) else None)
 
 
 def _versions_of(names: Collection[str], find: Callable[[str], LiveVersion | None]) -> dict[str, LiveVersion]:

@@ -93,9 +93,11 @@ class QueryRouter:
         key = CacheKey(query, form, inputs.serials)
         return CachedSqlJob(job, key, attempt, caching, written=inputs.are_in_files)
 
-    def session_shape(self, attempt: RunningAttempt, text: str, scope: str) -> ShapedQuery | None:
+    def session_shape(
+        self, attempt: RunningAttempt, text: str, scope: str, schema: str = "default"
+    ) -> ShapedQuery | None:
         """The shape of a JDBC or Spark Connect query. `scope` identifies the session's user, state and granted tables."""
-        inputs = self._source(on_replica=attempt.query.on_replica).for_session(attempt, text)
+        inputs = self._source(on_replica=attempt.query.on_replica).for_session(attempt, text, schema)
         return self._shapes.find(attempt, text, {}, scope, inputs.serials) if inputs.allows_shape else None
 
     def is_repeatable(self, text: str, plans: Any) -> bool:

@@ -17,7 +17,7 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 from checkpoint.base import Base
 from checkpoint.manifest import NamedObject
 from checkpoint.records import Definition, Position
-from checkpoint.replicated import is_at, is_stale, live_sources, replicated_frames
+from checkpoint.replicated import followed_by, is_at, is_stale, live_sources, replicated_frames
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.derived import view_id
 from jobserver.driver.objects.held import LiveVersion
@@ -27,6 +27,8 @@ from jobserver.driver.views.threads import holding, run
 from jobserver.model import AttemptRef
 
 Records = Mapping[str, NamedObject]
+Catalog = Mapping[str, Any]
+"""The result of `SavedCatalog.for_spark`."""
 MAX_KEPT_BYTES = 128 * 2**20
 """The heap for the results of all views. Beyond it, the oldest ones are dropped, and computed again when a query needs them."""
 
@@ -52,10 +54,11 @@ class _Result:
 
 @dataclass(slots=True)
 class _Definition:
-    """Only the holder of `lock` uses `plan`."""
+    """Only the holder of `lock` uses `plan`, which was analyzed with the definitions in `follows`."""
 
     lock: threading.Lock = field(default_factory=threading.Lock)
     plan: ViewPlan | None = None
+    follows: Mapping[str, str] | None = None
 
 
 class ComputedViews:
@@ -76,12 +79,14 @@ class ComputedViews:
         with self._lock:
             return holding(self._turns.setdefault(stale, threading.Lock()), being_killed)
 
-    def current(self, base: Base, pinned: Inputs, word: str, oldest: str) -> LiveVersion:
+    def current(self, base: Base, pinned: Inputs, word: str, oldest: str, catalog: Catalog) -> LiveVersion:
         """A version as of the manifest `oldest` or later. Raises ViewFailed, CheckpointError or InterruptedError."""
         result = self._results.get(pinned[word])
-        return (result.rows if result and result.manifest >= oldest else self._rows(base, pinned, word)).held
+        return (
+            result.rows if result and result.manifest >= oldest else self._rows(base, pinned, word, catalog)
+        ).held
 
-    def _rows(self, base: Base, pinned: Inputs, word: str) -> _Rows:
+    def _rows(self, base: Base, pinned: Inputs, word: str, catalog: Catalog) -> _Rows:
         objects, stored = base.objects, pinned[word]
         record = objects[stored.name]
         unchanged = _Rows(stored, Position(record.lineage_id, record.rows))
@@ -89,13 +94,15 @@ class ComputedViews:
             return unchanged
         sources, now = {}, {}
         for name, seen in live_sources(record).items():
-            rows = sources[name.lower()] = self._rows(base, pinned, name.lower())
+            rows = sources[name.lower()] = self._rows(base, pinned, name.lower(), catalog)
             now[name] = seen if rows.held.record and is_at(objects[name], seen) else rows.position
         if now == live_sources(record):  # the views among its sources have gained no rows
             return unchanged
         result = self._results.get(stored)
         if result is None or result.positions != now:
-            work = partial(self._compute, self._definition(objects, record), record, pinned, sources, now)
+            work = partial(
+                self._compute, self._definition(objects, record), record, pinned, sources, now, catalog
+            )
             rows = run(self._engine, record.name, work).result()
             self._keep(stored, result := _Result(base.name or "", now, rows))
         return result.rows
@@ -125,18 +132,23 @@ class ComputedViews:
         pinned: Inputs,
         sources: Mapping[str, _Rows],
         now: Mapping[str, Position],
+        catalog: Catalog,
         group: str,
         is_cancelled: Callable[[], bool],
     ) -> _Rows:
         assert record.definition is not None
         stored, inputs = pinned[record.name.lower()], {word: rows.held for word, rows in sources.items()}
         with holding(known.lock, is_cancelled):
-            if known.plan is None or not _fits(known.plan, record, inputs):
-                plan = self._analyze(record.definition, inputs, group)
+            if (
+                known.plan is None
+                or known.follows != followed_by(record)
+                or not _fits(known.plan, record, inputs)
+            ):
+                plan = self._analyze(record.definition, inputs, catalog, group)
                 if not _fits(plan, record, inputs):
                     plan.close()
                     raise ValueError("its query no longer has the same sources and columns")
-                known.plan = plan
+                known.plan, known.follows = plan, followed_by(record)
             if increment := increment_of(record.definition, now, known.plan.analysis):
                 inputs[increment.source] = pinned[increment.source]
                 increment = replace(increment, in_memory=sources[increment.source].added)
@@ -148,10 +160,10 @@ class ComputedViews:
             return _Rows(held, Position(f"computed {held.serial}"), result.size)
         return _Rows(held, Position(record.lineage_id, record.rows + result.count), result.size, result.added)
 
-    def _analyze(self, definition: Definition, inputs: Inputs, group: str) -> ViewPlan:
+    def _analyze(self, definition: Definition, inputs: Inputs, catalog: Catalog, group: str) -> ViewPlan:
         """Spark finds only the DataFrames of the attempt that has the thread's job group, so the analysis gets its own."""
         attempt = RunningAttempt(AttemptRef(group, 1), group, "")
-        attempt.query.confine(inputs)
+        attempt.query.confine(inputs, definitions=catalog)
         add_alias(attempt, group)
         try:
             return self._engine.analyze(definition)

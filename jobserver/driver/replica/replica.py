@@ -9,24 +9,27 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import lru_cache, partial
+from typing import Any
 
 from checkpoint.base import Base
 from checkpoint.errors import CheckpointError
 from checkpoint.follow import confirm, resume
 from checkpoint.keys import Secret
-from checkpoint.replicated import replicated_frames
+from checkpoint.replicated import followed_by, replicated_frames, with_sources
 from jobserver.driver.catalog.saved import KEY as CATALOG
-from jobserver.driver.catalog.state_store import saved_names
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.orders import JobFailed
+from jobserver.driver.queries.inputs import OnPinned
 from jobserver.driver.replica.computed import ComputedViews
+from jobserver.driver.replica.saved_catalog import Deserialize, SavedCatalog
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import ErrorInfo
 from jobserver.model.cells import SAVED
 from jobserver.model.derived import ViewFailed
 from jobserver.model.replicas import BEHIND
+from jobserver.model.sql_definitions import VIEW, have_changed, through_views
 from sparkjobserver.api import ObjectDamaged
 
 
@@ -38,6 +41,7 @@ class Replica:
     folder: ContextFolder
     keys: Callable[[], Secret]
     views: ComputedViews
+    deserialize: Deserialize = lambda data: None
     uses_spark: bool = False
 
     def confirm_in_store(self, words: Collection[str]) -> str | None:
@@ -48,36 +52,60 @@ class Replica:
         base = self.standby.advance(
             lambda known: confirm(self.folder.files, self.folder.context_id, known, self.keys())
         )
+        words = through_views(words, self._catalog(base).find)
         return base.name if replicated_frames(base.objects, words) else None
 
-    def pin(self, attempt: RunningAttempt, manifest: str, words: Collection[str]) -> dict[str, LiveVersion]:
-        """Gives the attempt its DataFrames, as of `manifest` or later. Raises JobFailed."""
+    def pin(
+        self,
+        attempt: RunningAttempt,
+        manifest: str,
+        words: Collection[str],
+        on_pinned: OnPinned | None = None,
+    ) -> dict[str, LiveVersion]:
+        """Gives the attempt its DataFrames and ordinary views, as of `manifest` or later. Raises JobFailed."""
         try:
             base = self.standby.advance(partial(self._at_least, manifest))
+            words = through_views(words, self._catalog(base).find)
             with self.views.turn(base.objects, words):
                 base, pinned = self._pin_stored(attempt, words)
+                followed = self._followed(base, pinned)
                 found = {
-                    word: self.views.current(base, pinned, word, manifest) for word in pinned if word in words
+                    word: self.views.current(base, pinned, word, manifest, followed)
+                    for word in pinned
+                    if word in words
                 }
+            # Functions are left out, because a session would keep them after they have been replaced.
+            views = self._catalog(base).for_spark(VIEW + word for word in words)
+            if on_pinned:
+                on_pinned(base.objects.get, self._catalog(base).find)
         except CheckpointError as error:
             raise JobFailed(ErrorInfo("it could not read the checkpoint store", BEHIND)) from error
         except (ViewFailed, ObjectDamaged) as error:  # the job's log must not show hidden rows or sources
             raise JobFailed(ErrorInfo("it could not compute a view or restore a DataFrame")) from error
-        attempt.query.confine(found, manifest)
+        attempt.query.confine(found, manifest, views)
         return found
+
+    def _catalog(self, base: Base) -> SavedCatalog:
+        entry = base.progress.get(SAVED + CATALOG)
+        return _saved_catalog(self, entry.inline if entry else None)
+
+    def _followed(self, base: Base, names: Collection[str]) -> dict[str, Any]:
+        """The definitions that the materialized views among `names` need. Only the owner applies a change of one."""
+        catalog, digests = self._catalog(base), list(map(followed_by, with_sources(names, base.objects.get)))
+        if any(have_changed(each, catalog.find) for each in digests):
+            raise JobFailed(ErrorInfo("a materialized view must be refreshed by the owner"))
+        return catalog.for_spark(key for each in digests for key in each)
 
     def _pin_stored(
         self, attempt: RunningAttempt, words: Collection[str]
     ) -> tuple[Base, dict[str, LiveVersion]]:
         base, found = self.standby.pin(words, attempt.ref)
         attempt.leaving.append(partial(self._ended, attempt, found))
-        catalog = base.progress.get(SAVED + CATALOG)
-        tables = _default_tables(self, catalog.inline) if catalog and catalog.inline else frozenset()
         if not found:
             raise JobFailed(
                 ErrorInfo("it does not have the current version of the query's DataFrames", BEHIND)
             )
-        if not tables.isdisjoint(found):  # on the owner, `default.NAME` would be that table
+        if any(map(self._catalog(base).has_table_or_view, found)):  # on the owner, the name may mean that
             raise JobFailed(ErrorInfo("a table of the catalog has the name of a DataFrame"))
         return base, found
 
@@ -92,8 +120,6 @@ class Replica:
         return resume(self.folder.files, self.folder.context_id, known, manifest, self.keys())
 
 
-@lru_cache(maxsize=1)
-def _default_tables(replica: Replica, entry: bytes) -> frozenset[str]:
-    """The lower-case names of the tables and views in the schema `default` of a saved catalog."""
-    names = (name.lower().partition(".") for _, name in saved_names(replica.folder, CATALOG, entry))
-    return frozenset(table for schema, _, table in names if schema == "default")
+@lru_cache(maxsize=2)
+def _saved_catalog(replica: Replica, entry: bytes | None) -> SavedCatalog:
+    return SavedCatalog(replica.folder, entry, replica.deserialize)

@@ -58,12 +58,14 @@ class _Client:
     * `holders`: its Spark sessions. There is only one, unless two servers opened the client session concurrently.
     * `waited`: the time of each operation's last `wait` request. `watched`: the session's state before each operation started.
     * `version`: is replaced before and after anything that may change the session, other than its settings.
+    * `schema`: a version, and the current schema in it.
     * `pool`: the scheduler pool of its jobs. `conf`: the SQLConf of its newest Spark session.
     """
 
     holders: list[Any] = field(default_factory=list)
     waited: dict[str, float] = field(default_factory=dict)
     watched: dict[str, SessionState] = field(default_factory=dict)
+    schema: tuple[UUID | None, str] = None, "default"
     version: UUID = field(default_factory=uuid4)
     pool: str = ""
     conf: Any = None
@@ -161,7 +163,7 @@ class ConnectEndpoint:
         session, text = operation.session, operation.text
         if "plain" not in operation.details or (scope := self._scope(session)) is None:
             return False
-        if (shaped := self._queries.session_shape(attempt, text, scope)) is None:
+        if (shaped := self._queries.session_shape(attempt, text, scope, self._schema(session))) is None:
             return False
         query = ConnectQuery(
             handles.jvm(self._spark.context),
@@ -180,8 +182,15 @@ class ConnectEndpoint:
         if (scope := self._scope(session)) is None:
             return False
         lookup = RunningAttempt(AttemptRef("", 0), "", self._clients.get(session, _Client()).pool)
-        shaped = self._queries.session_shape(lookup, text, scope)
+        shaped = self._queries.session_shape(lookup, text, scope, self._schema(session))
         return shaped is not None and shaped.is_valid
+
+    def _schema(self, session: str) -> str:
+        """The session's current schema. It is read again after each operation that may have changed it."""
+        client = self._clients.get(session, _Client())
+        if client.holders and client.schema[0] != (version := client.version):
+            client.schema = version, client.holders[0].session().sessionState().catalog().getCurrentDatabase()
+        return client.schema[1]
 
     def _scope(self, session: str) -> str | None:
         """Identifies the session's state for query shapes. Clients change settings without a job, so those are read."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
-from jobserver.model.access.table_names import qualified
+from jobserver.model.access.table_names import Tables, covers_object, qualified
 from jobserver.model.contexts.accelerator import EngineUse
+from jobserver.model.sql_definitions import VIEW
 
 
 @dataclass(slots=True)
@@ -20,6 +21,10 @@ class QueryState:
     """It is a replica's query, and may read only `frames`."""
     manifest: str = ""
     """On a replica, `frames` are at least as new as this manifest."""
+    definitions: Mapping[str, Any] = field(default_factory=dict)
+    """On a replica, the schemas, views and functions that it may use (`SavedCatalog.for_spark`)."""
+    replica_tables: Tables | None = None
+    """On a replica, the tables and views that its text may name, in the form of a `query` grant."""
     cached: bool = False
     """Its result came from the result cache."""
     shaped: bool = False
@@ -30,13 +35,25 @@ class QueryState:
     def pin(self, frames: Mapping[str, Any]) -> None:
         self.frames = dict(frames)
 
-    def confine(self, frames: Mapping[str, Any], manifest: str = "") -> None:
-        self.frames, self.on_replica, self.manifest = dict(frames), True, manifest
+    def confine(
+        self, frames: Mapping[str, Any], manifest: str = "", definitions: Mapping[str, Any] = {}
+    ) -> None:
+        self.frames, self.definitions, self.manifest, self.on_replica = (
+            dict(frames),
+            definitions,
+            manifest,
+            True,
+        )
 
-    @property
-    def replica_tables(self) -> tuple[str, ...] | None:
-        """For a replica's query, its DataFrames in the form of a `query` grant."""
-        return tuple(sorted(map(qualified, self.frames or ()))) if self.on_replica else None
+    def restrict(self, granted: Tables | None) -> None:
+        """Sets `replica_tables` after `confine`. The grant of a view does not cover the tables that were pinned for it."""
+        views = (key.removeprefix(VIEW) for key in self.definitions if key.startswith(VIEW))
+        schemas = {name: name.rpartition(".")[0] or "default" for name in views}
+        for name, held in (self.frames or {}).items():
+            schemas[name] = held.record.table.schema if held.record and held.record.table else "default"
+        self.replica_tables = tuple(
+            sorted(qualified(*each) for each in schemas.items() if covers_object(granted, *each))
+        )
 
     def record_cache_hit(self) -> None:
         self.cached = True

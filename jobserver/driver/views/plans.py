@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from checkpoint.manifest import NamedObject
@@ -22,6 +22,7 @@ class Analysis:
     * `schema`: the view's columns as JSON. `state`: those of its stored aggregation state, or None if it needs none.
     * `obstacles`: for each source, why an append to it needs a recomputation, or None if it does not.
     * `other_input`: what can change the result besides the sources. `tables`: the unqualified names of all tables.
+    * `follows`: the digests of the ordinary views and SQL functions that it uses.
     """
 
     schema: str
@@ -29,6 +30,7 @@ class Analysis:
     state: str | None = None
     other_input: str | None = None
     tables: Sequence[str] = ()
+    follows: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,13 +9,14 @@ If a faster method fails, the definition runs as it was written. Overflows there
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from functools import partial
 
 from checkpoint.errors import CheckpointError
 from checkpoint.manifest import NamedObject
 from checkpoint.records import Definition
+from checkpoint.replicated import followed_by
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.held import PendingSegment
@@ -33,6 +34,7 @@ class Refresh:
     """One refresh of the view `name`. `plan` may come from an earlier refresh, and is replaced if it no longer fits.
 
     `is_cancelled` tells whether the caller has stopped waiting. All methods raise Spark's errors and those of the commit.
+    `before_read` gets the sources, and raises if waiting for them would never end.
     """
 
     registry: Registry
@@ -41,6 +43,7 @@ class Refresh:
     definition: Definition
     plan: ViewPlan
     is_cancelled: Callable[[], bool]
+    before_read: Callable[[Collection[str]], None]
 
     def create(self) -> None:
         """Computes and commits the first version of a definition."""
@@ -57,11 +60,15 @@ class Refresh:
     def catch_up(self, view: NamedObject) -> None:
         """Applies the sources' changes to the committed `view`. Raises ValueError if its columns or sources would change."""
         inputs, after = self._read_sources()
-        if after.positions == self.definition.positions:
+        is_redefined = self.plan.analysis.follows != followed_by(view)
+        if after.positions == self.definition.positions and not is_redefined:
             return
-        if (
-            ViewDetails.of(after).mode == "snapshot"
-            or after.positions.keys() != self.definition.positions.keys()
+        if is_redefined and (other := self.plan.analysis.other_input):
+            raise ValueError(
+                f"its query now {other}. To make the view a snapshot, run REFRESH MATERIALIZED VIEW {self.name}"
+            )
+        if ViewDetails.of(after).mode == "snapshot" or (
+            after.positions.keys() != self.definition.positions.keys() and not is_redefined
         ):
             raise ValueError(
                 f"the names in its query no longer refer to the named DataFrames {', '.join(self.definition.positions)}. "
@@ -75,7 +82,7 @@ class Refresh:
                 f"REFRESH MATERIALIZED VIEW {self.name}"
             )
         increment = increment_of(self.definition, after.positions, analysis)
-        if increment is None:
+        if increment is None or is_redefined:
             self._recompute(inputs, after, self._renew)
             return
         with self.registry.derived.segment(self.name, analysis.schema) as pending:
@@ -117,6 +124,7 @@ class Refresh:
     def _read_sources(self) -> tuple[Inputs, Definition]:
         """The current versions of the sources, and the definition of a view that reflects them."""
         for _ in range(MAX_ANALYSES):
+            self.before_read(self.plan.analysis.obstacles)
             found = {word: self.registry.find_frame(word) for word in self.plan.analysis.obstacles}
             inputs = {word: held for word, held in found.items() if held is not None}
             if len(inputs) == len(found) and self.plan.accepts(inputs):
@@ -127,7 +135,13 @@ class Refresh:
 
     def _reflecting(self, inputs: Inputs) -> Definition:
         analysis, details = self.plan.analysis, ViewDetails.of(self.definition)
+        if details.follows is None and analysis.follows:
+            analysis = replace(
+                analysis, other_input=f"uses the {min(analysis.follows)}, which can be replaced"
+            )
         mode, reason = mode_of(analysis, scheduled=details.schedule is not None)
+        if details.follows is not None:
+            details = replace(details, follows={} if mode == "snapshot" else analysis.follows)
         state = analysis.state if mode == "incremental" else None
         return replace(
             replace(details, mode=mode, reason=reason, state=state).stored_in(self.definition),

@@ -8,9 +8,9 @@ Spark does not list.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pyspark.sql import DataFrame
@@ -55,6 +55,7 @@ class SparkViewEngine:
 
     spark: Spark
     folder: ContextFolder | None
+    restore_catalog: Callable[[], None] = lambda: None
 
     def environment(self, session: Any) -> tuple[dict[str, str], list[str]]:
         catalogs = session.sessionState().catalogManager()
@@ -68,14 +69,10 @@ class SparkViewEngine:
         )
 
     def analyze(self, definition: Definition) -> SparkViewPlan:
-        lossless = {
-            key: values[0] for key, values in LOSSLESS_TIMES.items()
-        }  # saves a session copy per write
-        session = build_settings.session_with(self.spark, {**definition.settings, **lossless})
-        schema = ViewDetails.of(definition).current_schema
-        plan = None
+        session, plan = self._session(definition), None
         try:
-            java = java_classes.new(self.spark.context, "ViewPlan", session, definition.query, schema)
+            # A replaced ordinary view may read this view, so the analysis must not wait for the refresh of a source.
+            java = self._analyzed(session, definition, {} if ViewDetails.of(definition).follows else None)
             frames.check_schema(self.spark, java.schema(), session)
             fields = json.loads(java.description())
             row_per_group = fields.pop("row_per_group")
@@ -84,6 +81,25 @@ class SparkViewEngine:
         finally:
             if plan is None or plan.analysis.other_input is None:  # no later step needs a catalog
                 session_upkeep.release(self.spark, session)
+
+    def columns(self, definition: Definition, assumed: dict[str, str]) -> str:
+        """The JSON schema of a query, if some tables had the `assumed` schemas. Restores and refreshes no DataFrame."""
+        session = self._session(definition)
+        try:
+            return str(self._analyzed(session, definition, assumed).schema().json())
+        finally:
+            session_upkeep.release(self.spark, session)
+
+    def _session(self, definition: Definition) -> Any:
+        self.restore_catalog()
+        lossless = {key: values[0] for key, values in LOSSLESS_TIMES.items()}  # saves a copy per write
+        return build_settings.session_with(self.spark, {**definition.settings, **lossless})
+
+    def _analyzed(self, session: Any, definition: Definition, assumed: dict[str, str] | None) -> Any:
+        schema = ViewDetails.of(definition).current_schema
+        return java_classes.new(
+            self.spark.context, "ViewPlan", session, definition.query, schema, json.dumps(assumed)
+        )
 
     def enter(self, group: str, pool: str | None) -> None:
         context = self.spark.java.scala_context
@@ -103,8 +119,11 @@ class SparkViewPlan:
     java: Any
     analysis: Analysis
     row_per_group: bool
+    _schemas: dict[str, str | None] = field(default_factory=dict)
 
     def accepts(self, inputs: Inputs) -> bool:
+        if any(self._schemas.setdefault(word, held.schema) != held.schema for word, held in inputs.items()):
+            return False  # the JVM ignores metadata, such as the length of a CHAR column
         return all(self.java.accepts(word, plan_of(held.value)) for word, held in inputs.items())
 
     def write(self, pending: PendingSegment, inputs: Inputs, *, with_state: bool) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import Future
 from contextlib import closing, contextmanager
 from dataclasses import asdict, dataclass, field
@@ -16,6 +16,7 @@ from functools import partial
 
 from checkpoint.errors import CheckpointError
 from checkpoint.records import VIEW, Definition
+from checkpoint.replicated import live_sources
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.catalog.statements import Origin
 from jobserver.driver.objects.derived import view_id
@@ -26,6 +27,7 @@ from jobserver.driver.views.refresh import Refresh
 from jobserver.driver.views.threads import detail, holding, new_group, run, start
 from jobserver.model import derived_statements
 from jobserver.model.derived import DerivedKind, Description, ScheduleClause, StatementRefused, ViewFailed
+from jobserver.model.sql_definitions import have_changed
 
 
 @dataclass(slots=True)
@@ -33,6 +35,7 @@ class _View:
     """What this driver knows of one definition. Only the holder of `lock` changes it.
 
     `begun` counts the refreshes, `ended` is the number of the last one that has an outcome, and `error` is that outcome.
+    `reading` has the sources of the running refresh, once they are known.
     """
 
     lock: threading.Lock = field(default_factory=threading.Lock)
@@ -40,6 +43,7 @@ class _View:
     begun: int = 0
     ended: int = 0
     error: str | None = None
+    reading: Collection[str] = ()
 
 
 class Views:
@@ -67,7 +71,9 @@ class Views:
     def create(self, statement: derived_statements.Create, origin: Origin) -> None:
         name, (settings, schema) = statement.name, self._engine.environment(origin.session)
         schedule = asdict(statement.schedule) if statement.schedule else None
-        details = ViewDetails(uuid.uuid4().hex, origin.job_id, statement.comment, schedule, schema)
+        details = ViewDetails(
+            uuid.uuid4().hex, origin.job_id, statement.comment, schedule, schema, follows={}
+        )
         definition = details.stored_in(Definition(VIEW, statement.query, settings))
         with _refusing(), self._refresh_of(name, definition, None, being_killed) as refresh:
             for source in refresh.plan.analysis.tables:
@@ -129,6 +135,8 @@ class Views:
                 return
             view.begun += 1
             plan = None if recompute else view.plan
+            if plan and have_changed(plan.analysis.follows, self._registry.derived.sql_definitions.get):
+                plan = None
             with (
                 _recording(view, is_cancelled),
                 self._refresh_of(name, record.definition, plan, is_cancelled) as refresh,
@@ -146,10 +154,24 @@ class Views:
             plan = plan or self._engine.analyze(definition)
         except Exception:
             # Spark's analyzer reports a source view that fails without the cause. Reading that source raises the cause.
-            for source in definition.positions:
+            for source in () if ViewDetails.of(definition).follows else definition.positions:
                 self._registry.find_frame(source.lower())
             raise
-        return closing(Refresh(self._registry, self._engine, name, definition, plan, is_cancelled))
+        check = partial(self._check_cycle, name, definition)
+        return closing(Refresh(self._registry, self._engine, name, definition, plan, is_cancelled, check))
+
+    def _check_cycle(self, name: str, definition: Definition, sources: Collection[str]) -> None:
+        """A replaced ordinary view can close a cycle. The last refresh that joins it sees the sources of all others."""
+        if not ViewDetails.of(definition).follows:
+            return
+        derived, reached = self._registry.derived, list(sources)
+        self._view(name, definition).reading = sources
+        for source in reached:
+            if source == name:
+                raise ValueError(f"{name} depends on itself through an ordinary view or a function")
+            view = self._views.get((source, view_id(derived.definition(source))))
+            stored = () if derived.is_redefined(source) else live_sources(self._registry.record(source))
+            reached += {*stored, *(view.reading if view else ())} - set(reached)
 
     def _view(self, name: str, definition: Definition | None) -> _View:
         return self._views.setdefault((name, view_id(definition)), _View())
@@ -169,6 +191,8 @@ def _recording(view: _View, is_cancelled: Callable[[], bool]) -> Iterator[None]:
         if not (is_cancelled() or isinstance(error, CheckpointError)):
             view.ended, view.error = view.begun, detail(error)
         raise
+    finally:
+        view.reading = ()
     view.ended, view.error = view.begun, None
 
 

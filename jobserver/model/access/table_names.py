@@ -31,9 +31,18 @@ def parse_tables(text: str) -> Tables:
     return ALL_TABLES if "*" in names else tuple(sorted(qualified))
 
 
-def qualified(name: str) -> str:
-    """The entry of a grant that covers exactly the named DataFrame with this lower-case name."""
-    return f"{SESSION_CATALOG}.default.{name.replace('.', '`')}"
+def qualified(name: str, schema: str = "default") -> str:
+    """The entry of a grant that covers exactly the named object with this lower-case name, which is in `schema`."""
+    return f"{SESSION_CATALOG}.{schema}.{_table_name(name, schema).replace('.', '`')}"
+
+
+def covers_object(tables: Tables | None, name: str, schema: str) -> bool:
+    """Like `covers`, for the name of an object. That alone is ambiguous, because a job may name a DataFrame `a.b`."""
+    return covers(tables, _table_name(name, schema), schema)
+
+
+def _table_name(name: str, schema: str) -> str:
+    return name if schema == "default" else name.removeprefix(f"{schema}.")
 
 
 def covers(tables: Tables | None, name: str, schema: str = "default", catalog: str = SESSION_CATALOG) -> bool:

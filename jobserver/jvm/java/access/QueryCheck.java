@@ -353,6 +353,10 @@ public final class QueryCheck {
             Object table = null;
             if (node instanceof View) {
                 table = ((View) node).desc();
+                if (((View) node).desc().properties().contains(SqlDefinitions.ON_REPLICA)) {
+                    ViewSources sources = new ViewSources(ViewSources.withPlaceholders((View) node), "");
+                    QueryCheck.require(!sources.reachesOutside, "this view on a replica");
+                }
             } else if (node instanceof HiveTableRelation) {
                 table = ((HiveTableRelation) node).tableMeta();
             } else if (node instanceof LogicalRelation) {

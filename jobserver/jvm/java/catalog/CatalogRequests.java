@@ -17,6 +17,8 @@ public final class CatalogRequests {
         GetPlan,
         GetColumns,
         GetEntry,
+        GetDefinition,
+        DefinitionsChanged,
         HasObject,
         GetOffset,
         GetBatch,
@@ -55,6 +57,14 @@ public final class CatalogRequests {
     String getEntry(String caller, String name, boolean files) {
         return (String)
                 this.send(caller, request(Type.GetEntry).put("name", name).put("files", files));
+    }
+
+    Object getDefinition(String caller, String name) {
+        return this.send(caller, request(Type.GetDefinition).put("name", name));
+    }
+
+    void definitionsChanged(String changes) {
+        this.send("", request(Type.DefinitionsChanged).put("changes", changes));
     }
 
     boolean hasObject(String caller, String name) {

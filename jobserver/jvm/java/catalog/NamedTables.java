@@ -58,6 +58,7 @@ public final class NamedTables {
     SparkContext context;
     private TableAccess tableAccess;
     final CatalogRequests requests = new CatalogRequests();
+    private final SqlDefinitions definitions = new SqlDefinitions(this.requests);
     private final Map attached = new ConcurrentHashMap();
     private final ThreadLocal analysis = new ThreadLocal();
     private final ThreadLocal announced = new ThreadLocal();
@@ -86,6 +87,10 @@ public final class NamedTables {
     /** A replica has looked for tables in a catalog that lacked those of the context. */
     public void forgetTables() {
         this.taken.clear();
+    }
+
+    public SqlDefinitions definitions() {
+        return this.definitions;
     }
 
     public TableAccess tableAccess() {
@@ -227,6 +232,10 @@ public final class NamedTables {
         final SessionCatalog catalog;
         /** Of a client's session; null in those of jobs. */
         volatile String key;
+        /** Unless it is null, all DataFrames seem empty, so no lookup waits. Those in the map get its JSON schemas. */
+        volatile Map assumed;
+        /** Unless it is null, it collects the views and SQL functions that the session reads, by their keys. */
+        volatile Map used;
 
         Lookup(NamedTables names, SessionCatalog catalog) {
             this.names = names;
@@ -367,6 +376,10 @@ public final class NamedTables {
 
         /** The plan. Without `needsPlan` that is so only if the DataFrame is in memory; otherwise it is its schema as JSON. */
         private Object found(String name, boolean needsPlan) {
+            if (this.assumed != null) {
+                String schema = (String) this.assumed.getOrDefault(name, this.names.requests.getSchema(this.asker(), name));
+                return schema == null ? null : Plans.noRows(((StructType) DataType.fromJson(schema)).asNullable());
+            }
             Map responses = this.names.responses();
             Object known = responses.get(name);
             if (!responses.containsKey(name) || known instanceof String && needsPlan) {
@@ -534,7 +547,7 @@ public final class NamedTables {
 
         /** Queries on named DataFrames do not depend on a metastore. */
         public boolean databaseExists(String schema) {
-            if (NamedTables.SCHEMA.equals(schema)) {
+            if (NamedTables.SCHEMA.equals(schema) || this.replicated(SqlDefinitions.SCHEMA, NamedTables.SCHEMA, schema) != null) {
                 return true;
             }
             this.lookup.announceUse();
@@ -570,11 +583,31 @@ public final class NamedTables {
         }
 
         public boolean functionExists(String schema, String name) {
-            boolean exists = super.functionExists(schema, name);
+            boolean exists = this.replicated(SqlDefinitions.FUNCTION, schema, name) != null || super.functionExists(schema, name);
             if (exists) {
                 this.lookup.announceUse();
             }
             return exists;
+        }
+
+        public CatalogFunction getFunction(String schema, String name) {
+            return (CatalogFunction) this.definition(SqlDefinitions.FUNCTION, schema, name);
+        }
+
+        private Object definition(String kind, String schema, String name) {
+            Object entry = this.replicated(kind, schema, name);
+            if (entry == null) {
+                entry = kind.equals(SqlDefinitions.VIEW) ? (Object) super.getTable(schema, name) : super.getFunction(schema, name);
+            }
+            Object found = this.lookup.used == null ? null : SqlDefinitions.of(entry);
+            if (found != null) {
+                this.lookup.used.putIfAbsent(kind + TableDescription.keyOf(schema, name), found);
+            }
+            return entry;
+        }
+
+        private Object replicated(String kind, String schema, String name) {
+            return this.lookup.names.definitions().replicated(this.lookup, kind, schema, name);
         }
 
         public void createFunction(String schema, CatalogFunction function) {
@@ -583,12 +616,12 @@ public final class NamedTables {
         }
 
         public boolean tableExists(String schema, String name) {
-            return this.isNamed(schema, name) || super.tableExists(schema, name);
+            return this.isNamed(schema, name) || this.replicated(SqlDefinitions.VIEW, schema, name) != null || super.tableExists(schema, name);
         }
 
         public CatalogTable getTable(String schema, String name) {
             TableDescription found = this.named(schema, name);
-            return found == null ? super.getTable(schema, name) : this.lookup.entry(found, false);
+            return found == null ? (CatalogTable) this.definition(SqlDefinitions.VIEW, schema, name) : this.lookup.entry(found, false);
         }
 
         public Seq listTables(String schema) {

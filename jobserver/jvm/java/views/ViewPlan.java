@@ -28,6 +28,8 @@ public final class ViewPlan {
     private final SessionState session;
     private final String text;
     private final Map inputs = new HashMap();
+    private final Map used = new TreeMap();
+    private final Map digests = new TreeMap();
     private final Map updates = new HashMap();
     /** For each source, why its appends need a recomputation. Null if they do not. */
     private final Map obstacles = new TreeMap();
@@ -42,10 +44,17 @@ public final class ViewPlan {
     /** Whether the view has a row for each group. Its files then hold the state as extra columns. */
     private boolean rowPerGroup;
 
-    /** Analyzes the query `text`. `schema` has the current catalog and the parts of the current schema. */
-    public ViewPlan(Object session, String text, List schema) {
+    /**
+     * Analyzes the query `text` in a new session. `schema` has the current catalog and the parts of the current schema.
+     * `assumed` is `Lookup.assumed` as JSON.
+     */
+    public ViewPlan(Object session, String text, List schema, String assumed) {
         this.session = (SessionState) ((SparkSession) session).sessionState();
         this.text = text;
+        this.session.analyzer(); // attaches the lookup
+        NamedTables.Lookup lookup = (NamedTables.Lookup) Reflection.get(this.session.catalog().tempViews(), "lookup");
+        lookup.assumed = TableDescription.parse(assumed);
+        lookup.used = SqlDefinitions.areFollowed((SparkSession) session) ? this.used : null;
         this.session.catalogManager().setCurrentCatalog((String) schema.get(0));
         this.session.catalogManager().setCurrentNamespace((String[])
                 schema.subList(1, schema.size()).toArray(new String[0]));
@@ -55,6 +64,8 @@ public final class ViewPlan {
                 return null;
             }
         });
+        lookup.assumed = null;
+        lookup.used = null;
     }
 
     /** The JSON that `SparkViewPlan` reads. */
@@ -62,6 +73,7 @@ public final class ViewPlan {
         Map fields = new HashMap();
         fields.put("obstacles", this.obstacles);
         fields.put("other_input", this.sources.otherInput);
+        fields.put("follows", this.digests);
         fields.put("tables", this.sources.tables);
         fields.put("schema", this.definition.schema().json());
         fields.put(
@@ -170,8 +182,14 @@ public final class ViewPlan {
         if (this.session.sqlParser().parseQuery(this.text).getClass() != parsed.getClass()) {
             throw NamedRelation.refuse("The definition of a materialized view must be a query.");
         }
-        this.definition = ViewSources.withPlaceholders(this.analyzed(parsed));
-        this.sources = new ViewSources(this.definition, this.text);
+        this.definition = SqlDefinitions.inline(ViewSources.withPlaceholders(this.analyzed(parsed)), this.used);
+        StringBuilder texts = new StringBuilder(this.text);
+        for (Object key : this.used.keySet()) {
+            Map fields = ((SqlDefinitions.Definition) this.used.get(key)).fields;
+            this.digests.put(key, fields.get("digest"));
+            texts.append('\n').append(fields.get("text"));
+        }
+        this.sources = new ViewSources(this.definition, texts.toString());
         for (Object source : this.sources.reads.keySet()) {
             this.obstacles.put(source, this.sources.otherInput);
         }

@@ -30,6 +30,8 @@ final class ViewSources {
     final Set tables = new TreeSet();
     /** What else can change the result, as a predicate such as "reads the clock". Null if nothing can. */
     String otherInput;
+    /** Whether the plan reads other data than named DataFrames, or calls a script or a Java method. */
+    boolean reachesOutside;
 
     ViewSources(LogicalPlan plan, String text) {
         this.note(RELATIVE_LITERAL.matcher(text).find(), "reads the clock");
@@ -92,6 +94,7 @@ final class ViewSources {
                     true, "reads the view " + ((View) plan).desc().identifier().table() + ", which can be replaced");
         }
         this.note(plan.children().isEmpty() && !type.matches(FIXED_LEAVES), "reads data outside named DataFrames");
+        this.reachesOutside |= plan.children().isEmpty() ? !type.matches(FIXED_LEAVES) : type.equals("ScriptTransformation");
         this.note(type.equals("Sample"), "takes a sample");
         this.note(type.matches("SQL.*|ScriptTransformation"), "calls code that can be replaced");
         for (Object each : SessionParts.list(plan.expressions())) {
@@ -111,6 +114,7 @@ final class ViewSources {
         }
         String type = expression.getClass().getSimpleName();
         boolean builtIn = expression.getClass().getName().startsWith("org.apache.spark.sql.catalyst.");
+        this.reachesOutside |= !builtIn || type.equals("CallMethodViaReflection");
         this.note(type.matches(CLOCKS) || isRelativeTime(expression), "reads the clock");
         this.note(
                 !builtIn || type.startsWith("SQL") || expression instanceof UserDefinedExpression,

@@ -1,0 +1,48 @@
+"""Refuses a change of a table's columns that would break a view. Reads no rows, so the caller may hold a build lock."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pyspark.errors import AnalysisException
+
+from checkpoint.records import VIEW, Definition
+from checkpoint.view_details import ViewDetails
+from jobserver.driver.objects import columns
+from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.derived import DerivedFrames
+from jobserver.driver.views.spark_plans import SparkViewEngine
+from jobserver.driver.views.threads import detail
+from jobserver.model import sql_definitions
+
+_ORDINARY = ViewDetails("", "", None, None, ["spark_catalog", "default"], mode="snapshot")
+"""Like a snapshot, an ordinary view works as long as Spark can analyze it."""
+
+
+def check_views(derived: DerivedFrames, engine: SparkViewEngine, table: str, schema: str) -> None:
+    """Raises AppendRefused if a view that works now would fail once `table` has this JSON schema."""
+    for view, definition in _readers(derived, table):
+        try:
+            before = engine.columns(definition, {})
+        except AnalysisException:
+            continue
+        try:
+            after = engine.columns(definition, {table.lower(): schema})
+            problem = ViewDetails.of(definition).mode != "snapshot" and columns.difference(before, after)
+        except AnalysisException as error:
+            problem = detail(error)
+        if problem:
+            raise AppendRefused(
+                f"This change of {table} would break the {view}. Replace or drop that view first. Cause: {problem}"
+            )
+
+
+def _readers(derived: DerivedFrames, table: str) -> Iterator[tuple[str, Definition]]:
+    keys = sql_definitions.possible_readers(table.lower(), derived.sql_definitions)
+    for key in keys:
+        if key.startswith(sql_definitions.VIEW):
+            name = key.removeprefix(sql_definitions.VIEW).replace(".", "`.`")
+            yield key, _ORDINARY.stored_in(Definition(VIEW, f"SELECT * FROM `{name}`"))
+    for name, definition in derived.definitions().items():
+        if table in definition.positions or set(keys).intersection(definition.details.get("follows") or ()):
+            yield f"{VIEW} {name}", definition
