@@ -105,6 +105,10 @@ def _timeout(text: str) -> float:
     return seconds
 
 
+def _period(text: str) -> float:
+    return 0.0 if (seconds := _timeout(text)) == math.inf else seconds
+
+
 def _items(value: Any) -> tuple[str, ...]:
     items = value if isinstance(value, list | tuple) else as_text(value or "").split(",")
     return tuple(item.strip() for item in items if isinstance(item, str) and item.strip())
@@ -148,6 +152,7 @@ TEXT = Type("text", str)
 LIST = Type("a list, or comma-separated text", _items, ("array", "string"))
 BOOLEAN = Type("true or false", lambda text: _BOOLEANS[text.strip().lower()], ("boolean", "string"))
 TIMEOUT = Type("off, or a duration from 1s to 365d, like 90s or 2h", _timeout, ("boolean", "string"))
+PERIOD = Type("off, or a duration from 1s to 365d, like 90s or 2h", _period, ("boolean", "string"))
 FACTORY_NAME = Type("a class name", _factory)
 JAVA_OPTIONS = Type("JVM options", _java_options)
 YARN_TAGS = Type("comma-separated text", _tags)

@@ -118,6 +118,9 @@ class ContextSettings:
         f"It cannot be combined with another standby mode or with `{FACTORY}`.", "0", common=True)] = 0
     restore_from: Annotated[str | None, Setting(
         RESTORE_FROM, types.TEXT, "The ID of an ended context whose checkpoint provides the initial data.")] = None
+    undo_period: Annotated[float, Setting(
+        "undo-period", types.PERIOD, "How long changes of tables, and the deletion of the context, can be [undone](undo.md).",
+        "1d", common=True)] = 86_400.0
     idle_timeout: Annotated[float | None, Setting(
         IDLE_TIMEOUT, types.TIMEOUT, "The idle time after which the context [sleeps](idle-contexts.md).",
         "`contexts.idle_timeout`", fallback="off", common=True)] = None
