@@ -48,6 +48,7 @@ nav:
       - loading.md
       - data-sources.md
       - catalog-tables.md
+      - undo.md
       - live-data.md
       - streaming-tables.md
       - views.md

@@ -87,7 +87,7 @@ class BenchCluster:
 
     def delete_context(self, name: str) -> None:
         """Deletes a context and waits until it has stopped and its driver has exited."""
-        self.ask("DELETE", f"/contexts/{name}")
+        self.ask("DELETE", f"/contexts/{name}?purge=true")
 
     def run(
         self, context: str, function: str, config: object, *, server: str = "s1", limit: float = ANSWER_LIMIT

@@ -42,8 +42,17 @@ def contexts(files: FileStore) -> list[str]:
 
 def is_kept(files: FileStore, context_id: str) -> bool:
     """Whether the checkpoint is retained after its context terminates."""
+    return _exists(files, layout.kept_path(context_id))
+
+
+def is_purged(files: FileStore, context_id: str) -> bool:
+    """Whether the checkpoint was marked for deletion, or its deletion has begun."""
+    return _exists(files, layout.purged_path(context_id)) or REMOVED in _markers(files, context_id)
+
+
+def _exists(files: FileStore, path: str) -> bool:
     try:
-        persist(lambda: files.size(layout.kept_path(context_id)))
+        persist(lambda: files.size(path))
     except Missing:
         return False
     return True

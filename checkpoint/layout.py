@@ -195,6 +195,11 @@ def kept_path(context_id: str) -> str:
     return f"{component(context_id)}/kept"
 
 
+def purged_path(context_id: str) -> str:
+    """The path of a flag file. If that file exists, the checkpoint of a deleted context does not stay for the undo period."""
+    return f"{component(context_id)}/purged"
+
+
 def context_of(top: str) -> str | None:
     """The id of the context that a top-level folder belongs to, or None for other top-level folders."""
     return None if top in OTHERS else text_of(top)

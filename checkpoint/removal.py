@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from checkpoint import damage, layout
+from checkpoint import damage, layout, reserve
 from checkpoint.errors import AlreadyExists
 from checkpoint.fence import REMOVED, markers_in
 from checkpoint.files import FileStore
@@ -17,6 +17,13 @@ from checkpoint.sealing import persist, seal
 def keep(files: FileStore, context_id: str) -> None:
     """Durably marks the checkpoint to be retained after its context terminates. Idempotent."""
     seal(files, layout.kept_path(context_id), b"")
+
+
+def mark_purged(files: FileStore, context_id: str) -> None:
+    """Durably marks the checkpoint to be deleted as soon as its context has terminated. Works on a full store."""
+    with reserve.allowed(reserve.Access.DROP):
+        seal(files, layout.purged_path(context_id), b"")
+    _removed(files, layout.kept_path(context_id))
 
 
 def remove(files: FileStore, context_id: str) -> None:

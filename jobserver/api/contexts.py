@@ -33,6 +33,7 @@ from jobserver.model.contexts.proxy_users import (
     stored_name,
     with_proxy_user,
 )
+from jobserver.model.errors import BadRequest
 from jobserver.peers.requests import KEPT_AWAKE_BY
 from jobserver.service import usage
 from jobserver.service.contexts import ContextView
@@ -41,6 +42,7 @@ KEEP = Flag(
     "keep-checkpoint",
     "Keep the checkpoint, so that a new context can be created from it with `restore-from`.",
 )
+PURGE = Flag("purge", "Delete the checkpoint without waiting for the context's `undo-period`.")
 FORCE = Flag("force", "Stop the driver immediately, without cancelling running jobs first.")
 RESET = StringParameter(
     "reset", "Stop all contexts and restart the predefined ones.", ("reboot",), needed=True
@@ -125,7 +127,7 @@ async def post_context(call: Call) -> HttpResponse:
         ),
     ],
     access=Deletes(Kind.CONTEXT),
-    parameters=[FORCE, KEEP],
+    parameters=[FORCE, KEEP, PURGE],
     on_error=partial(error_response, title="CONTEXT DELETE ERROR"),
     audit="delete context",
     timer="context-delete-duration",
@@ -133,9 +135,11 @@ async def post_context(call: Call) -> HttpResponse:
 async def delete_context(call: Call) -> HttpResponse:
     """Stops a context and its jobs."""
     force = FORCE.read(call.query)
-    keep = KEEP.read(call.query)
+    keep, purge = KEEP.read(call.query), PURGE.read(call.query)
+    if keep and purge:
+        raise BadRequest(f"specify either {KEEP.name} or {PURGE.name}, not both")
     if await of_context(
-        call, call.name, lambda name: call.service.contexts.delete(name, force=force, keep=keep)
+        call, call.name, lambda name: call.service.contexts.delete(name, force=force, keep=keep, purge=purge)
     ):
         return ok("Context stopped")
     return HttpResponse(

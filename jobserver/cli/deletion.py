@@ -10,10 +10,11 @@ from jobserver.cli.told import CommandOutput
 from jobserver.client import JobClient
 
 
-def asks_to_keep(context: str) -> bool:
+def asks_to_keep(context: str, *, purge: bool) -> bool:
     """Asks the user to confirm the deletion, and exits if the answer is no. Returns whether to keep the context's data."""
+    when = "" if purge else " after its undo period"
     typer.echo(
-        f"This stops context {context} and its jobs, and permanently deletes its named objects. Type `keep` to "
+        f"This stops context {context} and its jobs, and permanently deletes its named objects{when}. Type `keep` to "
         "stop the context but keep the named objects for a new context.",
         err=True,
     )
@@ -24,10 +25,10 @@ def asks_to_keep(context: str) -> bool:
     return bool(response == "keep")
 
 
-def delete(client: JobClient, context: str, *, keep_data: bool) -> CommandOutput:
+def delete(client: JobClient, context: str, *, keep_data: bool, purge: bool = False) -> CommandOutput:
     """Deletes a context. Raises Refused or Unavailable."""
     kept = client.read(f"/contexts/{quote(context, safe='')}")["id"] if keep_data else None
-    ended = client.delete_context(context, keep_data=keep_data)
+    ended = client.delete_context(context, keep_data=keep_data, purge=purge)
     words = f"Context {context} was deleted." if ended else f"Context {context} is stopping."
     if kept is None:
         return CommandOutput(words, {"context": context, "ended": ended})

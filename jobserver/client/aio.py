@@ -171,9 +171,9 @@ class AsyncJobClient:
         """Returns the settings of a context, with secrets masked."""
         return await self._carry_out(self._talk.context_settings(name))
 
-    async def delete_context(self, name: str, *, keep_data: bool = False) -> bool:
+    async def delete_context(self, name: str, *, keep_data: bool = False, purge: bool = False) -> bool:
         """Stops a context and deletes its named objects."""
-        return await self._carry_out(self._talk.delete_context(name, keep_data=keep_data))
+        return await self._carry_out(self._talk.delete_context(name, keep_data=keep_data, purge=purge))
 
     async def driver_log(self, context: str, *, lines: int = 1000, source: str = "spark") -> str:
         """Returns the last `lines` lines of the logs of a context's current and previous drivers.

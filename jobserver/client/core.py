@@ -234,9 +234,13 @@ class Conversations(Requester):
     def context_settings(self, name: str) -> Conversation[Mapping[str, str]]:
         return dict((yield from self.read(f"/contexts/{_quoted(name)}/settings")))
 
-    def delete_context(self, name: str, *, keep_data: bool = False) -> Conversation[bool]:
+    def delete_context(
+        self, name: str, *, keep_data: bool = False, purge: bool = False
+    ) -> Conversation[bool]:
         """Stops a context. Returns False if it is still stopping."""
-        path = _with_query(f"/contexts/{_quoted(name)}", {"keep-checkpoint": keep_data or None})
+        path = _with_query(
+            f"/contexts/{_quoted(name)}", {"keep-checkpoint": keep_data or None, "purge": purge or None}
+        )
         response = yield from self.request("DELETE", path, wait=self._patience)
         return response.status != 202
 

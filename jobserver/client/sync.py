@@ -207,14 +207,14 @@ class JobClient:
         """Returns the settings of a context, with secrets masked."""
         return self._carry_out(self._talk.context_settings(name))
 
-    def delete_context(self, name: str, *, keep_data: bool = False) -> bool:
+    def delete_context(self, name: str, *, keep_data: bool = False, purge: bool = False) -> bool:
         """Stops a context and deletes its named objects.
 
         Returns `True` if the context has stopped, or `False` if it is still stopping. With `keep_data`, the named
         objects are kept, and a new context can restore them by setting `restore-from` to the ID of the deleted
-        context.
+        context. Otherwise that is possible for the context's `undo-period`, or with `purge` not at all.
         """
-        return self._carry_out(self._talk.delete_context(name, keep_data=keep_data))
+        return self._carry_out(self._talk.delete_context(name, keep_data=keep_data, purge=purge))
 
     def driver_log(self, context: str, *, lines: int = 1000, source: str = "spark") -> str:
         """Returns the last `lines` lines of the logs of a context's current and previous drivers.

@@ -179,8 +179,8 @@ def assemble(settings: Settings, secret: Secret, ports: Ports) -> Core:
     )
     budget.holders = partial(holders, registry, standbys, pool, settings.memory.min_idle)
     standbys.taking_over = registry.takes_over
-    kept = KeptCheckpoints(ports.store, ports.files, secret, ports.run)
-    writes = WriteProbe(ports.files, ports.me.id, server_dir=settings.server.dir)
+    kept = KeptCheckpoints(ports.store, ports.files, secret, ports.run, lambda: writes.store_full)
+    writes: WriteProbe = WriteProbe(ports.files, ports.me.id, server_dir=settings.server.dir)
     peer_handlers = PeerHandlers(ports.me, registry, ports.store, standbys, pool)
     peer_handlers.keys = DriverKeys(
         secret, registry, standbys, partial(file_problem, settings.cluster.secret_file, secret)

@@ -325,16 +325,16 @@ class Contexts:
 
     # Stopping
 
-    async def delete(self, name: str, *, force: bool, keep: bool = False) -> bool:
+    async def delete(self, name: str, *, force: bool, keep: bool = False, purge: bool = False) -> bool:
         """Stops a context. Returns false if it is still stopping after `deletion_timeout`.
 
-        With `keep`, the context's checkpoint is retained. Raises NotFound, StoreUnavailable.
+        With `keep`, the checkpoint is retained. With `purge`, it gets no undo period. Raises NotFound, StoreUnavailable.
         """
         context = await self._store.latest_context(name)
         if context is None or context.state.final:
             raise NotFound(f"context {name} not found")
-        if keep:
-            await self._kept.keep(context.id)
+        if keep or purge:
+            await self._kept.mark(context.id, keep=keep)
         await self._store.request_stop(context.id)
         return await self._stop(context, now() + self._deletion_timeout, force=force)
 

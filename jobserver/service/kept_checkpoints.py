@@ -1,17 +1,20 @@
 """Manages the checkpoints of ended contexts. The leader removes a checkpoint unless it is kept for a later restore.
 
-Deleting a context removes its checkpoint, unless the request has `keep-checkpoint`. The checkpoint of a failed or killed context
-remains until it is removed manually. A checkpoint whose context is not in the database is never removed.
+The checkpoint of a deleted context stays for the context's undo period, unless the request has `purge` or the store is full.
+The checkpoint of a failed or killed context, or of one deleted with `keep-checkpoint`, remains until it is removed manually.
+A checkpoint whose context is not in the database is never removed.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from datetime import datetime
 from typing import Any
 
 from checkpoint import catalog, holds, removal
+from checkpoint.epoch import list_manifests
 from checkpoint.errors import CheckpointError, Damaged, Missing, UnknownFormat
 from checkpoint.errors import StoreUnavailable as FilesUnavailable
 from checkpoint.files import FileStore
@@ -42,24 +45,41 @@ def may_go(context: ContextRecord) -> bool:
     return context.state is ContextState.FINISHED
 
 
+def is_in_undo_period(context: ContextRecord, now: datetime) -> bool:
+    """Whether an ended context is recent enough to be restored. An ad hoc context never is."""
+    if context.adhoc or context.ended_at is None:
+        return False
+    return (
+        max((now - context.ended_at).total_seconds(), 0)
+        < ContextSettings.stored(context.settings).undo_period
+    )
+
+
 class KeptCheckpoints:
     """Marks, checks and removes checkpoints."""
 
     def __init__(
-        self, store: Metadata, files: FileStore, secret: Secret, run: Run = asyncio.to_thread
+        self,
+        store: Metadata,
+        files: FileStore,
+        secret: Secret,
+        run: Run = asyncio.to_thread,
+        is_full: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_full = is_full
         self._store = store
         self._files = files
         self._secret = secret
         self._run = run
 
-    async def keep(self, context_id: str) -> None:
-        """Marks a context's checkpoint as kept. Call it before stopping the context. Raises StoreUnavailable."""
+    async def mark(self, context_id: str, *, keep: bool) -> None:
+        """Marks a context's checkpoint as kept or as purged. Call it before stopping the context. Raises StoreUnavailable."""
         try:
-            await self._run(removal.keep, self._files, context_id)
+            await self._run(removal.keep if keep else removal.mark_purged, self._files, context_id)
         except CheckpointError as error:
+            wanted = "kept" if keep else "purged"
             raise StoreUnavailable(
-                f"the context was not stopped because its checkpoint could not be marked as kept: {error}"
+                f"the context was not stopped because its checkpoint could not be marked as {wanted}: {error}"
             ) from error
 
     async def check_source(self, settings: Mapping[str, Any]) -> None:
@@ -74,9 +94,11 @@ class KeptCheckpoints:
                 "checkpoint; delete it with keep-checkpoint=true first"
             )
         try:
-            stays = record is None or not may_go(record)
-            if not stays and not await self._run(catalog.is_kept, self._files, source.context_id):
-                raise BadRequest(f"context {source.context_id} was deleted without keep-checkpoint=true")
+            if record is not None and may_go(record) and not await self._run(self._stays, record):
+                raise BadRequest(
+                    f"context {source.context_id} was deleted without keep-checkpoint=true, and it was purged, "
+                    "its undo-period has ended, or the checkpoint store is full"
+                )
             base = await self._run(load_source, self._files, source, self._secret)
             if source.manifest is None and record is not None and (base.name or "") < record.required_commit:
                 raise BadRequest(
@@ -94,15 +116,25 @@ class KeptCheckpoints:
         try:
             for context_id in await self._run(catalog.contexts, self._files):
                 record = await self._store.context(context_id)
-                if record is not None and may_go(record) and await self._run(self._remove, context_id):
+                if record is not None and may_go(record) and await self._remove(record):
                     removed.append(context_id)
                     log.info("removed the checkpoint of context %s (%s)", record.name, context_id)
         except CheckpointError as error:
             log.warning("could not remove all checkpoints of ended contexts: %s", error)
         return removed
 
-    def _remove(self, context_id: str) -> bool:
-        if catalog.is_kept(self._files, context_id) or holds.is_held(self._files):
+    def _stays(self, context: ContextRecord) -> bool:
+        if catalog.is_kept(self._files, context.id):
+            return True
+        is_wanted = is_in_undo_period(context, self._store.now()) and not self._is_full()
+        return is_wanted and not catalog.is_purged(self._files, context.id)
+
+    async def _remove(self, context: ContextRecord) -> bool:
+        if await self._run(self._stays, context) or await self._run(holds.is_held, self._files):
             return False
-        removal.remove(self._files, context_id)
+        for other in await self._store.active_contexts():
+            is_copy = str(other.settings.get(RESTORE_FROM)).partition("/")[0] == context.id
+            if is_copy and not await self._run(list_manifests, self._files, other.id):
+                return False  # its files are still being copied
+        await self._run(removal.remove, self._files, context.id)
         return True

@@ -216,7 +216,7 @@ def test_the_command_line_verifies_a_checkpoint_and_a_new_context_copies_it(
     assert subprocess.run(command, check=True, capture_output=True, text=True).stdout == f"{source_id}: OK\n"
     copy = live.context("copy", **{"restore-from": source_id})
     assert live.value(jobs, "job:read", copy) == made
-    assert live.ask("DELETE", f"/contexts/{copy}").status == 200
+    assert live.ask("DELETE", f"/contexts/{copy}?purge=true").status == 200
 
 
 def test_a_server_refuses_a_store_that_ignores_conditional_writes(minio: Minio, tmp_path: Path) -> None:

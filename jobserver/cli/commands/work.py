@@ -355,6 +355,9 @@ def delete(
         bool,
         typer.Option("--keep-data", help="Keep the named objects, so that a new context can restore them."),
     ] = False,
+    purge: Annotated[
+        bool, typer.Option("--purge", help="Delete the named objects without an undo period.")
+    ] = False,
     yes: Annotated[
         bool,
         typer.Option(
@@ -366,15 +369,16 @@ def delete(
 ) -> None:
     """Stop a context and its jobs.
 
-    The context's named objects are deleted unless you specify --keep-data.
+    The context's named objects are deleted after its undo period, unless you specify --keep-data.
     """
     from jobserver.cli import deletion, jobs
     from jobserver.cli.credentials import client
 
     connected = client(url, jobs.CONTEXT_START_TIMEOUT)
     if not (yes or keep_data) and sys.stdin.isatty():
-        keep_data = deletion.asks_to_keep(context)
-    deletion.delete(connected, context, keep_data=keep_data).show(as_json=as_json)
+        keep_data = deletion.asks_to_keep(context, purge=purge)
+        purge = purge and not keep_data
+    deletion.delete(connected, context, keep_data=keep_data, purge=purge).show(as_json=as_json)
 
 
 @app.command()

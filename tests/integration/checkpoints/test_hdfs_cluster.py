@@ -393,7 +393,7 @@ class TestForAnotherUser:
     def test_its_checkpoint_is_the_servers_to_remove(self, live: Live, joes: str) -> None:
         """As the leader does some time after the context's end, or does at the same time."""
         folder = live.seen(joes)["id"]
-        assert live.ask("DELETE", f"/contexts/{joes}").status == 200
+        assert live.ask("DELETE", f"/contexts/{joes}?purge=true").status == 200
         access = HdfsAccess((live.cluster.hdfs.web_url,), USER)
         files = open_store(live.cluster.picture.checkpoint_root, "default", access)
         files.remove(folder)

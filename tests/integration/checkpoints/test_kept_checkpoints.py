@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 
@@ -13,6 +14,7 @@ from checkpoint.manifest import Kind, NamedObject
 from checkpoint.writer import Changes, CheckpointWriter
 from jobserver.model import ContextState, ErrorInfo
 from jobserver.model.errors import BadRequest, StoreUnavailable
+from jobserver.service.kept_checkpoints import KeptCheckpoints
 from tests.fakes.cluster import FakeCluster, FakeServer, submission
 
 SECRET = b"secret"
@@ -44,12 +46,27 @@ async def context_with_data(server: FakeServer, name: str) -> str:
 
 async def test_a_deleted_contexts_checkpoint_goes_and_a_living_ones_and_a_kept_ones_stay(two):
     gone, kept, living = [await context_with_data(two[0], name) for name in ("gone", "kept", "living")]
-    assert await two[1].contexts.delete("gone", force=False)
+    assert await two[1].contexts.delete("gone", force=False, purge=True)
     assert await two[1].contexts.delete("kept", force=False, keep=True)
     two[0].files.write_new("somebody-elses/file", b"x")
     assert await two[0].kept.remove_ended() == [gone]
     assert catalog.contexts(two[0].files) == sorted([kept, living, "somebody-elses"])
     assert await two[1].kept.remove_ended() == []
+
+
+async def test_a_deleted_context_can_be_restored_until_a_day_has_passed_or_the_store_is_full(two, cluster):
+    old, recent = [await context_with_data(two[0], name) for name in ("old", "recent")]
+    for name in ("old", "recent"):
+        assert await two[0].contexts.delete(name, force=False)
+    assert await two[0].kept.remove_ended() == []
+    copy = await two[1].contexts.create("old", {"restore-from": old})
+    assert "v" in catalog.find(two[0].files, copy.id, SECRET).base.objects
+    record = cluster.store.contexts[old]
+    cluster.store.contexts[old] = replace(record, ended_at=record.ended_at - timedelta(days=1))
+    assert await two[0].kept.remove_ended() == [old]
+    assert await KeptCheckpoints(two[0].store, two[0].files, SECRET, is_full=lambda: True).remove_ended() == [
+        recent
+    ]
 
 
 async def test_a_context_that_failed_or_was_killed_keeps_its_checkpoint_until_somebody_prunes_it(
@@ -107,7 +124,7 @@ async def test_a_failover_of_such_a_context_takes_its_own_data_and_not_the_old_o
 )
 async def test_what_cannot_be_begun_from_is_refused_before_anything_is_made(two, cluster, source, words):
     ids = {name: await context_with_data(two[0], name) for name in ("living", "deleted", "kept")}
-    assert await two[0].contexts.delete("deleted", force=False)
+    assert await two[0].contexts.delete("deleted", force=False, purge=True)
     assert await two[0].contexts.delete("kept", force=False, keep=True)
     before = len(cluster.store.contexts)
     with pytest.raises(BadRequest, match=words):
