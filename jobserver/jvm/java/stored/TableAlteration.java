@@ -69,6 +69,7 @@ public final class TableAlteration extends TableEdit {
             boolean byName =
                     path.length == 1 && (change instanceof AddColumn || change instanceof UpdateColumnPosition);
             rewrites |= !byName && !DataType$.MODULE$.equalsIgnoreNullability(schema, next);
+            rewrites |= change instanceof AddColumn && hasUnreadableDefault((AddColumn) change);
             if (change instanceof RenameColumn && path.length == 1) {
                 renamed.put(path[0], ((RenameColumn) change).newName());
             }
@@ -78,6 +79,11 @@ public final class TableAlteration extends TableEdit {
         this.rows = rewrites ? rows : null;
         this.with("columns", withOldValues(schema, old).json()).with("renamed", renamed);
         this.with("description", NamedTables.json(description)).with("schema", this.target.description.schema);
+    }
+
+    /** Spark's Parquet reader fails to fill a missing column with a binary value, or with a nested one that contains a null. */
+    private static boolean hasUnreadableDefault(AddColumn column) {
+        return column.defaultValue() != null && column.dataType().typeName().matches("binary|array|map|struct");
     }
 
     private StructType changed(StructType schema, ColumnChange change) {
