@@ -167,6 +167,9 @@ public final class RowChange extends TableEdit {
                 ? condition.references()
                 : condition.references().intersect(merge.left().outputSet());
         LogicalPlan rows = withSimpleFilters(this.scan(files.table(), own), condition);
+        if (merge != null) {
+            rows = KeyRanges.restrict(rows, merge.right(), condition, this.target.session);
+        }
         Alias file = Plans.named(new InputFileName(), "file");
         List columns = new ArrayList(SessionParts.list(own.toSeq()));
         columns.add(file);
