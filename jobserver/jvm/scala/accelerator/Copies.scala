@@ -26,6 +26,7 @@ final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long
 
   /** The bytes of each file in the folder, including those that are being written or wait for their last reader. */
   private val files = new ConcurrentHashMap[String, Long]
+  private val shared = new SharedFiles(folder)
   private val (diskLock, memoryLock) = (new Object, new Object)
 
   /** Threads must not inherit the properties or the class loader of a job. */
@@ -48,7 +49,7 @@ final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long
   /** The memory of the tables in DuckDB's own format. */
   @volatile var memoryBytes = 0L
 
-  def diskBytes: Long = files.values.asScala.sum
+  def diskBytes: Long = files.asScala.map { case (name, bytes) => shared.originalOf(name) -> bytes }.values.sum
 
   /** The lineages whose first load has ended. */
   def loaded: Seq[Lineage] = all.collect {
@@ -114,7 +115,21 @@ final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long
     lineage.loading.filterNot(_.isDone)
   }
 
+  /** Keeps the files that the first version of a lineage has in common with other copies, which may be dropped next. */
+  def inherit(version: Version): Unit = if (!files.isEmpty) {
+    val (lineage, copy) = (version.lineage, newCopy(version))
+    copy.inherited = shared.link(Fetcher.sourcesOf(version.frame).values.toSet, () => copy.newFile())
+    copy.inherited.foreach(file => files.put(file.name, file.bytes))
+    if (copy.inherited.nonEmpty) {
+      lineage.copy = Some(copy)
+      lineages.add(lineage)
+    }
+  }
+
   def dropSoon(lineage: Lineage): Unit = if (lineage.copy.isDefined) later(drop(lineage))
+
+  private def newCopy(version: Version) =
+    new Copy(s"t${names.incrementAndGet()}_", version.frame.schema, folder, engine.get)
 
   private def obstacle(lineage: Lineage): String =
     engine.failure.orElse(lineage.refused).getOrElse(s"the accelerator's copy of ${lineage.name} is not loaded yet")
@@ -145,15 +160,17 @@ final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long
     val lineage = version.lineage
     val copy = lineage.synchronized {
       if (lineage.copy.isEmpty) {
-        lineage.copy = Some(new Copy(s"t${names.incrementAndGet()}_", version.frame.schema, folder, engine.get))
+        lineage.copy = Some(newCopy(version))
         lineages.add(lineage)
       }
       lineage.copy.get
     }
     if (engine.started.isEmpty) later(Try(engine.get()))
     val missing = version.segments.filterNot(copy.has)
-    val bytes = lineage.snapshot.fold(missing.map(each => Fetcher.bytesOf(each.frame)).sum)(_.bytes)
-    val total = bytes + copy.bytesOf(version)
+    val added = lineage.snapshot.fold(missing.map(each => Fetcher.bytesOf(each.frame)).sum)(_.bytes)
+    val needed = if (copy.inherited.isEmpty) Set.empty[FileSource] else Fetcher.sourcesOf(version.frame).values.toSet
+    val bytes = (added - copy.inherited.filter(_.source.exists(needed)).map(_.bytes).sum).max(0)
+    val total = added + copy.bytesOf(version)
     if (total > disk) {
       drop(lineage)
       throw TooLarge
@@ -195,15 +212,17 @@ final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long
       lineage.downloadedAt = None
       lineage.slow = slow
     }
+    val inherited = copy.inherited.map(file => file.source.get -> file).toMap
     var kept = Set.empty[String]
     try {
       val fetched =
         try
           segments.map(each =>
-            each.key -> new Fetcher(each, engine.get, newFile, () => progress(), () => converting())()
+            each.key -> new Fetcher(each, inherited, engine.get, newFile, () => progress(), () => converting())()
           )
         finally lineage.downloadedAt = None
       if (lineage.snapshot.exists(!_.isIntact())) throw Unsupported("its files changed during the load")
+      fetched.flatMap(_._2.files).filterNot(_.source.exists(inherited.contains)).foreach(shared.add)
       val result = use(fetched.toMap)
       kept = fetched.flatMap(_._2.files.map(_.name)).toSet
       result
@@ -289,6 +308,7 @@ final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long
   private def delete(file: File): Unit = {
     file.delete()
     files.remove(file.getName)
+    shared.remove(file.getName)
   }
 
   private def reasonFor(lineage: Lineage, error: Throwable): String = error match {

@@ -31,9 +31,12 @@ final class Copy(val name: String, schema: StructType, folder: File, engine: () 
   @volatile private var dropped = false
   private var uncompressedRows = 0L
 
+  /** Files from other copies, which the first `update` need not download. */
+  @volatile var inherited = Seq.empty[LocalFile]
+
   val domains = new Domains(schema, engine, first => synchronized(rows -> rowsFrom(first)), range)
 
-  def bytes: Long = files.map(_.bytes).sum
+  def bytes: Long = (files ++ inherited).map(_.bytes).sum
 
   /** The bytes that a version shares with the copy. */
   def bytesOf(version: Version): Long =
@@ -68,6 +71,8 @@ final class Copy(val name: String, schema: StructType, folder: File, engine: () 
   def update(version: Version, fetched: Map[String, LocalSegment]): Seq[LocalFile] = synchronized {
     val (all, before) = (segments.toMap ++ fetched, rows)
     val next = version.segments.toVector.map(each => each.key -> all(each.key))
+    val used = fetched.values.flatMap(_.files.map(_.name)).toSet
+    val unused = inherited.filterNot(file => used(file.name))
     if (!dropped && next.flatMap(_._2.files).map(_.rows).sum >= before) {
       segments = next
       if (inMemory) extend(before) else publish()
@@ -75,7 +80,8 @@ final class Copy(val name: String, schema: StructType, folder: File, engine: () 
     val keys = version.lineage.versions.flatMap(_.segments.map(_.key)).toSet
     partitions = (partitions ++ all.map(it => it._1 -> it._2.partitions)).filter(it => keys(it._1))
     if (!dropped) offered = rows
-    (all -- segments.map(_._1)).values.flatMap(_.files).toSeq
+    inherited = Nil
+    unused ++ (all -- segments.map(_._1)).values.flatMap(_.files)
   }
 
   /** Loads the rows into memory. Meanwhile, queries read the files and appends continue. One thread at a time may call it. */
@@ -112,7 +118,8 @@ final class Copy(val name: String, schema: StructType, folder: File, engine: () 
 
   /** Returns the files to delete. A later statement fails, and its query runs on Spark. */
   def drop(): Seq[LocalFile] = synchronized {
-    val (old, known) = (files, offered >= 0)
+    val (old, known) = (files ++ inherited, offered >= 0)
+    inherited = Nil
     dropped = true
     segments = Vector.empty
     forgetEngine()
@@ -171,7 +178,8 @@ final class Copy(val name: String, schema: StructType, folder: File, engine: () 
     }
     runs.map { run =>
       val values = columns.map { case (at, stored) =>
-        if (run.head._1.int96(at)) s"epoch_us(c$at) AS c$at" else s"c$at::$stored AS c$at"
+        if (run.head._1.int96(at)) s"epoch_us(c$at) AS c$at"
+        else s"${run.head._1.missing.getOrElse(at, s"c$at")}::$stored AS c$at"
       }
       val position = s"[${run.map(_._2).mkString(", ")}][file_index::BIGINT + 1] + file_row_number AS rowid"
       val names = run.map(_._1.name).mkString("['", "', '", "']")

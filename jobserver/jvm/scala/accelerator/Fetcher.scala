@@ -38,13 +38,14 @@ final case class LocalSegment(files: Seq[LocalFile], partitions: Seq[Long], cach
 
 /**
  * Brings one segment into the accelerator's folder. Parquet files are copied as they are, except for their footers. Spark reads
- * any other rows, and the engine writes them as Parquet.
+ * any other rows, and the engine writes them as Parquet. Files that are `inherited` are already in the folder.
  *
  * `newFile` reserves space for a file of about so many bytes, or throws. `progress` is called during a download, and
  * `converting` before Spark reads the rows.
  */
 final class Fetcher(
     segment: Segment,
+    inherited: Map[FileSource, LocalFile],
     engine: () => Engine,
     newFile: Long => File,
     progress: () => Unit,
@@ -68,14 +69,17 @@ final class Fetcher(
 
   private def copy(): Option[LocalSegment] = filesOf(frame).map { relation =>
     val hadoop = session.sessionState.newHadoopConfWithOptions(relation.options)
-    frame.queryExecution.analyzed match {
+    Tables.rowsOf(frame) match {
       case stored: DataSourceV2Relation =>
         val scan = stored.table.asInstanceOf[SupportsRead].newScanBuilder(CaseInsensitiveStringMap.empty).build()
         val tasks = scan.toBatch.planInputPartitions().toVector.map(_.asInstanceOf[FilePartition].files.toVector)
-        val lines = relation.options(Checksums).split("\n").map(_.split(" ", 3)).filter(_.length == 3)
-        val checksums = lines.map(line => line(2) -> line(0)).toMap
+        val sources = sourcesOf(frame)
         val files = tasks.flatten.map(split => split.toPath -> split.fileSize).distinct.map { case (path, bytes) =>
-          path -> ParquetFooter.rewrite(verified(path, bytes, checksums.get(path.getName), hadoop), schema, false)
+          val source = sources.get(path.getName)
+          path -> source.flatMap(inherited.get).getOrElse {
+            val file = verified(path, bytes, source.map(_.checksumLine.takeWhile(_ != ' ')), hadoop)
+            ParquetFooter.rewrite(file, schema, converted = false, mayLackColumns = true).copy(source = source)
+          }
         }
         val fileOf = files.toMap
         val rows = tasks.map(_.flatMap { split =>
@@ -166,9 +170,16 @@ object Fetcher {
     frame.queryExecution.withCachedData.collectLeaves().map(_.stats.sizeInBytes).sum.min(Long.MaxValue / 4).toLong
   }
 
+  /** The stored files that have a checksum, by name. */
+  def sourcesOf(frame: DataFrame): Map[String, FileSource] = {
+    val columns = frame.schema.map(field => (field.name, field.dataType, field.getExistenceDefaultValue()))
+    val lines = filesOf(frame).flatMap(_.options.get(Checksums)).getOrElse("").split("\n")
+    lines.flatMap(line => line.split(" ", 3).lift(2).map(_ -> FileSource(line, columns))).toMap
+  }
+
   /** The files of a DataFrame in the checkpoint (`StoredRows.java`), or of a Parquet table without partition columns. */
   private def filesOf(frame: DataFrame): Option[HadoopFsRelation] = {
-    val relation = Some(frame.queryExecution.analyzed).collect {
+    val relation = Some(Tables.rowsOf(frame)).collect {
       case read: DataSourceV2Relation => Some(read.table).collect { case rows: Supplier[_] => rows.get }.orNull
       case read: LogicalRelation      => read.relation
     }

@@ -8,14 +8,16 @@ import scala.collection.JavaConverters._
 import org.apache.parquet.format.{ConvertedType => Annotation, Type => Physical}
 import org.apache.parquet.format.{ColumnMetaData, FieldRepetitionType, FileMetaData, RowGroup, SchemaElement, Util}
 import org.apache.parquet.format.CompressionCodec._
+import org.apache.spark.sql.catalyst.util.ResolveDefaultColumns
 import org.apache.spark.sql.types._
+import org.apache.spark.unsafe.types.UTF8String
 import org.apache.spark.util.Utils
 
 /**
  * What DuckDB must know about a local Parquet file. `groups` has the middle offset and the rows of each row group; Spark gives a
  * row group to the task whose split contains that offset. `types` describes how the columns are stored, and `int96` lists
  * the timestamp columns that are not stored as microseconds. From the statistics come the scalar columns that are `complete`
- * (without nulls), and the `ranges` of integers.
+ * (without nulls), and the `ranges` of integers. `missing` has the SQL value of each column that was added after the file was written.
  */
 final case class LocalFile(
     name: String,
@@ -24,7 +26,9 @@ final case class LocalFile(
     types: String,
     int96: Set[Int],
     complete: Set[Int],
-    ranges: Map[Int, Whole]
+    ranges: Map[Int, Whole],
+    missing: Map[Int, String],
+    source: Option[FileSource] = None
 ) {
   val rows: Long = groups.map(_._2).sum
 }
@@ -50,7 +54,7 @@ object ParquetFooter {
   }
 
   /** `converted`: the accelerator has written the file, so its dates are in the right calendar. Throws Incompatible. */
-  def rewrite(file: File, schema: StructType, converted: Boolean): LocalFile =
+  def rewrite(file: File, schema: StructType, converted: Boolean, mayLackColumns: Boolean = false): LocalFile =
     Utils.tryWithResource(new RandomAccessFile(file, "rw")) { data =>
       check(data.length >= 12)
       data.seek(data.length - 8)
@@ -63,7 +67,10 @@ object ParquetFooter {
       check(converted || !schema.existsRecursively(isTime) || hasModernTimes(footer))
       check(converted || !schema.json.contains("parquet.field.id")) // Spark may then match fields by ID
       val groups = footer.getRow_groups.asScala.toVector.map(group => middleOf(group) -> group.getNum_rows)
-      val root = struct(tree(footer.getSchema.asScala.iterator, Iterator.from(0)), schema, "c")
+      val written = tree(footer.getSchema.asScala.iterator, Iterator.from(0))
+      val missing = if (mayLackColumns) missingIn(written, schema) else Map.empty[Int, String]
+      val root = struct(written, schema, "c", missing.keySet)
+      check(missing.isEmpty || root.children.nonEmpty) // DuckDB cannot read a file without columns
       val scalars = root.children.filter(_.leaf >= 0).map(node => node.element.getName.tail.toInt -> node).toMap
       val chunks = scalars.map { case (at, node) =>
         at -> footer.getRow_groups.asScala.toVector.map(_.getColumns.get(node.leaf).getMeta_data)
@@ -79,10 +86,28 @@ object ParquetFooter {
       data.writeInt(Magic)
       val int96 = scalars.filter(_._2.element.getType == Physical.INT96).keySet
       val types = root.all.map(node => s"${node.element.getName} ${node.element.getType}").tail.mkString(",")
-      LocalFile(file.getName, data.length, groups, types, int96, complete, ranges)
+      LocalFile(file.getName, data.length, groups, types, int96, complete, ranges, missing)
     }
 
   private def check(condition: Boolean): Unit = if (!condition) throw Incompatible
+
+  private def missingIn(root: Node, schema: StructType): Map[Int, String] = {
+    val names = root.children.map(_.element.getName.toLowerCase(Locale.ROOT)).toSet
+    val absent = schema.indices.filterNot(at => names(schema(at).name.toLowerCase(Locale.ROOT)))
+    absent.filter(at => Value.isStored(schema(at).dataType)).map(at => at -> defaultOf(schema(at))).toMap
+  }
+
+  /** The value that Spark's reader gives a missing column, as SQL that can be cast to its `Value.columnType`. */
+  private def defaultOf(field: StructField): String =
+    (ResolveDefaultColumns.getExistenceDefaultValues(StructType(Seq(field))).head, field.dataType) match {
+      case (null, _) => "NULL"
+      case (text: UTF8String, _) if UTF8String.fromString(text.toString) == text =>
+        text.getBytes.map(byte => f"$byte%02x").mkString("decode(unhex('", "", "'))")
+      case (number: Decimal, decimal: DecimalType) =>
+        s"'${number.toJavaBigDecimal.setScale(decimal.scale).unscaledValue}'"
+      case (value @ (_: Number | _: Boolean), _) => s"'$value'"
+      case _                                     => throw Incompatible
+    }
 
   private def isTime(dataType: DataType) = Seq(DateType, TimestampType, TimestampNTZType).contains(dataType)
 
@@ -145,14 +170,15 @@ object ParquetFooter {
     Node(element.setNum_children(children.length), children, -1)
   }
 
-  private def struct(node: Node, schema: StructType, prefix: String): Node = {
+  private def struct(node: Node, schema: StructType, prefix: String, missing: Set[Int] = Set.empty): Node = {
     val names = node.children.map(_.element.getName)
     check(node.isPlain && node.leaf < 0 && names.map(_.toLowerCase(Locale.ROOT)).distinct.length == names.length)
     val byName = names.zip(node.children).toMap
-    val fields = for ((field, at) <- schema.zipWithIndex if Value.columnType(field.dataType).isDefined) yield {
-      check(byName.contains(field.name))
-      named(s"$prefix$at", byName(field.name), field.dataType)
-    }
+    val fields =
+      for ((field, at) <- schema.zipWithIndex if Value.columnType(field.dataType).isDefined && !missing(at)) yield {
+        check(byName.contains(field.name))
+        named(s"$prefix$at", byName(field.name), field.dataType)
+      }
     check(prefix == "c" || fields.forall(_.element.getType != Physical.INT96))
     group(node, fields)
   }

@@ -3,6 +3,8 @@ package org.apache.spark.sql.jobserver
 import java.util.Locale
 
 import org.apache.spark.sql.catalyst.expressions._
+import org.apache.spark.sql.catalyst.expressions.objects.StaticInvoke
+import org.apache.spark.sql.catalyst.util.CharVarcharCodegenUtils
 import org.apache.spark.sql.types._
 
 /** Translates string functions. Both engines count code points and compare UTF-8 bytes. */
@@ -82,6 +84,14 @@ final class Strings(translated: Expression => Value, parameters: Parameters) {
       padded("lpad", string(operand), length, string(pad))
     case StringRPad(operand, IntegerLiteral(length), pad @ Constant(text)) if length >= 0 && text.nonEmpty =>
       padded("rpad", string(operand), length, string(pad))
+    // Spark pads a CHAR column when it reads it, but never truncates it.
+    case node: StaticInvoke
+        if node.staticObject == classOf[CharVarcharCodegenUtils] && node.functionName == "readSidePadding" =>
+      val length = translated(node.arguments(1))
+      string(node.arguments.head).once { text =>
+        val result = s"rpad(${text.sql}, greatest(length(${text.sql}), ${length.sql})::INTEGER, ' ')"
+        built(result, Seq(text), text.text.length.max(length.whole.max))
+      }
     case StringRepeat(operand, times) =>
       val (text, count) = (string(operand), translated(times))
       built(call("repeat", text, s"${count.sql}::BIGINT").sql, Seq(text), text.text.length * count.whole.max.max(0))

@@ -30,13 +30,13 @@ final class Tables(val copies: Copies) {
       ancestors: Set[String],
       parts: Seq[(DataFrame, Option[Long])]
   ): Unit = synchronized {
-    val plan = frame.queryExecution.analyzed
+    val plan = rowsOf(frame)
     val known = find(plan).filter(version => version.stored && !isReplaced(version.lineage))
     known.foreach(_.serials += serial)
     for (key <- keyOf(plan) if known.isEmpty) {
       val stored = plan.isInstanceOf[DataSourceV2Relation]
       val segments = (if (parts.isEmpty) Seq(frame -> None) else parts).map { case (part, rows) =>
-        Segment(keyOf(part.queryExecution.analyzed).get, part, rows)
+        Segment(keyOf(rowsOf(part)).get, part, rows)
       }
       val others = lineages.getOrDefault(name, Vector.empty)
       val continued = others.find(other => stored && ancestors(other.lastId) && other.versions.forall(_.stored))
@@ -60,6 +60,7 @@ final class Tables(val copies: Copies) {
       old.usedAt = None
     }
     lineage.versions :+= version
+    if (version.stored && lineage.snapshot.isEmpty && lineage.versions.length == 1) copies.inherit(version)
     lineages.put(lineage.tableId, others :+ lineage)
     if (version.stored && !lineage.isIdle) copies.loadSoon(lineage)
     version
@@ -68,14 +69,14 @@ final class Tables(val copies: Copies) {
   def release(version: Version): Unit = synchronized(remove(version))
 
   def release(serial: Long, frame: DataFrame): Unit = synchronized {
-    for (key <- keyOf(frame.queryExecution.analyzed); version <- Option(versions.get(key))) {
+    for (key <- keyOf(rowsOf(frame)); version <- Option(versions.get(key))) {
       if (version.serials == Set(serial)) remove(versions.remove(key)) else version.serials -= serial
     }
   }
 
   /** Loads a registered version completely, and returns why that has failed. */
   def preload(frame: DataFrame): Option[String] =
-    find(frame.queryExecution.analyzed).fold(Option("the version is not registered"))(copies.preload)
+    find(rowsOf(frame)).fold(Option("the version is not registered"))(copies.preload)
 
   /** Starts to load a named DataFrame that queries are expected to read. Until they do, it gives way to other tables. */
   def expect(name: String): Unit =
@@ -115,6 +116,12 @@ final class Tables(val copies: Copies) {
 
 object Tables {
   val Retry: Long = TimeUnit.MINUTES.toNanos(5)
+
+  /** The plan of a version or a segment, without the projection that pads CHAR columns. Each query has that itself. */
+  def rowsOf(frame: DataFrame): LogicalPlan = frame.queryExecution.analyzed match {
+    case Project(_, stored: DataSourceV2Relation) if keyOf(stored).isDefined => stored
+    case plan                                                                => plan
+  }
 
   def leavesOf(plan: LogicalPlan): Seq[LogicalPlan] = plan.collectWithSubqueries { case leaf: LeafNode => leaf }
 
