@@ -1,7 +1,7 @@
 """Lets a hot standby poll its context's manifests and restore named objects in advance of an activation. Writes nothing.
 
 A version of a named object is immutable, so the restored object stays valid for any later manifest that lists the same version.
-At most `PREPARED` objects, the newest ones, are restored in advance. The others are restored on first use. If the standby is a
+At most `PREPARED` objects are restored in advance. The others are restored on first use. If the standby is a
 replica, its queries also advance the state and restore the DataFrames that they read (`replica/`).
 """
 
@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 FOLLOW_EVERY = 2.0
 """How often to poll for new manifests, in seconds."""
 PREPARED = 64
-"""The maximum number of named objects that are prepared (restored in advance). Those with the newest versions are chosen."""
+"""The maximum number of named objects that are restored in advance. Up to half are the most used, the rest the newest."""
 
 
 class Standby:
@@ -124,11 +124,16 @@ class Standby:
                 record = objects.get(held.name) if held.name in self._wanted else None
                 if record is not None and held.version == record.version:
                     continue
-                if record is not None and record.segments:
+                if (record is not None and record.segments) or self._shares_files(held):
                     extended.append(held)
                 else:
                     self._drop(held)
         return extended
+
+    def _shares_files(self, held: LiveVersion) -> bool:
+        """Whether a wanted version reads files of this one, as it does after a rename or RESTORE."""
+        paths = set(held.record.paths if held.record else ())
+        return any(not paths.isdisjoint(record.paths) for record in self._wanted.values())
 
     def advance(self, read: Callable[[Base], Base]) -> Base:
         """Passes the known state to `read`, and adopts the result unless another thread has found a newer state meanwhile."""
@@ -326,7 +331,11 @@ def wanted_of(objects: Mapping[str, NamedObject]) -> dict[str, NamedObject]:
         if (record.kind is Kind.DATAFRAME and record.strategy not in ("recipe", "source"))
         or origin_of(record.origin).jvm
     ]
-    newest = sorted(frames, key=lambda record: record.version, reverse=True)[:PREPARED]
+    newest = sorted(frames, key=lambda record: record.version, reverse=True)
+    used = sorted((record for record in newest if record.used), key=lambda record: -record.used)[
+        : PREPARED // 2
+    ]
+    chosen = list({record.name: record for record in (*used, *newest)}.values())[:PREPARED]
     # Put JVM objects last, because they are the slowest to restore.
-    newest.sort(key=lambda record: bool(origin_of(record.origin).jvm))
-    return {record.name: record for record in newest}
+    chosen.sort(key=lambda record: bool(origin_of(record.origin).jvm))
+    return {record.name: record for record in chosen}

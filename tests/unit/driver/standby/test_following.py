@@ -109,6 +109,13 @@ def cached_record(name, version="1-1", level="MEMORY_AND_DISK", used=0):
     return NamedObject(name, Kind.DATAFRAME, version, "materialize", "sync", level, used=used)
 
 
+def test_a_standby_prepares_an_old_table_in_use_and_the_newest_of_many():
+    records = [cached_record(f"t{n}", f"1-{n:04}", used=4 * (n < 100) + (n == 0)) for n in range(1000)]
+    wanted = standby.wanted_of({each.name: each for each in records})
+    assert len(wanted) == standby.PREPARED
+    assert {"t0", "t999"} <= wanted.keys()
+
+
 class Filled:
     """A standby of a context with these objects. `meanwhile` is done while the cache of the first one is filled."""
 
