@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 
 from benchmarks.appends import BATCH
@@ -34,7 +34,12 @@ def run(effort: Effort) -> Section:
             resting.values += (
                 each.seconds for each in rest.run(requests.texts(AT_REST, effort.times(25, 5)))
             )
-            responses = _queries_during(lambda: _append(bench, rows, seconds, appends), rest, requests)
+            responses = queries_during(
+                lambda: append_every_second(bench, "plays", rows, seconds, appends),
+                rest,
+                requests,
+                QUERIES.values(),
+            )
             beside.values += (each.seconds for each in responses)
             engines += (each.engine for each in responses)
         verify(bench, requests, rows + len(appends.values) * BATCH)
@@ -55,22 +60,25 @@ def _prepare(bench: BenchCluster, rest: OverRest, requests: Requests, rows: int)
         rest.wait_until_accelerated(iter(lambda each=template: requests.texts([each])[0], None))
 
 
-def _queries_during(work: Callable[[], None], rest: OverRest, requests: Requests) -> list[Response]:
+def queries_during(
+    work: Callable[[], None], rest: OverRest, requests: Requests, templates: Collection[str]
+) -> list[Response]:
+    """Sends the queries without a pause until `work` has ended."""
     with ThreadPoolExecutor(1) as pool:
         working, responses = pool.submit(work), []
         while not working.done():
-            responses += rest.run(requests.texts(QUERIES.values()))
+            responses += rest.run(requests.texts(templates))
         working.result()
     return responses
 
 
-def _append(bench: BenchCluster, rows: int, times: int, appends: Series) -> None:
+def append_every_second(bench: BenchCluster, table: str, rows: int, times: int, appends: Series) -> None:
     """Starts an append every second. After a slow append, the next one starts at once."""
     began = time.monotonic()
     for turn in range(1, times + 1):
         first = rows + len(appends.values) * BATCH
         with appends.timed():
-            OverRest(bench).run([f"insert into plays {plays(range(first, first + BATCH), rows)}"])
+            OverRest(bench).run([f"insert into {table} {plays(range(first, first + BATCH), rows)}"])
         time.sleep(max(0.0, began + turn - time.monotonic()))
 
 

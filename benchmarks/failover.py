@@ -43,7 +43,7 @@ KILLED = {
     "both": "server and driver killed",
     "frozen": "server and driver frozen",
 }
-Question = tuple[str, dict[str, int]]
+Question = tuple[str, dict[str, Any]]
 """A function of `benchmarks/jobs.py` and its configuration."""
 GROUP_BY: Question = ("totals", {})
 ONE_ROW: Question = ("point", {"id": 4711})

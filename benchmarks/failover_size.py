@@ -10,6 +10,7 @@ from typing import Any
 
 from benchmarks.cluster import Refused, cluster
 from benchmarks.failover import (
+    Question,
     counted,
     failover_after,
     note,
@@ -60,7 +61,7 @@ def _section(
             for _ in range(effort.rounds_of(20)):
                 bench.wait_warm(1)
                 bench.wait_filled(name)
-                note(parts, *_round(bench, name, wanted))
+                note(parts, *kill_driver(bench, name, ("row_of_size", {}), wanted))
             bench.delete_context(name)
             shown += series_of(parts)
             notes.append(f"{what}: {counted(parts.kinds)}")
@@ -69,13 +70,15 @@ def _section(
     )
 
 
-def _round(bench: Any, name: str, wanted: Any) -> tuple[float, float, dict[str, Any]]:
+def kill_driver(
+    bench: Any, name: str, question: Question, wanted: Any
+) -> tuple[float, float, dict[str, Any]]:
     """Kills the driver once. Returns the Unix time of the kill, the seconds until the result, and the failover record."""
     before = running_context(bench, "s1", name)
     asked = bench.other_than(before["owner"])
     began, began_clock = time.time(), time.perf_counter()
     os.kill(before["driver"]["pid"], signal.SIGKILL)
-    row = run_until_result(bench, asked, name, "row_of_size", {})
+    row = run_until_result(bench, asked, name, *question)
     seconds = time.perf_counter() - began_clock
     if row != wanted:
         raise Refused(f"the row after the failover: {row}, before: {wanted}")
