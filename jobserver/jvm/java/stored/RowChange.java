@@ -1,5 +1,5 @@
 /*
- * DELETE, UPDATE, MERGE and REPLACE WHERE. Spark has rewritten the statement into a query that returns the new contents of
+ * DELETE, UPDATE, MERGE and partial overwrites. Spark has rewritten the statement into a query that returns the new contents of
  * whatever part of the table it reads. This class finds the files that have a matching row, and makes the query read only those.
  */
 package jobserver;
@@ -28,6 +28,7 @@ import org.apache.spark.sql.catalyst.expressions.Not;
 import org.apache.spark.sql.catalyst.expressions.SubqueryExpression;
 import org.apache.spark.sql.catalyst.optimizer.ComputeCurrentTime;
 import org.apache.spark.sql.catalyst.optimizer.InlineCTE;
+import org.apache.spark.sql.catalyst.plans.LeftAnti$;
 import org.apache.spark.sql.catalyst.plans.LeftSemi$;
 import org.apache.spark.sql.catalyst.plans.logical.Distinct;
 import org.apache.spark.sql.catalyst.plans.logical.Filter;
@@ -70,10 +71,10 @@ public final class RowChange extends TableEdit {
             return new RowChange(
                     table, write, ((ReplaceData) write).operation().command().name());
         }
-        if (!write.nodeName().matches("OverwriteByExpression|AppendData|InsertOnlyMerge")) {
+        if (!write.nodeName().matches("OverwriteByExpression|OverwritePartitionsDynamic|AppendData|InsertOnlyMerge")) {
             throw table.unsupported();
         }
-        return new RowChange(table, write, write instanceof OverwriteByExpression ? "REPLACE WHERE" : "MERGE");
+        return new RowChange(table, write, write.nodeName().startsWith("Overwrite") ? "REPLACE WHERE" : "MERGE");
     }
 
     void run() {
@@ -102,6 +103,11 @@ public final class RowChange extends TableEdit {
             Expression differs = new Not(new EqualNullSafe(condition, Literal.TrueLiteral()));
             LogicalPlan kept = new Filter(differs, this.scan(files.table(), condition.references()));
             query = new Union(NamedTables.seq(Arrays.asList(new Object[] {kept, query})), false, false);
+        } else if (write.nodeName().equals("OverwritePartitionsDynamic")) {
+            Join others = this.withStoredSource(this.otherPartitions(query));
+            files = this.matching(files, (Expression) others.condition().get(), others);
+            Object[] parts = {this.reading(others, files.table()), others.right()};
+            query = new Union(NamedTables.seq(Arrays.asList(parts)), false, false);
         } else if (write instanceof ReplaceData) {
             Expression condition = ((ReplaceData) write).condition();
             Join join = null;
@@ -122,6 +128,23 @@ public final class RowChange extends TableEdit {
         }
         this.rows = new Project(NamedTables.seq(columns), query);
         this.with("files", files.rowCounts());
+    }
+
+    /** The table's rows in the partitions for which `rows` has none. */
+    private Join otherPartitions(LogicalPlan rows) {
+        LogicalPlan stored = this.table.plan();
+        scala.Function2 resolver = Plans.stateOf(this.target.session).conf().resolver();
+        Expression same = Literal.TrueLiteral();
+        for (Object name : this.target.description.partitions()) {
+            Option own = stored.resolve(NamedTables.seq(Collections.singleton(name)), resolver);
+            if (own.isEmpty()) {
+                throw NamedRelation.refuse(this.target.name + " lacks the partition column " + name
+                        + " of its source. Use INSERT INTO ... REPLACE WHERE, or a static overwrite.");
+            }
+            Option given = rows.resolve(NamedTables.seq(Collections.singleton(name)), resolver);
+            same = new And(same, new EqualNullSafe((Expression) own.get(), (Expression) given.get()));
+        }
+        return new Join(stored, rows, LeftAnti$.MODULE$, Option.apply(same), JoinHint.NONE());
     }
 
     /** Other changes may have committed since the analysis. All inputs are fixed now, so that each query sees the same rows. */
