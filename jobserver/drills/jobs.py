@@ -9,6 +9,7 @@ from typing import Any
 ROWS, PARTS = 10_000, 4
 LAST_LONG_ATTEMPT = 3
 """The long-running job returns at once in this attempt. Suspected of the crashes, it may run alone and so block `end_count`."""
+ACCOUNTS, BALANCE = 10, 1000
 BATCH_ROWS = 100
 EVENTS_QUERY = "select count(*), count(distinct id), min(id), max(id) from drill_events"
 GROUPS = 7
@@ -114,6 +115,17 @@ def read_events(spark: Any, env: Any, config: Any) -> dict[str, Any]:
     repeated = env.named_objects.get("drill_repeated") or 0
     view = [list(row) for row in spark.sql(VIEW_QUERY).collect()]
     return {"view": view, "rows": list(spark.sql(EVENTS_QUERY).first()), "repeated": repeated}
+
+
+def create_accounts(spark: Any, env: Any, config: Any) -> None:
+    """Creates the table of the merge workload."""
+    spark.sql(
+        f"create table drill_accounts using jobserver as select id, {BALANCE} as balance from range({ACCOUNTS})"
+    )
+
+
+def read_accounts(spark: Any, env: Any, config: Any) -> list[list[int]]:
+    return [list(row) for row in spark.table("drill_accounts").collect()]
 
 
 def create_log(spark: Any, env: Any, config: Any) -> None:

@@ -11,6 +11,7 @@ from random import Random
 from jobserver.drills import checker, evidence, restore
 from jobserver.drills.catalog import Drill
 from jobserver.drills.context import Context
+from jobserver.drills.merge_workload import Accounts
 from jobserver.drills.nemesis import Nemesis
 from jobserver.drills.replica_workload import REPLICA_START, AppendLog, answered
 from jobserver.drills.stream_workload import READER, VIEW_READER, Stream
@@ -26,13 +27,13 @@ REPLICA_RESPONSES = 10
 """The number of queries that replicas must answer before the fault, in the replica workload."""
 RECOVERY_CHECK = "healing"
 """The name of the check that is added if the cluster does not recover."""
-_OF_DATA = ("updates", "rdd", "rewrites", "progress", "reads", "stream", "view", "linearizable")
+_OF_DATA = ("updates", "rdd", "rewrites", "progress", "reads", "stream", "view", "linearizable", "transfers")
 
 
 class Play:
     """One run of a drill. Each client waits `interval` seconds between requests. A freeze or partition lasts `outage` seconds.
 
-    `stream` is the context's running stream, if it has one. `log` is its table of the replica workload, if it has one.
+    `stream` is the context's running stream, if it has one. `log` and `accounts` are the tables of other workloads.
     """
 
     def __init__(
@@ -44,15 +45,19 @@ class Play:
         outage: float,
         stream: Stream | None = None,
         log: AppendLog | None = None,
+        accounts: Accounts | None = None,
     ) -> None:
         self._drill = drill
         self._context = context
         self._stream = stream
         self._log = log
+        self._accounts = accounts
         self._cluster = cluster = context.cluster
         readers = [stream.reader(kind) for kind in (READER, VIEW_READER)] if stream else []
         self._basic_tasks = [context.task(kind) for kind in drill.clients] + readers
-        self._tasks = self._basic_tasks + (log.tasks() if log else [])
+        self._tasks = (
+            self._basic_tasks + (log.tasks() if log else []) + (accounts.tasks() if accounts else [])
+        )
         self._new_load = partial(
             Workload,
             lambda: list(cluster.urls.values()),
@@ -154,6 +159,8 @@ class Play:
             self._check("stream", lambda: stream.check(history))
         if (log := self._log) is not None:
             self._check("linearizable", lambda: log.check(history))
+        if (accounts := self._accounts) is not None:
+            self._check("transfers", lambda: accounts.check(history))
         # If the cluster did not recover, a server may still be down, so skip the checks that query every server.
         if not any(check.name == RECOVERY_CHECK for check in self._checks):
             self._check("owner", lambda: evidence.of_owner(context))

@@ -18,6 +18,7 @@ from jobserver.drills.catalog import Drill
 from jobserver.drills.checker import judged
 from jobserver.drills.cluster import Cluster
 from jobserver.drills.context import BINARY, Context
+from jobserver.drills.merge_workload import Accounts
 from jobserver.drills.play import RECOVERY_CHECK, Play, unknown_on_error
 from jobserver.drills.replica_workload import AppendLog
 from jobserver.drills.stream_workload import Stream
@@ -56,6 +57,8 @@ class DrillPlan:
     """Whether the drills also run a streaming job that appends to a named DataFrame, and clients that query it and its view."""
     replicas: bool = False
     """Whether the contexts have replicas, and clients whose appends and queries must be linearizable."""
+    merge: bool = False
+    """Whether clients also move amounts between accounts with MERGE, and read the total."""
 
 
 class Runner:
@@ -71,6 +74,7 @@ class Runner:
         self._shared: Context | None = None
         self._streams: dict[Context, Stream] = {}
         self._logs: dict[Context, AppendLog] = {}
+        self._accounts: dict[Context, Accounts] = {}
         self._said = [cluster.faults(server) for server in cluster.urls]
         self._outage = programme.outage or max(said["seconds"] for said in self._said)
         self._check_pods()
@@ -167,11 +171,13 @@ class Runner:
         with unknown_on_error("context", checks):
             context = self._context_for(drill)
             stream, log = self._stream_for(drill, context), self._log_for(drill, context)
+            accounts = self._accounts_for(drill, context)
         if checks:
             return _unplayed(drill.name, number, drill.promise, begun, checks)
         time.sleep(programme.pause)  # `--pause`: time for standbys to get ready
         random = Random(f"{programme.seed} {number} {drill.name}")
-        score = Play(drill, context, random, programme.interval, self._outage, stream, log).score(number)
+        play = Play(drill, context, random, programme.interval, self._outage, stream, log, accounts)
+        score = play.score(number)
         if context is not self._shared:
             with contextlib.suppress(JobServerError):  # the final clean-up retries and reports any error
                 context.delete()
@@ -196,6 +202,13 @@ class Runner:
             self._logs[context] = AppendLog(context)
             self._logs[context].create()
         return self._logs.get(context)
+
+    def _accounts_for(self, drill: Drill, context: Context) -> Accounts | None:
+        """Like `_stream_for`, for the table of the merge workload."""
+        if self._programme.merge and drill.clients and context not in self._accounts:
+            self._accounts[context] = Accounts(context)
+            self._accounts[context].create()
+        return self._accounts.get(context)
 
     def _created(self, name: str, settings: Mapping[str, str]) -> Context:
         self._contexts.append(Context(self._cluster, name, scala=self._programme.scala_jar is not None))

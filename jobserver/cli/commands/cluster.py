@@ -29,6 +29,7 @@ class WorkloadKind(StrEnum):
     SCALA = "scala"
     STREAM = "stream"
     REPLICAS = "replicas"
+    MERGE = "merge"
 
 
 @app.command()
@@ -92,9 +93,9 @@ def drill(
     workload: Annotated[
         WorkloadKind,
         typer.Option(
-            help="Run Python jobs on a named DataFrame, Scala jobs on named RDDs, the Python jobs beside a "
-            "stream into a named DataFrame, or the Python jobs beside appends and queries in a context with replicas. "
-            "Scala requires Spark and Java on this machine."
+            help="Run Python jobs on a named DataFrame, Scala jobs on named RDDs, or the Python jobs beside a "
+            "stream into a named DataFrame, beside appends and queries in a context with replicas, or beside concurrent "
+            "MERGE statements. Scala requires Spark and Java on this machine."
         ),
     ] = WorkloadKind.PYTHON,
     local: Annotated[
@@ -152,6 +153,7 @@ def drill(
         scala_jar=drill.scala_jar() if workload is WorkloadKind.SCALA else None,
         stream=workload is WorkloadKind.STREAM,
         replicas=workload is WorkloadKind.REPLICAS,
+        merge=workload is WorkloadKind.MERGE,
     )
     order = drill.DrillOptions(programme, patience or timeout, json_file, junit)
     if local:
