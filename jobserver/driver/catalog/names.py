@@ -48,6 +48,7 @@ _NEVER_WAITING = (
     | requests.GetColumns
     | requests.GetOffset
     | requests.IsUpdating
+    | requests.GetLeftOver
     | requests.UseCatalog
 )
 """The requests that the listening thread answers itself."""
@@ -184,6 +185,8 @@ class Names:
         match request:
             case requests.AfterCreate():
                 return any(attempt.streams.checkpointed for attempt in self._readers(caller)[0])
+            case requests.BeforeStatement(is_stored):
+                return not is_stored
             case requests.BeforeCreate():
                 return not self._catalog.in_use
             case _:
@@ -216,8 +219,12 @@ class Names:
                 return table_source.respond(self._spark, self._registry, request)
             case requests.IsUpdating(name):
                 return any(self._registry.is_updated_by(name, attempt) for attempt in attempts)
+            case requests.GetLeftOver(name):
+                return self._registry.appends.left_over(name, attempts[0].ref) if attempts else None
             case requests.ParseStatement(text):
                 return outline(text)
+            case requests.BeforeStatement(is_stored):
+                return any(one.tracked and one.tracked.admit(is_stored=is_stored) for one in attempts)
             case requests.Write(key):
                 return self._write(caller, key, found)
             case requests.UseCatalog() | requests.BeforeCreate() | requests.AfterCreate():

@@ -113,6 +113,13 @@ class IsUpdating:
 
 
 @dataclass(frozen=True, slots=True)
+class GetLeftOver:
+    """Returns `Appends.left_over` for the caller."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
 class ParseStatement:
     """Returns the `statements.outline` of a statement."""
 
@@ -124,6 +131,13 @@ class Write:
     """Executes the JVM's `WriteRequest` that has this key."""
 
     key: str
+
+
+@dataclass(frozen=True, slots=True)
+class BeforeStatement:
+    """Returns whether the caller's tracked statement may run. `is_stored` is true if it changes exactly one stored table."""
+
+    is_stored: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,8 +186,10 @@ Request = (
     | Definitions
     | FrameLookup
     | StreamRead
+    | GetLeftOver
     | IsUpdating
     | ParseStatement
+    | BeforeStatement
     | Write
     | CatalogUse
     | TableAccess

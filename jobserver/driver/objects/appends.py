@@ -21,7 +21,7 @@ from checkpoint import appends, layout
 from checkpoint.appends import BatchOutOfOrder, StreamBatch, segments_of, with_batch, with_segments
 from checkpoint.contents import Changes, Operation
 from checkpoint.errors import StoreUnavailable
-from checkpoint.manifest import Appended, Kind, NamedObject
+from checkpoint.manifest import Appended, Created, Kind, NamedObject
 from checkpoint.records import VIEW, DataSegment, Retention
 from checkpoint.row_numbers import renumbered
 from jobserver.driver.objects import columns, retention
@@ -297,10 +297,33 @@ class Appends:
         if job is None:
             return Changes(operation=operation)
         before = [each for each in self._journal.appended_by(job.job_id) if each.name == name]
+        if (
+            not before
+            and (table := self.created_by(job, name))
+            and table.rows
+            and table.attempt < job.attempt
+        ):
+            before = [
+                Appended(name, table.attempt, table.rows)
+            ]  # the retry may append what that attempt has created
         if refusal := retry_refusal(before, job.attempt):
             raise AppendRefused(refusal)
         total = Appended(name, job.attempt, rows + sum(each.rows for each in before))
         return Changes(appended={job.job_id: total}, operation=operation)
+
+    def created_by(self, job: AttemptRef | None, name: str) -> Created | None:
+        """The record of the table `name`, if any attempt of the job has created it since the job last saved its progress."""
+        progress = self._checkpoint.progress_of(job.job_id) if job and self._checkpoint else None
+        return next((table for table in progress.created if table.name == name), None) if progress else None
+
+    def left_over(self, name: str, job: AttemptRef) -> str | None:
+        """The `IfExists` with which an earlier attempt has created the table, unless `job` has repeated that."""
+        table = self.created_by(job, name)
+        return table.mode if table and table.attempt < job.attempt else None
+
+    def record_creation(self, table: Created) -> None:
+        """Commits that the calling attempt uses an existing table as if it had created it."""
+        self._journal.commit(Changes(created=table))
 
     def check_unchanged(self, record: NamedObject, read: Sequence[str]) -> None:
         """Refuses an overwrite that would undo an append, update or rollback that followed one of the versions in `read`."""
@@ -313,10 +336,18 @@ class Appends:
             )
 
     def overwrite(
-        self, record: NamedObject, written: WrittenSegment, operation: Operation | None = None
+        self,
+        record: NamedObject,
+        written: WrittenSegment,
+        operation: Operation | None = None,
+        created: Created | None = None,
     ) -> None:
         """Commits `record` with only the rows of `written`."""
-        record, segment, changes = changed_now(record), written.segment, Changes(operation=operation)
+        record, segment, changes = (
+            changed_now(record),
+            written.segment,
+            Changes(operation=operation, created=created),
+        )
         # Another version may have been committed meanwhile, and version IDs must increase.
         if segment.id < record.version or segment.revision:
             self.publish(record, (segment,), [written], extends=False, changes=changes)

@@ -23,7 +23,9 @@ public final class CatalogRequests {
         GetOffset,
         GetBatch,
         IsUpdating,
+        GetLeftOver,
         ParseStatement,
+        BeforeStatement,
         Write,
         UseCatalog,
         BeforeCreate,
@@ -83,8 +85,16 @@ public final class CatalogRequests {
         return Boolean.TRUE.equals(this.send(caller, request(Type.IsUpdating).put("name", name)));
     }
 
+    String getLeftOver(String caller, String name) {
+        return (String) this.send(caller, request(Type.GetLeftOver).put("name", name));
+    }
+
     String[] parseStatement(String text) {
         return strings(this.send("", request(Type.ParseStatement).put("text", text)));
+    }
+
+    boolean beforeStatement(String caller, boolean isStored) {
+        return Boolean.TRUE.equals(this.send(caller, request(Type.BeforeStatement).put("is_stored", isStored)));
     }
 
     void write(String caller, String key) {

@@ -80,6 +80,7 @@ public final class NamedTables {
         });
         NamedWrites.install(this, extensions);
         TableCommands.install(this, extensions);
+        WriteTargets.install(this, extensions);
         DerivedStatements.install(this, extensions);
         this.tableAccess = new TableAccess(this, extensions);
     }
@@ -616,7 +617,11 @@ public final class NamedTables {
         }
 
         public boolean tableExists(String schema, String name) {
-            return this.isNamed(schema, name) || this.replicated(SqlDefinitions.VIEW, schema, name) != null || super.tableExists(schema, name);
+            TableDescription found = this.named(schema, name);
+            if (found != null) {
+                return !TableCreation.isSavedAgain(this.lookup, found);
+            }
+            return this.replicated(SqlDefinitions.VIEW, schema, name) != null || super.tableExists(schema, name);
         }
 
         public CatalogTable getTable(String schema, String name) {

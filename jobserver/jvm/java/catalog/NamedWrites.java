@@ -182,7 +182,7 @@ public final class NamedWrites extends Rule {
         TableDescription found =
                 this.lookup.find(schema == null ? this.lookup.catalog.getCurrentDatabase() : schema, name);
         NamedRelation target =
-                found != null && query != null ? NamedRelation.find(this.lookup, this.session, found.key) : null;
+                found != null && query != null && !"append".equals(TableCreation.leftOver(this.lookup, found)) ? NamedRelation.find(this.lookup, this.session, found.key) : null;
         if (target == null) {
             return write;
         }

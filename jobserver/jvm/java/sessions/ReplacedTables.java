@@ -45,7 +45,7 @@ public final class ReplacedTables implements ExternalCatalogEventListener {
         return frame.getMethodName().equals("saveAsTable") || frame.getClassName().endsWith(".SaveAsV1TableCommand");
     }
 
-    private static boolean isSaving(Thread thread) {
+    static boolean isSaving(Thread thread) {
         for (StackTraceElement frame : thread.getStackTrace()) {
             if (isSaveAsTable(frame)) {
                 return true;

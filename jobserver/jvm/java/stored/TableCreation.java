@@ -126,6 +126,16 @@ public final class TableCreation extends TableEdit {
         return (LogicalPlan) CaseClasses.with(plan, "tableDesc", marked);
     }
 
+    /** The argument `if_exists` with which an earlier attempt of the calling job has created a table, or null. */
+    static String leftOver(NamedTables.Lookup lookup, TableDescription table) {
+        return table == null || !table.isTable ? null : lookup.names.requests.getLeftOver(lookup.asker(), table.key);
+    }
+
+    /** Whether `saveAsTable` must not find the table, so that a retried job gets as far as `run`. */
+    static boolean isSavedAgain(NamedTables.Lookup lookup, TableDescription table) {
+        return leftOver(lookup, table) != null && ReplacedTables.isSaving(Thread.currentThread());
+    }
+
     static boolean isPlain(CatalogTable table) {
         return table.tableType().name().equals("MANAGED")
                 && table.storage().properties().isEmpty()
