@@ -708,7 +708,11 @@ public final class NamedTables {
             if (this.lookup.names.tableAccess().fileTables() != null) {
                 this.lookup.names.tableAccess().fileTables().settle(schema + "." + name);
             }
+            List partitions = RenamedPartitions.of(this.unwrapped(), schema, name, newName);
             super.renameTable(schema, name, newName);
+            if (!partitions.isEmpty()) {
+                super.alterPartitions(schema, newName, NamedTables.seq(partitions));
+            }
             this.lookup.names.taken.remove(name);
             this.lookup.names.taken.remove(newName);
         }

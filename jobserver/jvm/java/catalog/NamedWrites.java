@@ -209,9 +209,13 @@ public final class NamedWrites extends Rule {
         return key == null ? hidden : NamedRelation.find(this.lookup, this.session, key);
     }
 
-    /** The DataFrame of a name with the prefix HIDDEN. Null for other names. */
+    /** The DataFrame of a name with the prefix HIDDEN, or of a reported location. Null for other names. */
     private NamedRelation hidden(UnresolvedRelation table) {
         List parts = SessionParts.list(table.multipartIdentifier());
+        String located = TableLocations.keyOf(parts);
+        if (located != null) {
+            return NamedRelation.require(this.lookup, this.session, located);
+        }
         String name = ((String) parts.get(0)).toLowerCase(Locale.ROOT);
         boolean isHidden = parts.size() == 1 && name.startsWith(NamedTables.HIDDEN);
         return isHidden

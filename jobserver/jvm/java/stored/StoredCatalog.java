@@ -11,7 +11,6 @@ import org.apache.spark.sql.connector.catalog.CatalogExtension;
 import org.apache.spark.sql.connector.catalog.Identifier;
 import org.apache.spark.sql.connector.catalog.Table;
 import org.apache.spark.sql.execution.datasources.v2.V2SessionCatalog;
-import org.apache.spark.storage.StorageLevel;
 import scala.Option;
 
 final class StoredCatalog extends V2SessionCatalog {
@@ -68,14 +67,10 @@ final class StoredCatalog extends V2SessionCatalog {
             throw NamedRelation.rethrow(new TableAlreadyExistsException(schema, newName.name()));
         }
         this.lookup.tables().dropHidden(found.description);
-        StorageLevel cached = TableCaches.levelOf(this.session, found.name);
         new TableEdit(found, "RENAME")
                 .with("schema", schema)
                 .with("name", TableDescription.keyOf(schema, newName.name()))
                 .run();
-        if (cached != null && found.description.isTable) {
-            this.session.catalog().cacheTable(NamedTables.CATALOG + ".`" + schema + "`.`" + newName.name() + "`", cached);
-        }
     }
 
     private NamedRelation find(Identifier name) {

@@ -1,6 +1,7 @@
 /*
- * Moves the entries of CACHE TABLE and `Dataset.cache` to the current version of a stored table. An entry's plan names its
+ * Moves the entries of CACHE TABLE to the current version of a stored table. An entry's plan names its
  * version, so an outdated entry never gives wrong rows. It would only be unused, and keep memory and old files.
+ * Those of `Dataset.cache` are removed instead, because `unpersist` looks for the old plan and could never free a moved entry.
  */
 package jobserver;
 
@@ -10,6 +11,7 @@ import java.util.List;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.catalyst.plans.logical.LeafNode;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.RenameTable;
 import org.apache.spark.sql.execution.CacheManager;
 import org.apache.spark.sql.execution.CachedData;
 import org.apache.spark.sql.execution.columnar.CachedRDDBuilder;
@@ -19,6 +21,8 @@ import org.slf4j.LoggerFactory;
 final class TableCaches {
     /** Set while an entry is rebuilt. Its other tables are no inputs of the running query, which must not look them up. */
     private static final ThreadLocal REBUILDING = new ThreadLocal();
+
+    static final ThreadLocal RENAMING = new ThreadLocal();
 
     static boolean isRebuilding() {
         return REBUILDING.get() != null;
@@ -37,8 +41,9 @@ final class TableCaches {
             try {
                 if (!(entry.plan() instanceof LeafNode) && isOutdated(entry, rebound(entry, key, seen))) {
                     LogicalPlan current = rebound(entry, key, (LogicalPlan) names.requests.getPlan("", key));
-                    if (isOutdated(entry, current) && remove(manager, entry) && current != null) {
-                        add(session, current, entry.cachedRepresentation().cacheBuilder());
+                    CachedRDDBuilder old = entry.cachedRepresentation().cacheBuilder();
+                    if (isOutdated(entry, current) && remove(manager, entry) && current != null && old.tableName().isDefined()) {
+                        add(session, current, old);
                     }
                 }
             } catch (Exception error) { // a committed write must not fail because of a cache
@@ -47,8 +52,29 @@ final class TableCaches {
         }
     }
 
-    /** The level at which a user has cached the whole table, or null. */
-    static StorageLevel levelOf(SparkSession session, String key) {
+    /** Runs the statement, and caches the table under its new name. Null if the table is not cached. */
+    static TableEdit renaming(final NamedRelation table, final RenameTable statement) {
+        final StorageLevel level = table.description.isTable ? levelOf(table.session, table.name) : null;
+        if (level == null || RENAMING.get() != null) {
+            return null;
+        }
+        return new TableEdit(table, "RENAME") {
+            void run() {
+                TableCaches.RENAMING.set(Boolean.TRUE);
+                try {
+                    Plans.frame(table.session, statement);
+                } finally {
+                    TableCaches.RENAMING.remove();
+                }
+                List name = new ArrayList(SessionParts.list(statement.newName()));
+                name.add(0, table.description.schema);
+                String quoted = String.join("`.`", name.subList(name.size() - 2, name.size()));
+                table.session.catalog().cacheTable(NamedTables.CATALOG + ".`" + quoted + "`", level);
+            }
+        };
+    }
+
+    private static StorageLevel levelOf(SparkSession session, String key) {
         for (Object each : entries(session.sharedState().cacheManager())) {
             if (key.equals(TableReads.keyOf(TableFiles.withoutAliases(((CachedData) each).plan())))) {
                 return ((CachedData) each).cachedRepresentation().cacheBuilder().storageLevel();

@@ -10,6 +10,7 @@ import java.util.Map;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.SparkSessionExtensions;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.RenameTable;
 import org.apache.spark.sql.catalyst.plans.logical.TruncateTable;
 import org.apache.spark.sql.catalyst.plans.logical.V2WriteCommand;
 import org.apache.spark.sql.catalyst.plans.logical.WithCTE;
@@ -17,10 +18,11 @@ import org.apache.spark.sql.catalyst.rules.Rule;
 import org.apache.spark.sql.catalyst.trees.TreeNode;
 import org.apache.spark.sql.execution.command.CreateDataSourceTableAsSelectCommand;
 import org.apache.spark.sql.execution.command.CreateDataSourceTableCommand;
+import org.apache.spark.sql.execution.datasources.LogicalRelation;
 
 public final class TableCommands extends Rule {
     private final NamedTables names;
-    private final SparkSession session;
+    final SparkSession session;
 
     TableCommands(NamedTables names, SparkSession session) {
         this.names = names;
@@ -29,6 +31,11 @@ public final class TableCommands extends Rule {
 
     static void install(final NamedTables names, SparkSessionExtensions extensions) {
         TableCreation.markDefaultFormat();
+        extensions.injectCheckRule(new scala.runtime.AbstractFunction1() {
+            public Object apply(Object session) {
+                return new TableLocations();
+            }
+        });
         extensions.injectResolutionRule(new scala.runtime.AbstractFunction1() {
             public Object apply(Object session) {
                 return new TableReads();
@@ -42,10 +49,16 @@ public final class TableCommands extends Rule {
     }
 
     public TreeNode apply(TreeNode plan) {
+        if (TableCaches.isRebuilding()) {
+            return plan;
+        }
         final TableCommands rule = this;
         final Map versions = new HashMap();
-        return (TreeNode) ((LogicalPlan) plan).transformDownWithSubqueries(new Plans.Rewrite() {
+        LogicalPlan bound = (LogicalPlan) ((LogicalPlan) plan).transformDownWithSubqueries(new Plans.Rewrite() {
             LogicalPlan rewrite(LogicalPlan node) {
+                if (node instanceof LogicalRelation) {
+                    node = TableLocations.resolve(rule, rule.session, (LogicalRelation) node);
+                }
                 if (TableReads.isTable(node)) {
                     String key = TableReads.keyOf(node);
                     if (!versions.containsKey(key)) {
@@ -57,6 +70,10 @@ public final class TableCommands extends Rule {
                 return edit == null ? node : edit.command();
             }
         });
+        for (Object key : versions.keySet()) {
+            TableCaches.refresh(this.names, this.session, (String) key, (LogicalPlan) versions.get(key));
+        }
+        return versions.isEmpty() ? bound : TableFiles.forFileNames(bound);
     }
 
     NamedTables.Lookup lookup() {
@@ -74,6 +91,9 @@ public final class TableCommands extends Rule {
             TableEdit edit = new TableEdit(target, "TRUNCATE");
             edit.rows = Plans.noRows(target.schema());
             return edit;
+        }
+        if (node instanceof RenameTable && StoredTable.of(node.productElement(0)) != null) {
+            return TableCaches.renaming(StoredTable.of(node.productElement(0)).relation, (RenameTable) node);
         }
         boolean creates =
                 node instanceof CreateDataSourceTableCommand || node instanceof CreateDataSourceTableAsSelectCommand;

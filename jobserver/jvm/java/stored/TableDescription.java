@@ -63,7 +63,7 @@ final class TableDescription {
         found.put("properties", properties);
         found.put("comment", SessionParts.orNull(table.comment()));
         found.put("createTime", Long.valueOf(table.createTime()));
-        found.put("createVersion", table.createVersion());
+        found.put("createVersion", org.apache.spark.package$.MODULE$.SPARK_VERSION());
         if (CaseClasses.has(table, "collation")) {
             found.put("collation", SessionParts.orNull(Reflection.get(table, "collation")));
         }

@@ -4,8 +4,10 @@
  */
 package jobserver;
 
+import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import org.apache.hadoop.fs.Path;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.catalyst.catalog.CatalogTable;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
@@ -19,6 +21,13 @@ final class TableLocations extends scala.runtime.AbstractFunction1 {
     private static final Pattern REFUSED = Pattern.compile(
             "(InsertInto(HadoopFsRelation|\\w+Dir)|SaveIntoDataSource|Create(DataSource|Hive)?Table(AsSelect|Like)?"
                     + "|AlterTable(SetLocation|AddPartition))Command|WriteToStream|StreamingRelation");
+
+    /** The table that the name "parquet.`LOCATION`" stands for, or null. Spark keeps no trace of the glob for such a name. */
+    static String keyOf(List name) {
+        String path = name.size() == 2 && "parquet".equalsIgnoreCase((String) name.get(0)) ? (String) name.get(1) : "";
+        Matcher location = LOCATION.matcher(path);
+        return location.find() && StoredRows.isInCheckpoint(new Path(path).toString()) ? location.group(1) : null;
+    }
 
     /** Replaces a read of the location of one of this context's tables with a read of that table. Keeps other nodes. */
     static LogicalPlan resolve(TableCommands rule, SparkSession session, LogicalRelation read) {
