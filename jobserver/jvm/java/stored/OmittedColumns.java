@@ -1,0 +1,48 @@
+/* Spark 3.5 fills an omitted CHAR or VARCHAR column with a value of that type, which no DataFrame may have. This makes it a string. */
+package jobserver;
+
+import org.apache.spark.sql.SparkSessionExtensions;
+import org.apache.spark.sql.catalyst.expressions.Cast;
+import org.apache.spark.sql.catalyst.expressions.Expression;
+import org.apache.spark.sql.catalyst.expressions.Literal;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.rules.Rule;
+import org.apache.spark.sql.catalyst.trees.TreeNode;
+import org.apache.spark.sql.catalyst.util.CharVarcharUtils;
+import org.apache.spark.sql.execution.datasources.InsertIntoDataSourceCommand;
+import scala.runtime.AbstractPartialFunction;
+
+public final class OmittedColumns extends Rule {
+    static void install(SparkSessionExtensions extensions) {
+        extensions.injectPostHocResolutionRule(new scala.runtime.AbstractFunction1() {
+            public Object apply(Object session) {
+                return new OmittedColumns();
+            }
+        });
+    }
+
+    public TreeNode apply(TreeNode plan) {
+        return ((LogicalPlan) plan).resolveOperators(new Plans.Rewrite() {
+            LogicalPlan rewrite(LogicalPlan node) {
+                InsertIntoDataSourceCommand insert = node instanceof InsertIntoDataSourceCommand ? (InsertIntoDataSourceCommand) node : null;
+                if (insert == null || !(insert.logicalRelation().relation() instanceof NamedRelation)) {
+                    return node;
+                }
+                return (LogicalPlan) CaseClasses.with(insert, "query", insert.query().transformExpressions(new AsString()));
+            }
+        });
+    }
+
+    static final class AsString extends AbstractPartialFunction {
+        public boolean isDefinedAt(Object value) {
+            return (value instanceof Literal || value instanceof Cast) && CharVarcharUtils.hasCharVarchar(((Expression) value).dataType());
+        }
+
+        public Object applyOrElse(Object value, scala.Function1 otherwise) {
+            if (!this.isDefinedAt(value)) {
+                return otherwise.apply(value);
+            }
+            return CaseClasses.with(value, "dataType", CharVarcharUtils.replaceCharVarcharWithString(((Expression) value).dataType()));
+        }
+    }
+}
