@@ -10,7 +10,7 @@ from jobserver.model.access.table_names import Tables, covers
 from jobserver.model.sql_text import is_string, unquoted, words
 
 MAX_CACHED_LENGTH = 2**16
-_AFTER_FROM = frozenset({"select", "where", "by", "having", "qualify"})
+_AFTER_FROM = frozenset({"select", "where", "group", "by", "having", "qualify"})
 
 
 def words_in(sql: str) -> set[str]:
@@ -47,7 +47,7 @@ def _qualified_names(sql: str, schemas: set[str]) -> set[tuple[str, str]]:
     every = list(words(sql))
     triples, distinct = zip(every, every[1:], every[2:], strict=False), set(every)
     found = {(unquoted(schema), unquoted(name)) for schema, dot, name in triples if dot == "."}
-    found.update((schema, unquoted(word)) for word in distinct for schema in schemas)
+    found.update((schema, unquoted(word)) for word in distinct if word[0] != "'" for schema in schemas)
     return found.union(*(_qualified_names(unquoted(word), schemas) for word in distinct if is_string(word)))
 
 

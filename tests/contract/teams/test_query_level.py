@@ -125,6 +125,17 @@ async def test_only_granted_objects_are_listed(world):
     assert len(await ask.ok("bob", "GET", objects)) == 2
 
 
+@pytest.mark.parametrize(("grant", "granted"), [("default.*", "a.frame"), ("a.*", "a.t"), ("a.t", "a.t")])
+async def test_an_object_is_granted_in_its_own_schema(world, grant, granted):
+    ask, objects = world.second, "/contexts/sales-shop/objects"
+    for name, details in (("a.frame", {}), ("a.t", {"table_schema": "a"})):
+        world.cluster.driver().objects[name] = {"name": name, "kind": "dataframe", "version": "1", **details}
+    await ask.grant("context", "sales-shop", f"query&tables={grant}")
+    assert [each["name"] for each in await ask.ok("bob", "GET", objects)] == [granted]
+    for name in ("a.frame", "a.t", "a.missing"):
+        assert await ask.status("bob", "GET", f"{objects}/{name}") == (200 if name == granted else 403)
+
+
 async def test_the_definition_and_the_error_of_a_view_need_the_level_run(world):
     ask, objects = world.second, "/contexts/sales-shop/objects"
     derived = Description(DerivedKind.VIEW, "select 'hidden'", "j", mode="full", error="hidden").shown()

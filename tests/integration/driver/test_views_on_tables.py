@@ -109,6 +109,16 @@ def shaped_queries(both):
     return both.owner.client.ask("ping")["data"]["accelerator"]["repeated"]
 
 
+def test_jdbc_lists_a_table_only_in_its_schema(both):
+    patterns = {"catalog": None, "schema": None, "name": None, "types": None}
+    for grant, expected in (
+        ("sales.*", ["sales t TABLE", "sales u TABLE"]),
+        ("default.*", ["default t TABLE"]),
+    ):
+        listed = rows(jdbc(both.owner, "GetTables", parse_tables(grant), patterns=patterns))
+        assert [" ".join(row[1:4]) for row in listed] == expected
+
+
 def test_a_grant_covers_one_name_in_one_schema(both):
     both.sql("create view sales.recent as select k, n from sales.t where n > 0")
     for run in (both.run, both.on_replica):

@@ -1,5 +1,6 @@
 """Spark Connect in a real driver. The real client, and deaths, are in tests/clients."""
 
+import asyncio
 from importlib.metadata import version
 
 import pyarrow as pa
@@ -135,3 +136,18 @@ async def test_a_repeated_shape_has_the_result_of_spark_whatever_changes_its_ses
         with pytest.raises(GRPCError, match="TABLE_OR_VIEW_NOT_FOUND"):
             await run(ours, query(1))
     await both(messages.CLOSE, b"")
+
+
+@pytest.mark.extended(covered_by="test_a_repeated_shape_has_the_result_of_spark_whatever_changes_its_session")
+@pytest.mark.skipif(version("pyspark").startswith("3."), reason="Spark Connect needs pyspark 4")
+async def test_a_shape_reads_the_table_of_the_current_schema(live, context):
+    client = Client(min(live.cluster.connect_ports.values()), context=context)
+    for number, schema in enumerate(("east", "west")):
+        for text in (f"create schema {schema}", f"use {schema}", f"create table t as select {number} n"):
+            await client.run(text)
+        is_shaped = False
+        async with asyncio.timeout(60):
+            while not is_shaped:
+                found, is_shaped = await result_of(client, "select max(n) n from t")
+                assert found[2] == repr({"n": [number]})
+        await client.run(f"drop schema {schema} cascade")
