@@ -12,6 +12,7 @@ from checkpoint import layout
 from checkpoint.contents import Contents, adds_nothing, applied
 from checkpoint.errors import Corrupt, Damaged, Foreign, Missing, UnknownSecret
 from checkpoint.files import FileStore
+from checkpoint.history import History
 from checkpoint.keys import Secret
 from checkpoint.manifest import BaseRef, Manifest, NamedObject, Progress, decode, digest_of
 from checkpoint.sealing import persist
@@ -69,10 +70,11 @@ class Base:
     deltas: int = 0
     pinned: str | None = None
     same_as: BaseRef | None = None
+    history: History = ()
 
     @property
     def contents(self) -> Contents:
-        return Contents(self.objects, self.progress)
+        return Contents(self.objects, self.progress, self.history)
 
     @property
     def ref(self) -> BaseRef | None:
@@ -121,6 +123,7 @@ def base_of(newest: Sealed, contents: Contents, deltas: int) -> Base:
         contents.progress,
         digest=newest.digest,
         deltas=deltas,
+        history=contents.history,
         pinned=manifest.base.name if manifest.seq == 0 and manifest.base else None,
         same_as=manifest.base if manifest.seq == 0 and adds_nothing(manifest) else None,
     )

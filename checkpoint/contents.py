@@ -8,8 +8,9 @@ from enum import StrEnum
 from typing import TypeVar
 
 from checkpoint.errors import StaleAttempt
+from checkpoint.history import History, PastVersion, extended, recorded, renamed, without
 from checkpoint.manifest import Appended, BaseRef, Created, Manifest, NamedObject, Progress
-from checkpoint.records import Records
+from checkpoint.records import VIEW, Kind, Records
 
 V = TypeVar("V")
 
@@ -20,6 +21,7 @@ class Contents:
 
     objects: Mapping[str, NamedObject] = field(default_factory=dict)
     progress: Mapping[str, Progress] = field(default_factory=dict)
+    history: History = ()
 
 
 class Operation(StrEnum):
@@ -38,6 +40,19 @@ class Operation(StrEnum):
     CHANGE_COLUMNS = "CHANGE COLUMNS"
     RENAME = "RENAME"
     DROP = "DROP"
+    RESTORE = "RESTORE"
+    UNDROP = "UNDROP"
+
+
+_LOSSLESS = frozenset({None, Operation.CREATE, Operation.INSERT, Operation.ALTER, Operation.UNDROP})
+
+
+class Keep(StrEnum):
+    """Which of the versions that a commit replaces or removes enter the history."""
+
+    DATAFRAMES = "dataframes"  # all stored DataFrames, if the commit's operation can lose rows
+    TABLES = "tables"  # for the named objects API, with which jobs routinely replace their own DataFrames
+    NOTHING = "nothing"  # the names also lose their earlier history
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +65,7 @@ class Changes:
     * `progress`: the progress to save, by job id. `forget`: ids of finished jobs, whose progress can be discarded.
     * `appended`: by job id, the job's new total for the DataFrame to which this commit appends rows.
     * `operation`: set in the one commit with which a user's change of a table takes effect, and never for maintenance.
+    * `at`: the Unix time for new entries of the history, or None to add none. `discard`: versions that leave the history.
     * `author`: the ID of the job that commits, if known. `created`: the table that it creates.
     """
 
@@ -60,6 +76,9 @@ class Changes:
     forget: Sequence[str] = ()
     appended: Mapping[str, Appended] = field(default_factory=dict)
     operation: Operation | None = None
+    keep: Keep = Keep.DATAFRAMES
+    at: float | None = None
+    discard: Sequence[str] = ()
     author: str | None = None
     created: Created | None = None
 
@@ -93,7 +112,37 @@ def changed(contents: Contents, changes: Changes) -> Contents:
         progress[changes.author] = _with_created(progress.get(changes.author, Progress(table.attempt)), table)
     for job in changes.forget:
         progress.pop(job, None)
-    return Contents(objects, progress)
+    return Contents(objects, progress, _history_after(contents, changes, objects))
+
+
+def _history_after(before: Contents, changes: Changes, after: Records) -> History:
+    history, operation = without(before.history, changes.discard), changes.operation
+    if changes.keep is Keep.NOTHING:
+        names = {name.lower() for name in changes.touched}
+        return tuple(each for each in history if each.name not in names)
+    if operation is Operation.RENAME:
+        return renamed(history, changes.remove[0], changes.put[0].name)
+    if changes.at is None or (changes.keep is Keep.DATAFRAMES and operation in _LOSSLESS):
+        return history
+    for name in sorted(changes.touched):
+        old, new = before.objects.get(name), after.get(name)
+        if old and _has_history(old, changes.keep) and not (new and new.version == old.version):
+            cause = (
+                (operation or Operation.REPLACE)
+                if new and _has_history(new, changes.keep)
+                else Operation.DROP
+            )
+            line = Records.of(before.objects).lines[name].decode()
+            history = recorded(
+                history, PastVersion(name.lower(), old.version, cause, changes.at, name, line), new
+            )
+    return history
+
+
+def _has_history(record: NamedObject, keep: Keep) -> bool:
+    is_view = record.definition is not None and record.definition.kind == VIEW
+    is_stored = record.kind is Kind.DATAFRAME and bool(record.paths) and not is_view
+    return is_stored and (keep is Keep.DATAFRAMES or record.is_table)
 
 
 def _with_created(saved: Progress, table: Created) -> Progress:
@@ -139,7 +188,14 @@ def full_manifest(
 ) -> Manifest:
     """Builds a full manifest of `contents`. The manifest names `base` as its predecessor, but can be loaded without `base`."""
     return Manifest(
-        context_id, epoch, seq, base, full=True, objects=contents.objects, progress=contents.progress
+        context_id,
+        epoch,
+        seq,
+        base,
+        full=True,
+        objects=contents.objects,
+        progress=contents.progress,
+        history=contents.history,
     )
 
 
@@ -151,7 +207,7 @@ def pin_manifest(context_id: str, epoch: int, base: BaseRef | None) -> Manifest:
 def adds_nothing(manifest: Manifest) -> bool:
     """Whether the manifest is a delta without any changes, so that its contents equal those of its predecessor."""
     changes = (manifest.objects, manifest.removed, manifest.progress, manifest.forgotten)
-    return not manifest.full and not any(changes)
+    return not manifest.full and not any((*changes, manifest.history, manifest.discarded))
 
 
 def delta_manifest(
@@ -168,6 +224,7 @@ def delta_manifest(
     `touched` must include the name of every object that may differ. Other objects are not compared.
     """
     objects, removed = Records.of(after.objects).since(Records.of(before.objects), touched)
+    history, discarded = _history_since(before.history, after.history)
     return Manifest(
         context_id,
         epoch,
@@ -176,6 +233,8 @@ def delta_manifest(
         full=False,
         objects=objects,
         removed=removed,
+        history=history,
+        discarded=discarded,
         progress=_new(before.progress, after.progress),
         forgotten=_gone(before.progress, after.progress),
     )
@@ -184,12 +243,22 @@ def delta_manifest(
 def applied(before: Contents, manifest: Manifest) -> Contents:
     """The contents after applying a manifest. If the manifest is a delta, `before` must be the contents of its predecessor."""
     if manifest.full:
-        return Contents(manifest.objects, manifest.progress)
+        return Contents(manifest.objects, manifest.progress, manifest.history)
     objects = Records.of(before.objects).merged(Records.of(manifest.objects), manifest.removed)
     progress = {**before.progress, **manifest.progress}
     for job in manifest.forgotten:
         progress.pop(job, None)
-    return Contents(objects, progress)
+    return Contents(
+        objects, progress, extended(without(before.history, manifest.discarded), manifest.history)
+    )
+
+
+def _history_since(before: History, after: History) -> tuple[History, tuple[str, ...]]:
+    if before is after:
+        return (), ()
+    older = {each.version: each for each in before}
+    added = tuple(each for each in after if older.pop(each.version, None) is not each)
+    return added, tuple(older)
 
 
 def _new(before: Mapping[str, V], after: Mapping[str, V]) -> dict[str, V]:

@@ -8,14 +8,17 @@ from checkpoint.manifest import Manifest, NamedObject
 
 
 def folders_of(record: NamedObject) -> dict[str, int]:
-    """The size in bytes of each data folder of a version, by the folder's ID."""
+    """The size in bytes of each data folder of a version, by its `DataSegment.key`."""
     if record.path is not None:
         return {record.path.rpartition("/")[2]: record.size}
-    return {segment.id: segment.size for segment in record.segments}
+    return {segment.key: segment.size for segment in record.segments}
 
 
 def dropped_folders(manifests: Iterable[Manifest], current: Mapping[str, NamedObject]) -> dict[str, int]:
-    """The folders of all versions of the objects that `manifests`, oldest first, have dropped, as `folders_of` returns them."""
+    """The folders of all versions of the objects that `manifests`, oldest first, have dropped, as `folders_of` returns them.
+
+    Includes the manifests' histories. The current history or a renamed table may still need some of the folders.
+    """
     history, found = dict[str, list[Manifest]](), dict[str, int]()
     for manifest in manifests:
         for name in history.keys() - manifest.objects.keys() if manifest.full else manifest.removed:
@@ -25,6 +28,8 @@ def dropped_folders(manifests: Iterable[Manifest], current: Mapping[str, NamedOb
                 found |= {
                     key: size for key, size in folders_of(older.objects[name]).items() if key not in live
                 }
+        for past in manifest.history:
+            found |= folders_of(past.record)
         for name in manifest.objects:
             history.setdefault(name, []).append(manifest)
     return found

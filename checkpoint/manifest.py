@@ -19,6 +19,7 @@ The file ends with a newline. The keys of "manifest" are:
     progress                  each job's saved progress, with its attempt
     appended                  the rows that each unfinished job has appended. Omitted if empty, and ignored by release 0.2.0
     created                   the tables that each unfinished job has created. Omitted if empty
+    history, discarded        the entries of `history.py`, and the versions whose entries a delta removes. Omitted if empty
 
 `names` lists the object names in line order, so a reader can parse only the lines that it needs. The text is split into lines
 only when an object is first accessed, so a takeover verifies the file without parsing any object.
@@ -43,6 +44,7 @@ from typing import Any
 
 from checkpoint import layout
 from checkpoint.errors import Damaged, UnknownFormat, UnknownSecret
+from checkpoint.history import History, PastVersion
 from checkpoint.keys import Secret, keyring
 from checkpoint.records import (
     INLINE_LIMIT,
@@ -165,6 +167,8 @@ class Manifest:
     removed: tuple[str, ...] = ()
     progress: Mapping[str, Progress] = field(default_factory=dict)
     forgotten: tuple[str, ...] = ()
+    history: History = ()
+    discarded: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -250,6 +254,9 @@ def _plain(manifest: Manifest) -> dict[str, Any]:
         for job, saved in sorted(manifest.progress.items())
         if saved.created
     }
+    history = [
+        (one.name, one.version, one.operation, one.at, one.stored_name, one.line) for one in manifest.history
+    ]
     return {
         "context_id": manifest.context_id,
         "epoch": manifest.epoch,
@@ -260,6 +267,8 @@ def _plain(manifest: Manifest) -> dict[str, Any]:
         "progress": {job: _plain_progress(manifest.progress[job]) for job in sorted(manifest.progress)},
         "forgotten": list(manifest.forgotten),
         **({"appended": appended} if appended else {}),
+        **({"history": history} if history else {}),
+        **({"discarded": manifest.discarded} if manifest.discarded else {}),
         **({"created": created} if created else {}),
     }
 
@@ -327,6 +336,8 @@ def _manifest(plain: dict[str, Any], objects: Records) -> Manifest:
             for job, saved in plain["progress"].items()
         },
         forgotten=tuple(plain["forgotten"]),
+        history=tuple(PastVersion(*each) for each in plain.get("history", ())),
+        discarded=tuple(plain.get("discarded", ())),
     )
     if not manifest.full and manifest.base is None:
         raise ValueError("a delta manifest has no predecessor")

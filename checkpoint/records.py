@@ -76,6 +76,11 @@ class DataSegment:
         return layout.object_path(self.home or name, self.id)
 
     @property
+    def key(self) -> str:
+        """Identifies the files that a reader of this segment needs. A folder's plain ID stands for all of its files."""
+        return f"{self.id}#{self.revision}" if self.revision else self.id
+
+    @property
     def entries(self) -> tuple[FileEntry, ...]:
         """The segment's files. Empty if release 0.3.0 wrote the segment or its record."""
         lines = (line.split(" ", 2) for line in self.checksums.splitlines())

@@ -7,7 +7,7 @@ callback protects data paths allocated after the snapshot, so even a sweep that 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from checkpoint import holds, layout
 from checkpoint.base import read_manifest
@@ -18,7 +18,14 @@ from checkpoint.fence import Marker, markers_in
 from checkpoint.files import FileStore
 from checkpoint.keys import Secret
 from checkpoint.manifest import Manifest
-from checkpoint.sweep_rules import keep_manifests, named_paths, removable_markers, spent_pins
+from checkpoint.sweep_rules import (
+    keep_manifests,
+    named_paths,
+    partly_used,
+    removable_markers,
+    retained_records,
+    spent_pins,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,8 +77,9 @@ def carry_out(
     emptied: list[str] = []
     if kept and sound:
         named = named_paths(intact, plan.contents)
-        data, emptied = _data(files, plan, named, is_fresh)
-        removed += data
+        folders = frozenset(key.partition("#")[0] for key in plan.in_use)
+        data, emptied = _data(files, replace(plan, in_use=folders), named, is_fresh)
+        removed += data + _unlisted(files, plan, intact)
     check()
     if holds.is_held(files):
         return ()
@@ -123,6 +131,15 @@ def _data(
             ):
                 emptied.append(layout.in_context(plan.context_id, folder))
     return data, emptied
+
+
+def _unlisted(files: FileStore, plan: Plan, retained: list[Manifest]) -> list[str]:
+    """The files that changes of rows have replaced, in folders whose other files are still needed."""
+    found = []
+    for path, needed in partly_used(retained_records([*retained, plan.contents]), plan.in_use).items():
+        folder = layout.in_context(plan.context_id, path)
+        found += [f"{folder}/{name}" for name in files.names(folder) if name not in needed and name[0] != "_"]
+    return found
 
 
 def _is_litter(

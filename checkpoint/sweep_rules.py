@@ -4,7 +4,7 @@
 * all manifests after the older of these two, so that an earlier state can still be loaded if the newest manifest is lost.
   The exception is an epoch's first manifest that changes nothing and is no longer needed (see `spent_pins`);
 * all manifests that a retained manifest builds on;
-* all data that a retained manifest references;
+* all data that a retained manifest references, also in its history;
 * the marker of the highest epoch.
 
 Unacknowledged manifests after the newest acknowledged one are retained too, because a new epoch may be starting from one.
@@ -12,13 +12,13 @@ Unacknowledged manifests after the newest acknowledged one are retained too, bec
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from checkpoint.contents import Contents, adds_nothing
 from checkpoint.fence import Marker
 from checkpoint.manifest import Manifest
-from checkpoint.records import Records, versions
+from checkpoint.records import NamedObject, Records, versions
 
 FULL_KEPT = 2
 """The number of full manifests to retain, each with the deltas that follow it."""
@@ -73,10 +73,33 @@ def spent_pins(manifests: Sequence[Manifest], acknowledged: str) -> list[str]:
     return [name for name in pins[:-1] if name not in bases]
 
 
+def retained_records(states: Sequence[Manifest | Contents]) -> list[NamedObject]:
+    """The distinct versions in these states and in their histories."""
+    past = {each.line: each for one in states for each in one.history}
+    return [*versions(Records.of(one.objects) for one in states), *(each.record for each in past.values())]
+
+
+def partly_used(records: Iterable[NamedObject], in_use: Collection[str]) -> dict[str, set[str]]:
+    """The needed files of each folder that only revised segments use. `in_use` has the `DataSegment.key`s of readers."""
+    needed, known, whole = dict[str, set[str]](), set[str](), set[str]()
+    for record in records:
+        whole.add((record.path or "").rpartition("/")[2])
+        for segment in record.segments:
+            if not (segment.revision and segment.checksums):
+                whole.add(segment.id)
+            elif segment.key not in known:
+                known.add(segment.key)
+                needed.setdefault(segment.path_in(record.name), set()).update(
+                    one.name for one in segment.entries
+                )
+    whole.update(key.partition("#")[0] for key in in_use if key not in known)
+    return {path: names for path, names in needed.items() if path.rpartition("/")[2] not in whole}
+
+
 def named_paths(manifests: Iterable[Manifest], current: Contents) -> frozenset[str]:
     """Every path, relative to the context's folder, that the retained manifests or the current contents reference."""
-    contents = [*(Contents(manifest.objects, manifest.progress) for manifest in manifests), current]
-    items = [path for item in versions(Records.of(one.objects) for one in contents) for path in item.paths]
+    contents: list[Manifest | Contents] = [*manifests, current]
+    items = [path for item in retained_records(contents) for path in item.paths]
     saved = [item.path for one in contents for item in one.progress.values()]
     return frozenset(path for path in [*items, *saved] if path is not None)
 

@@ -180,7 +180,12 @@ class CheckpointWriter:
         Concurrent commits share one manifest. Raises StaleAttempt (nothing was sealed for this caller), Superseded, or
         StoreUnavailable (the outcome is unknown; see the module docstring). Pass `pause` if replicas can see the changes.
         """
-        waiting = _Waiting(changes, full, reserve.Access.DROP if changes.remove else reserve.access(), pause)
+        waiting = _Waiting(
+            changes,
+            full,
+            reserve.Access.DROP if changes.remove or changes.discard else reserve.access(),
+            pause,
+        )
         with self._lock:
             self._queue.append(waiting)
         self._take_turn(waiting)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from checkpoint import layout
 from checkpoint.base import Base, newest_good
-from checkpoint.contents import full_manifest
+from checkpoint.contents import Contents, full_manifest
 from checkpoint.epoch import list_manifests
 from checkpoint.keys import Secret
 from checkpoint.manifest import encode
@@ -111,10 +111,10 @@ class Capturer:
         return newest_good(files, context_id, list_manifests(files, context_id), self.secret)
 
     def _generated(self, base: Base, tables: Listing) -> dict[str, bytes]:
-        """The backup's only manifest, which is a full one, and its empty files."""
+        """The backup's only manifest, which is a full one without the history, and its empty files."""
         context_id = self.context.id
         found = {self.context.path(f"{one}_EMPTY"): b"" for one in spark_files.empty_folders(tables)}
         if numbers := layout.parse_pair(base.name or ""):
-            manifest = full_manifest(context_id, *numbers, None, base.contents)
+            manifest = full_manifest(context_id, *numbers, None, Contents(base.objects, base.progress))
             found[layout.manifest_path(context_id, manifest.name)] = encode(manifest, self.secret)
         return found

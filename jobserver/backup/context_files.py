@@ -16,6 +16,7 @@ from checkpoint.data import check_data, folders_of
 from checkpoint.errors import Corrupt, Damaged, Missing
 from checkpoint.files import FileStore, digest_of
 from checkpoint.sealing import persist
+from checkpoint.sweep_rules import partly_used
 from checkpoint.tables import TableFiles
 from jobserver.backup.spark_files import Listing, by_table, folders, visible
 from jobserver.model.cells import SAVED
@@ -63,10 +64,15 @@ class ContextFiles:
         folders = {path for item in base.objects.values() for path in item.paths}
         folders |= {saved.path for saved in base.progress.values() if saved.path}
         versions = {version for state in _states(base).values() for version in state["versions"]}
+        listed = partly_used(
+            base.objects.values(), versions
+        )  # the other files of these folders hold deleted rows
+        files = {f"{folder}/{name}" for folder, names in listed.items() for name in names}
+        folders -= listed.keys()
         return {
             path: size
             for path, size in visible(self.listing("objects") | self.listing("progress")).items()
-            if "/".join(parts := path.split("/")[:3]) in folders or parts[-1] in versions
+            if "/".join(parts := path.split("/")[:3]) in folders or parts[-1] in versions or path in files
         }
 
     def states(self, base: Base) -> dict[str, str]:

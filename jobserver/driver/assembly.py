@@ -26,6 +26,7 @@ from jobserver.driver.objects.hooks import CommitHooks, RegistryHooks
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.late_writes import AsyncLimits
 from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.objects.undo import Undo
 from jobserver.driver.queries.inputs import ActiveInputs
 from jobserver.driver.queries.sql_jobs import result_cache_memory
 from jobserver.driver.runtime import Runtime
@@ -93,7 +94,14 @@ def assemble_context(
         journal, registry, inputs, views, tables, statements, sessions, shared
     )
 
-    edits = TableEdits(spark, registry, catalog, partial(check_views, registry.derived, engine), statements)
+    edits = TableEdits(
+        spark,
+        registry,
+        catalog,
+        Undo(registry, journal) if journal else None,
+        partial(check_views, registry.derived, engine),
+        statements,
+    )
     runtime.names.serve(
         registry, inputs, catalog, NamedWrites(spark, registry, folder, runtime.streaming, statements, edits)
     )
@@ -120,6 +128,16 @@ def _open_journal(
     except CheckpointError as error:
         raise BindingRefused(Refused.FAILED, f"manifest {request.base} cannot be loaded: {error}") from error
     writer = CheckpointWriter(files, context_id, request.epoch, request.token, loaded, keys)
-    has_replicas = ContextSettings.stored(request.context.settings).replicas > 0
+    own = ContextSettings.stored(request.context.settings)
     user = runtime.config.proxy_user
-    return Journal(files, context_id, writer, superseded, hooks, keys, user, has_replicas=has_replicas)
+    return Journal(
+        files,
+        context_id,
+        writer,
+        superseded,
+        hooks,
+        keys,
+        user,
+        has_replicas=own.replicas > 0,
+        undo_period=own.undo_period,
+    )

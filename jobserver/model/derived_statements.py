@@ -107,7 +107,7 @@ def parse(sql: str) -> Statement | None:
         return None
     verb, kind = "describe" if head["verb"] == "desc" else head["verb"], DerivedKind(head["kind"])
     form = _FORMS.get(f"{verb} {kind}") or _FORMS[verb].format(kind.upper())
-    text = _Reader(sql, form)
+    text = Reader(sql, form)
     text.expect(head["verb"])
     replaces = verb == "create" and text.accept("or", _REPLACING[kind])
     if verb == "describe":
@@ -144,7 +144,7 @@ def _head(sql: str) -> re.Match[str] | None:
     return _HEAD.match(" ".join(islice(words(sql), 5)))
 
 
-def _create(text: _Reader, kind: DerivedKind, *, replaces: bool) -> Create:
+def _create(text: Reader, kind: DerivedKind, *, replaces: bool) -> Create:
     keeps = not replaces and text.accept("if", "not", "exists")
     existing = Existing.REPLACE if replaces else Existing.KEEP if keeps else Existing.FAIL
     name, comment, schedule, properties = text.name(), None, None, dict[str, str]()
@@ -160,7 +160,7 @@ def _create(text: _Reader, kind: DerivedKind, *, replaces: bool) -> Create:
     return Create(kind, name, text.rest(), existing, comment, schedule, properties)
 
 
-def _other(text: _Reader, verb: str, kind: DerivedKind) -> Statement:
+def _other(text: Reader, verb: str, kind: DerivedKind) -> Statement:
     match verb:
         case "show":
             return Show(kind, text.string() if text.accept("like") else "*")
@@ -179,7 +179,7 @@ def _other(text: _Reader, verb: str, kind: DerivedKind) -> Statement:
     raise text.unexpected()
 
 
-def _schedule(text: _Reader) -> ScheduleClause:
+def _schedule(text: Reader) -> ScheduleClause:
     text.accept("refresh")
     if text.accept("cron"):
         return ScheduleClause(
@@ -191,7 +191,7 @@ def _schedule(text: _Reader) -> ScheduleClause:
     return ScheduleClause(duration_text(count * _UNITS[unit]))
 
 
-def _properties(text: _Reader, *, with_values: bool) -> dict[str, str]:
+def _properties(text: Reader, *, with_values: bool) -> dict[str, str]:
     found: dict[str, str] = {}
     text.expect("(")
     while not found or text.accept(","):
@@ -204,7 +204,7 @@ def _properties(text: _Reader, *, with_values: bool) -> dict[str, str]:
     return found
 
 
-class _Reader:
+class Reader:
     """Reads the tokens of a statement. `form` is the syntax that its errors show."""
 
     def __init__(self, sql: str, form: str) -> None:
@@ -248,10 +248,10 @@ class _Reader:
 
     def literal(self) -> str:
         """A string, or a key or value without quotes."""
-        return self.string() if is_string("".join(self._next())) else ".".join(self._dotted())
+        return self.string() if is_string("".join(self._next())) else ".".join(self.dotted())
 
     def name(self) -> str:
-        *schema, name = map(str.lower, self._dotted())
+        *schema, name = map(str.lower, self.dotted())
         if schema not in ([], ["default"], ["spark_catalog", "default"]):
             raise StatementRefused(
                 f"Materialized views and streaming tables are always in the schema default, not in {'.'.join(schema)[:100]}."
@@ -262,7 +262,7 @@ class _Reader:
             )
         return name
 
-    def _dotted(self) -> list[str]:
+    def dotted(self) -> list[str]:
         parts: list[str] = []
         while not parts or self.accept("."):
             parts.append(unquoted(self.take(r"\w+|`.*`")))

@@ -82,6 +82,19 @@ class TestDelta(SnapshotChecks):
     def version(self, apps, table):
         return 0
 
+    def test_history_statements_reach_delta_tables_and_named_dataframes(self, apps, tmp_path):
+        apps.query(f"create table past using delta location '{tmp_path}/past' as select 1 id")
+        apps.query("select 1", "env.named_objects.update('named', lambda: spark.range(1, 2))")
+        for name in ("past", f"delta.`{tmp_path}/past`", "named"):
+            apps.query(f"insert overwrite {name} select 2")
+            version = apps.query(f"describe history {name}")[0][1][0]
+            apps.query(f"restore table {name} to version as of {version}")
+            assert apps.query(f"table {name}")[0] == [["1"]]
+        few_tasks = {"spark.sql.sources.parallelPartitionDiscovery.parallelism": "2"}
+        assert apps.query("vacuum past", settings=few_tasks)[0] == [[f"file:{tmp_path}/past"]]
+        assert apps.query("vacuum past dry run", settings=few_tasks)[0] == []
+        assert apps.query("vacuum named")[0][0][0] == "named"
+
     def test_the_input_of_repeated_writes_is_not_loaded(self, apps, tmp_path):
         code = f"""
 spark.range(9).write.parquet('{tmp_path}/in')

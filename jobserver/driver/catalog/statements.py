@@ -12,6 +12,8 @@ from datetime import UTC, datetime
 from typing import Any, Protocol, cast
 from weakref import WeakValueDictionary
 
+from checkpoint.contents import Keep
+from jobserver.driver.catalog import history
 from jobserver.driver.catalog.upkeep import PendingUpkeep
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.journal import Journal
@@ -32,6 +34,7 @@ from jobserver.model.derived_statements import (
     parse,
 )
 from jobserver.model.errors import BadRequest
+from jobserver.model.history_statements import is_about_history
 from jobserver.model.schedule_times import timing_of
 
 Rows = list[list[Any]]
@@ -75,6 +78,8 @@ class DerivedTables(Derived, Protocol):
 
 def outline(sql: str) -> str | None:
     """Responds to Spark's parser: None for one of Spark's statements, or else the JSON that `Parser.command` expects."""
+    if is_about_history(sql):
+        return history.outline(sql)
     try:
         statement = parse(sql)
     except StatementRefused as refusal:
@@ -204,7 +209,7 @@ class Statements:
         if self._registry.show(statement.name) is None and (statement.if_exists or _is_retry(attempt)):
             return False
         self._existing(statement.kind, statement.name)
-        self._registry.remove(statement.name, free=True)
+        self._registry.remove(statement.name, free=True, keep=Keep.DATAFRAMES)
         return True
 
     def _show(self, statement: Show, tables: Tables | None) -> Rows:

@@ -10,8 +10,9 @@ from typing import Any
 
 from pyspark.sql import DataFrame
 
-from checkpoint.contents import Operation
+from checkpoint.contents import Keep, Operation
 from checkpoint.records import NamedObject, TableDetails
+from jobserver.driver.catalog import history
 from jobserver.driver.catalog.entries import NO_DETAILS, details_of
 from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.catalog.statements import Statements
@@ -20,6 +21,7 @@ from jobserver.driver.objects.appends import AppendRefused
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.tables import Alteration, IfExists, NewRows
+from jobserver.driver.objects.undo import Undo
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.threads.jobthreads import current
@@ -33,6 +35,7 @@ class TableEdits:
     spark: Spark
     registry: Registry
     catalog: Catalog
+    undo: Undo | None
     check_views: Callable[[str, str], None]
     """Gets the name of a table and its new JSON schema, and raises if that would break a view."""
     statements: Statements
@@ -54,8 +57,12 @@ class TableEdits:
                 tables.create(
                     name, self._rows(edit), _storable(given["columns"]), details, IfExists(given["if_exists"])
                 )
+            case Operation.DROP if given["purge"] and self.undo:
+                forget_lookups()
+                if (left := self.undo.purge(name)) and (attempt := current()):
+                    attempt.warn(f"The files of {name} will be deleted later, because {' and '.join(left)}.")
             case Operation.DROP:
-                self.registry.remove(name, free=True)
+                self.registry.remove(name, free=True, keep=Keep.DATAFRAMES)
             case Operation.RENAME:
                 self._save_schema(given["schema"])
                 with self.statements.renaming(name, given["name"]):
@@ -66,6 +73,10 @@ class TableEdits:
                 tables.alter(name, partial(self._alteration, edit))
             case _:
                 tables.change_rows(name, operation, partial(self._new_rows, edit, forget_lookups), once_for())
+
+    def execute_history(self, sql: str, session: Any) -> list[list[Any]]:
+        """Executes one of the statements in `history.py`."""
+        return history.execute(self.undo, sql, session, self._save_schema)
 
     def _save_schema(self, schema: str) -> None:
         """The table is durable at once, so its schema must not wait for the end of the job that has created it."""

@@ -26,6 +26,7 @@ from jobserver.driver.spark.root import Spark
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import AttemptRef
 from jobserver.model.derived import StatementRefused
+from jobserver.model.history_statements import is_about_history
 
 
 class NamedWrites:
@@ -76,11 +77,13 @@ class NamedWrites:
     def _execute(self, request: Any, job: RunningAttempt | None, forget_lookups: Callable[[], None]) -> None:
         if (call := request.statement()) is not None:
             tables = None if (granted := call.tables()) is None else tuple(granted.split(","))
-            result = (
-                self.statements.show_create(request.name())
-                if call.text() is None
-                else self.statements.execute(call.text(), call.session(), tables)
-            )
+            if (text := call.text()) is None:
+                result = self.statements.show_create(request.name())
+            elif is_about_history(text):
+                forget_lookups()
+                result = self._edits.execute_history(text, call.session())
+            else:
+                result = self.statements.execute(text, call.session(), tables)
             call.setRows(json.dumps([json.dumps(row) for row in result]))
             return
         word, rows, sink = request.name(), request.rows(), request.sink()

@@ -1,13 +1,14 @@
 """Runs the checkpoint cleanups of a context, including those that no further commit would trigger. Does not depend on Spark.
 
-A timer runs while a dropped object still has files, or while a cleanup is postponed because of a backup or a store error.
+A timer runs while there is a history, while a dropped object still has files, or while a cleanup is postponed because of a backup
+or a store error.
 """
 
 from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from checkpoint.dropped import dropped_folders, folders_of
 from checkpoint.errors import CheckpointError
@@ -25,6 +26,8 @@ MIN_DROPPED_BYTES = 64 * 1024
 """Less dropped data than this waits for a regular cleanup. Freeing it early costs two manifests and all older versions."""
 FIRST_COLLECTIONS, COLLECT_EVERY = 4, 30
 """While dropped data stays referenced, the first attempts all collect garbage, and then only one in `COLLECT_EVERY` does."""
+_UNREAD = ""
+"""A key that stands for the files of a postponed erasure that no job reads."""
 
 
 Scheduler = Callable[[float, Callable[[], None]], None]
@@ -65,13 +68,15 @@ class Cleanup:
         self._held = False
         self._revertible: list[str] = []
         self._dropped: dict[str, int] = {}
+        self._erasing: set[str] = set()
         self._unpinned: set[str] = set()
         self._attempts = 0
 
-    def after_drop(self, records: Iterable[NamedObject] = ()) -> None:
-        """Schedules the cleanup of dropped objects. A new driver calls this too, because its predecessor may have left some."""
-        with self._lock:
-            self._new_drops.append({key: size for one in records for key, size in folders_of(one).items()})
+    def after_drop(self, records: Sequence[NamedObject] | None = None) -> None:
+        """Schedules the cleanup of dropped objects. A new driver passes None, because its predecessor may have left some."""
+        if records is None or records:
+            with self._lock:
+                self._new_drops.append(_folders(records or ()))
         self._schedule()
 
     def sweep(self) -> None:
@@ -95,13 +100,56 @@ class Cleanup:
             if self._postponed:
                 self.sweep()
             try:
+                self._shorten_history()
                 self._find_dropped()
                 if self._dropped and not self._backup_runs() and not self._may_need_revert():
                     self._free_dropped()
             except CheckpointError as error:
                 self._postpone(error)
-            if self._postponed or self._dropped:
+            if self._postponed or self._dropped or self._journal.history():
                 self._schedule()
+
+    def erase(self, folders: Iterable[str]) -> list[str]:
+        """Deletes all obsolete files now. Returns why some remain below `folders`, for the timer. Raises CheckpointError."""
+        store = self._journal.folder
+        with self._running:
+            ids = {name for folder in folders for name in store.files.names(store.path(folder))}
+            self._forget_plans()
+            for _ in range(FIRST_COLLECTIONS):  # one collection may only release the owner of a cache
+                self._references.collect_if_referenced(self._still_read(ids) - self._pinned(), urgent=True)
+            left = self._still_read(ids)
+            reasons = ["a running job or a session still refers to an older version"] if left else []
+            if may_revert := self._may_need_revert():
+                reasons.append("a damaged object may need its older versions")
+            else:
+                self._journal.purge(self._in_use)
+            if self._backup_runs():
+                reasons.append("a backup is running")
+            if reasons:
+                keys = {*left, _UNREAD} if may_revert or self._held else left
+                self._erasing |= keys
+                self._schedule()
+            return reasons
+
+    def _still_read(self, ids: set[str]) -> set[str]:
+        return {key for key in self._in_use() if key.partition("#")[0] in ids} - self._needed()
+
+    def _needed(self) -> set[str]:
+        past = (each.record for each in self._journal.history())
+        return set(_folders([*self._journal.objects().values(), *past]))
+
+    def _shorten_history(self) -> None:
+        """Discards the expired entries or, if the store is full, all entries."""
+        journal, store = self._journal, self._journal.folder
+        if history := journal.history():
+            store.look_for_space()
+        is_full = store.was_full.is_set()
+        if gone := [each.version for each in history if is_full or journal.has_expired(each)]:
+            journal.discard(gone)
+            if is_full:
+                log.warning("discarded the history of all tables, because the checkpoint store is full")
+        if is_full:
+            store.was_full.clear()
 
     def _find_dropped(self) -> None:
         with self._lock:
@@ -111,13 +159,20 @@ class Cleanup:
                 self._dropped |= folders
             with self._lock:
                 del self._new_drops[: len(drops)]
+        if self._dropped or self._erasing:
+            found, needed = self._dropped | dict.fromkeys(self._erasing, MIN_DROPPED_BYTES), self._needed()
+            self._dropped = {key: size for key, size in found.items() if key not in needed}
+            self._erasing -= needed
         if sum(self._dropped.values()) < MIN_DROPPED_BYTES:
             self._dropped = {}
 
-    def _free_dropped(self) -> None:
+    def _forget_plans(self) -> None:
         with self._versions.lock:
             current = {held.serial for held in self._versions.all_held()}
         self._forget_outdated_plans(current)
+
+    def _free_dropped(self) -> None:
+        self._forget_plans()
         unpinned = self._dropped.keys() - self._pinned()
         self._attempts = self._attempts + 1 if unpinned <= self._unpinned else 1
         self._unpinned = unpinned
@@ -127,6 +182,7 @@ class Cleanup:
             self._journal.purge(self._in_use)
             if not self._backup_runs():  # a backup that began meanwhile may have prevented the deletion
                 self._dropped = {key: size for key, size in self._dropped.items() if key not in unused}
+                self._erasing -= unused
 
     def _may_need_revert(self) -> bool:
         """Whether a damaged object has older versions. A purge would delete them, and they may be its only remedy."""
@@ -170,3 +226,7 @@ class Cleanup:
         with self._lock:
             self._scheduled = False
         self.catch_up()
+
+
+def _folders(records: Iterable[NamedObject]) -> dict[str, int]:
+    return {key: size for one in records for key, size in folders_of(one).items()}

@@ -248,6 +248,13 @@ class DerivedFrames:
                         found.append(source.version if is_current and source else "")
         return found
 
+    def dependents(self, name: str) -> list[str]:
+        """The views that read an object, also through other views."""
+        found = [name]
+        for source in found:
+            found += [view for view in self._readers(source) if view not in found]
+        return found[1:]
+
     def _readers(self, name: str) -> list[str]:
         return sorted(each for each, found in self.definitions().items() if name in found.positions)
 

@@ -20,7 +20,7 @@ class CommitHooks:
     sweep_due: Callable[[], object]
     """Called after a commit if a checkpoint cleanup is due."""
     dropped: Callable[[list[NamedObject]], None]
-    """Gets the objects with files that a commit has removed."""
+    """Gets the objects with files that a commit has removed, also from the history. Called whenever the history changes."""
 
 
 @dataclass(frozen=True, slots=True)

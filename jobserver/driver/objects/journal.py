@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
+import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -14,8 +15,17 @@ from checkpoint import layout, reserve
 from checkpoint.base import read_manifest
 from checkpoint.contents import Changes
 from checkpoint.epoch import list_manifests
-from checkpoint.errors import CheckpointError, Corrupt, Damaged, Superseded, UnknownFormat
+from checkpoint.errors import (
+    CheckpointError,
+    Corrupt,
+    Damaged,
+    StoreFailure,
+    StoreUnavailable,
+    Superseded,
+    UnknownFormat,
+)
 from checkpoint.files import FileStore, digest_of
+from checkpoint.history import History, PastVersion
 from checkpoint.keys import Secret
 from checkpoint.manifest import Appended, Manifest, NamedObject, Progress
 from checkpoint.replicated import is_replicated
@@ -26,6 +36,7 @@ from jobserver.driver.threads.jobthreads import current
 log = logging.getLogger(__name__)
 
 PROBE = b"written to see whether the store takes data\n"
+_NO_SPACE = ("No space left on device", "Disk quota exceeded", "QuotaExceededException")
 SWEEP_EVERY = 32
 """The number of commits, or of wake-ups from sleep, between two checkpoint cleanups."""
 SWEEP_BYTES = 2**20
@@ -41,6 +52,8 @@ class ContextFolder:
     files: FileStore
     context_id: str
     spark_user: str | None = None
+    was_full: threading.Event = field(default_factory=threading.Event, compare=False, repr=False)
+    """Set when a write runs out of space. The store may not stay full, because a failed write removes its files."""
     _shared: set[str] = field(default_factory=set, compare=False, repr=False)
 
     def path(self, relative: str) -> str:
@@ -66,12 +79,29 @@ class ContextFolder:
         if digest_of(file) != sha256:
             raise Corrupt(f"file {self.path(relative)}: its checksum does not match")
 
+    def look_for_space(self) -> None:
+        """Sets `was_full` if the store is full now."""
+        with contextlib.suppress(CheckpointError):  # the servers report other problems of the store
+            self.check()
+
+    def note_failure(self, error: Exception) -> None:
+        """Sets `was_full` if this error of the store, or of Spark's write to it, reports a lack of space."""
+        if isinstance(error, StoreUnavailable):
+            is_full = error.trouble is StoreFailure.FULL
+        else:
+            is_full = any(text in str(error) for text in _NO_SPACE) and self.path("objects") in str(error)
+        if is_full:
+            self.was_full.set()
+
     def check(self) -> None:
         """Test the store with a small write, because a full or read-only store can still list files. Raises CheckpointError."""
         path = self.path(f"probe/{uuid.uuid4().hex}")
         try:
             self.files.write_new(path, PROBE)
             reserve.refill(self.files)  # a failed write may have left just enough space for the probe
+        except StoreUnavailable as error:
+            self.note_failure(error)
+            raise
         finally:
             with contextlib.suppress(CheckpointError):  # at worst, a few bytes are left behind
                 self.files.remove(path)
@@ -83,6 +113,7 @@ class Journal:
     A commit that finds a higher epoch blocks instead of failing, because the new owner may still adopt this driver. If the
     context `has_replicas`, a commit that they may have seen also blocks while the store is unavailable.
     `hooks` is a function because the registry, which provides them, is created after its journal.
+    Replaced versions stay in the history for `undo_period` seconds.
     """
 
     def __init__(
@@ -96,8 +127,10 @@ class Journal:
         spark_user: str | None = None,
         *,
         has_replicas: bool = False,
+        undo_period: float = 0.0,
     ) -> None:
         self.has_replicas = has_replicas
+        self.undo_period = undo_period
         self._hooks = hooks
         self.folder = ContextFolder(files, context_id, spark_user)
         self._secret = secret
@@ -138,6 +171,13 @@ class Journal:
         """The named objects of the last acknowledged commit."""
         return self._writer.objects()
 
+    def history(self) -> History:
+        """The history as of the last acknowledged commit."""
+        return self._writer.contents().history
+
+    def has_expired(self, past: PastVersion) -> bool:
+        return past.at + self.undo_period <= time.time()
+
     def progress_of(self, job_id: str) -> Progress | None:
         """The acknowledged progress of a job."""
         return self._writer.contents().progress.get(job_id)
@@ -170,7 +210,11 @@ class Journal:
     def commit(self, changes: Changes) -> str:
         """Returns the new manifest's name. Blocks while this driver is superseded. Raises StoreUnavailable, StaleAttempt."""
         changes = self._with_job_records(changes)
-        before = self.objects()
+        before, history = self.objects(), self.history()
+        if not history:
+            self.folder.was_full.clear()  # an old failure must not cost the first entry
+        if self.undo_period:
+            changes = replace(changes, at=time.time())
         replaced = _replaced_bytes(before, changes)
         if exposed := _new_for_replicas(before, changes) if self.has_replicas else []:
             self._hooks().exposing(exposed)
@@ -192,11 +236,18 @@ class Journal:
                 pause(higher)
             else:
                 self._count(replaced)
-                if dropped := [
-                    before[name] for name in changes.remove if name in before and before[name].paths
-                ]:
+                dropped = [before[name] for name in changes.remove if name in before and before[name].paths]
+                if dropped and self.history():
+                    self.folder.look_for_space()  # a drop on a full store is meant to free space
+                if dropped or self.history() is not history:
                     self._hooks().dropped(dropped)
                 return sealed
+
+    def discard(self, versions: list[str]) -> None:
+        """Removes versions from the history. Never waits for an adoption. Raises StoreUnavailable or Superseded."""
+        gone = [each.record for each in self.history() if each.version in versions]
+        self._writer.commit(Changes(discard=versions))
+        self._hooks().dropped(gone)
 
     def wait_for_write(self) -> None:
         self._writer.wait_for_write()

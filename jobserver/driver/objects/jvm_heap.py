@@ -16,7 +16,7 @@ from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.pyspark_compat import handles
 
-_STORED = re.compile(r".*/(?:objects/[^/]+/(\d+-\d+)|(progress/[^/]+/\d+-\d+))(?:/[^/]*)?")
+_STORED = re.compile(r".*/(?:objects/[^/]+/(\d+-\d+(?:#\w+)?)|(progress/[^/]+/\d+-\d+))(?:/[^/]*)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +60,6 @@ class JvmHeap:
 
 
 def _identifier(location: str) -> str:
-    """Extracts the version ID or the progress path from a checkpoint URL. Any other `location` already is a version ID."""
+    """Extracts the segment's key or the progress path from a checkpoint URL. Any other `location` already is a version ID."""
     stored = _STORED.fullmatch(location)
     return (stored[1] or stored[2]) if stored else location

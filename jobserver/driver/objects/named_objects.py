@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from checkpoint.contents import Keep
 from checkpoint.manifest import NamedObject, Progress
 from checkpoint.records import Records
 from jobserver.driver.objects import warming
@@ -315,21 +316,30 @@ class Registry:
         options = {name: self._builds.options_for_commit(name) for name in taken}
         self._builds.build({name: builds[name] for name in taken}, options, taken, progress, recipe)
 
-    def remove(self, name: str, free: bool) -> None:
+    def remove(self, name: str, free: bool, keep: Keep = Keep.TABLES) -> None:
         """Remove a name. With `free`, also free the object's cache once no attempt uses it. Raises AppendRefused."""
         with self._removing(name):
-            self._remove(name, free)
+            self._remove(name, free, keep)
 
-    def _remove(self, name: str, free: bool) -> None:
+    def _remove(self, name: str, free: bool, keep: Keep) -> None:
         with self._versions.lock:
             if not self._versions.known(name):
                 return
             self._versions.build_locks.take(name, BUILD_LIMIT)
         try:
             with self.derived.removing(name):
-                self._seals.seal_removal(name, free)
+                self._seals.seal_removal(name, free, keep)
         finally:
             self._versions.unlock_build(name)
+
+    def erase(self, folders: Iterable[str]) -> list[str]:
+        """Frees the replaced versions that only the calling job pins, and then calls `Cleanup.erase`."""
+        if attempt := current():
+            with self._versions.lock:
+                free = self._versions.unpin_replaced(attempt.ref)
+            while free:  # no variable may keep a version, because that would keep its files
+                self._storage.discard(free.pop())
+        return self.cleanup.erase(folders) if self.cleanup else []
 
     # Refresh, rollback and rebuild
 

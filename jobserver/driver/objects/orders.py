@@ -6,6 +6,7 @@ from collections.abc import Callable
 from concurrent.futures import wait
 from typing import Any
 
+from checkpoint.contents import Keep
 from checkpoint.errors import CheckpointError
 from checkpoint.manifest import NamedObject
 from jobserver.driver.objects.appends import AppendRefused
@@ -195,7 +196,7 @@ def _older(older: OlderVersions, name: str) -> list[NamedObject]:
 
 def _destroy(registry: Registry, name: str) -> None:
     try:
-        registry.remove(name, free=True)
+        registry.remove(name, free=True, keep=Keep.DATAFRAMES)
     except AppendRefused as error:
         raise ObjectOrderRefused(Refused.CANNOT, str(error)) from error
     except (TimeoutError, CheckpointError) as error:

@@ -27,12 +27,12 @@ class Pins:
         pinned[held] = _alive(pinned.get(held, set())) | {thread}
         held.users.add(ref)
 
-    def unpin(self, held: LiveVersion, ref: AttemptRef, thread: Thread) -> None:
-        """Unpin `held` for `thread` and for the attempt's ended threads. The attempt may still refer to the version's value."""
+    def unpin(self, held: LiveVersion, ref: AttemptRef, thread: Thread | None) -> None:
+        """Unpin `held` for `thread` (None: all) and for ended threads. The attempt may still refer to the version's value."""
         pinned = self._threads.get(ref, {})
         if held not in pinned:
             return
-        pinned[held] = _alive(pinned[held]) - {thread}
+        pinned[held] = _alive(pinned[held]) - {thread} if thread else set()
         if not pinned[held]:
             del pinned[held]
             held.users.discard(ref)

@@ -18,7 +18,7 @@ from sparkjobserver.api import ObjectDamaged
 def held_of(record: NamedObject) -> LiveVersion:
     """Convert a record to an in-memory version whose value is not loaded yet."""
     options = ObjectOptions(record.storage_level or "NONE", False, record.durability, record.strategy)
-    folders = [segment.id for segment in record.segments]
+    folders = [segment.key for segment in record.segments]
     return LiveVersion(
         record.name, record.kind.value, record.version, None, options, record,
         strategy=record.strategy, origin=record.origin, schema=record.schema,

@@ -59,9 +59,11 @@ class References:
         """The versions and paths that objects in the JVM refer to, including garbage that has not been collected yet."""
         return self._heap.referenced()
 
-    def collect_if_referenced(self, versions: set[str]) -> None:
-        """Collects garbage if that may release any of these versions."""
+    def collect_if_referenced(self, versions: set[str], *, urgent: bool = False) -> None:
+        """Collects garbage if that may release any of these versions. With `urgent`, even right after another collection."""
         with self._lock:
+            if urgent:
+                self._next_collection = self._clock()
             if versions & self._heap.referenced():
                 gc.collect()  # the traceback of a failed write is a reference cycle that holds Java objects
                 self._collect()

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from checkpoint.contents import Changes, Operation
+from checkpoint.contents import Changes, Keep, Operation
 from checkpoint.errors import CheckpointError
 from checkpoint.manifest import NamedObject, Progress
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage
@@ -54,11 +54,11 @@ class Seals:
         refuse_if_killed(", ".join(held.name for held in made) or "its progress")
         self._seal_and_publish(made, progress, current())
 
-    def seal_removal(self, name: str, free: bool) -> None:
+    def seal_removal(self, name: str, free: bool, keep: Keep) -> None:
         """Remove an object from the manifest and from memory. If `free` is true, also free its cache after its last use."""
         refuse_if_killed(name)
         if self._journal and name in self._versions.stored:
-            self._journal.commit(Changes(remove=[name], operation=Operation.DROP))
+            self._journal.commit(Changes(remove=[name], operation=Operation.DROP, keep=keep))
         with self._versions.lock:
             self._versions.forget(name, free)
         self.late.drop(name)
@@ -132,7 +132,7 @@ class Seals:
             record = inherit(
                 record, versions.stored.get(held.name), sets_retention=held.options.retention is not None
             )
-            self._journal.commit(Changes(put=[record]))
+            self._journal.commit(Changes(put=[record], keep=Keep.TABLES))
             with versions.lock:
                 versions.keep([(held, record)])
             if record.retention is not None:
@@ -153,7 +153,7 @@ class Seals:
         records = [held.record for held in made if held.record is not None]
         gone = [held.name for held in made if not held.options.kept and held.name in self._versions.stored]
         if self._journal and (records or progress or gone):
-            self._journal.commit(Changes(put=records, remove=gone, progress=progress))
+            self._journal.commit(Changes(put=records, remove=gone, progress=progress, keep=Keep.TABLES))
         with self._versions.lock:
             self._versions.publish(made, user)
         for record in records:

@@ -80,7 +80,8 @@ class SparkSegmentStorage:
     def write(self, pending: PendingSegment, frame: Any) -> None:
         try:
             write_rows(frame, pending.url, only_attempt=True)
-        except Exception:
+        except Exception as error:
+            self.folder.note_failure(error)
             self.folder.check()  # if the store is unavailable, raise its error instead of Spark's
             raise
 

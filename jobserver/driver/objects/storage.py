@@ -311,7 +311,8 @@ class SparkObjectStorage:
         """
         try:
             return write()
-        except Exception:
+        except Exception as error:
+            self.needed_folder().note_failure(error)
             self.needed_folder().check()
             raise
 

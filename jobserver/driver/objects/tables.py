@@ -197,6 +197,12 @@ class Tables:
                 changes = Changes(remove=[name], operation=Operation.RENAME)
                 self._appends.publish(record, segments, (), extends=False, changes=changes)
 
+    def admit(self, record: NamedObject) -> None:
+        """Raises AppendRefused unless the record can be added as a new object. Requires its build lock."""
+        with _refusing():
+            self._admit([record.name])
+        self._claim(record)
+
     def _claim(self, record: NamedObject) -> None:
         with self._versions.lock, _refusing():
             if self._versions.known(record.name):

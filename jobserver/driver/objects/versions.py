@@ -270,6 +270,13 @@ class Versions:
         noted = [held for held in pinned if self._held.get(held.name) is held and has_outgrown_record(held)]
         return self._take_unused(), noted
 
+    def unpin_replaced(self, ref: AttemptRef) -> list[LiveVersion]:
+        """Removes an attempt's pins on replaced versions that it can read from their files. Returns the versions to free."""
+        for old in self._retired:
+            if old.segments:
+                self._pins.unpin(old, ref, None)
+        return self._take_unused()
+
     def unreferenced(self, versions: set[str]) -> None:
         """Free the watched versions that have these IDs. Call this once no job holds a reference to them."""
         for held in self._watched:

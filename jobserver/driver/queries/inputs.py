@@ -29,6 +29,7 @@ from jobserver.driver.queries.snapshots import age_warning, snapshots_among
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
 from jobserver.model import ErrorInfo, SqlQuery
 from jobserver.model.derived_statements import is_derived
+from jobserver.model.history_statements import is_about_history
 from jobserver.model.operations import ENDPOINTS, Operation, operation_of
 from jobserver.model.sql_definitions import VIEW, FindDefinition, through_views
 from jobserver.model.sql_names import MAX_CACHED_LENGTH, from_clauses, names_in, schema_in
@@ -105,7 +106,7 @@ class ActiveInputs:
 
     def for_job(self, attempt: RunningAttempt, query: SqlQuery, *, restore: bool) -> QueryInputs:
         # In a shared session, other jobs could change what a query means. A statement about a view must not read that view.
-        if self._shares_session or is_derived(query.text):
+        if self._shares_session or is_derived(query.text) or is_about_history(query.text):
             return QueryInputs({})
         candidate_names = names_in(query.text, query.tables)
         find = self._registry.find_without_refresh if restore else self._registry.frame_in_memory

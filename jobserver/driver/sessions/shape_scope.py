@@ -15,6 +15,7 @@ from typing import Any
 
 from jobserver.model.access.table_names import Tables
 from jobserver.model.derived_statements import is_derived
+from jobserver.model.history_statements import is_about_history
 from jobserver.model.sql_effects import Effect, effect_of
 from jobserver.model.sql_names import words_in
 from jobserver.model.sql_text import words
@@ -39,7 +40,12 @@ _KNOWN = re.compile(
 def has_known_effect(text: str) -> bool:
     """Whether a statement leaves its session unchanged, or changes only what `state.py` captures."""
     head = " ".join(islice(words(text), _HEAD_TOKENS))
-    return bool(_KNOWN.match(head)) or effect_of(text) is Effect.QUERY or is_derived(text)
+    return (
+        bool(_KNOWN.match(head))
+        or effect_of(text) is Effect.QUERY
+        or is_derived(text)
+        or is_about_history(text)
+    )
 
 
 def scope_of(text: str, user: str, state: Mapping[str, Any], tables: Tables | None) -> str | None:

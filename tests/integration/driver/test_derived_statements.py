@@ -118,11 +118,34 @@ def test_the_level_query_changes_nothing_and_lists_only_granted_views(running, v
         "drop materialized view team",
         "refresh materialized view team",
         "describe materialized view other",
+        "describe history staff",
+        "describe history missing",
+        "restore table team to version as of 1",
+        "undrop table team",
+        "vacuum team",
     ):
         assert REFUSAL in error(rest(running, text, GRANTED))
     assert [row[0] for row in rows(rest(running, "show materialized views", parse_tables("team")))] == [
         "team"
     ]
+
+
+def test_a_table_is_restored_and_erased_over_rest_and_jdbc(running):
+    for run in (rest, jdbc):
+        for text in (
+            "create table undone as select 1 id",
+            "delete from undone",
+            "drop table undone",
+            "undrop table undone",
+        ):
+            rows(run(running, text, None))
+        assert rows(run(running, "describe history undone", None))
+        version = rows(rest(running, "describe history undone", None))[1][0]
+        rows(run(running, f"restore table undone to version as of {version}", None))
+        assert rows(rest(running, "table undone", None)) == [[1]]
+        assert rows(rest(running, "vacuum undone", None)) == [["undone", True, None]]
+        rows(run(running, "drop table undone purge", None))
+        assert running.files.names("ctx-1/objects/undone") == []
 
 
 def test_a_granted_view_reveals_nothing_that_it_leaves_out(running, views):

@@ -5,6 +5,7 @@
  */
 package jobserver;
 
+import com.fasterxml.jackson.databind.DeserializationFeature;
 import java.util.ArrayList;
 import java.util.List;
 import org.apache.spark.sql.RowFactory;
@@ -30,7 +31,7 @@ public final class DerivedCommand extends ExternalCommandExecutor {
         List rows = new ArrayList();
         for (String row : this.runner().executeCommand(this.command(), null)) {
             try {
-                rows.add(RowFactory.create((Object[]) NamedTables.JSON.readValue(row, Object[].class)));
+                rows.add(RowFactory.create((Object[]) NamedTables.JSON.readerFor(Object[].class).with(DeserializationFeature.USE_LONG_FOR_INTS).readValue(row)));
             } catch (java.io.IOException error) {
                 throw new IllegalStateException(error);
             }

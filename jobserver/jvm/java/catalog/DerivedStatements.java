@@ -1,5 +1,5 @@
 /*
- * Adds the statements for materialized views and streaming tables to Spark's parser, so that they work in every kind of session.
+ * Adds the statements for materialized views, streaming tables and table history to Spark's parser, for every kind of session.
  * The driver parses and executes them (catalog/statements.py).
  */
 package jobserver;
@@ -8,16 +8,19 @@ import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.util.Collections;
+import java.util.List;
 import java.util.regex.Pattern;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.SparkSessionExtensions;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.TableIdentifier;
 import org.apache.spark.sql.catalyst.types.DataTypeUtils;
 import org.apache.spark.sql.connector.ExternalCommandRunner;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.internal.VariableSubstitution;
 import org.apache.spark.sql.types.StructType;
 import org.apache.spark.sql.util.CaseInsensitiveStringMap;
+import scala.Option;
 import scala.collection.JavaConverters;
 import scala.collection.immutable.Map$;
 import scala.collection.immutable.Seq;
@@ -25,7 +28,7 @@ import scala.collection.mutable.Buffer;
 
 public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
     /** The driver is not asked about a statement without these words. A comment or a variable may follow the first. */
-    static final Pattern KEYWORDS = Pattern.compile("(?iU)(materialized|streaming)\\s*(view|table|/\\*|--|\\$\\{)");
+    static final Pattern KEYWORDS = Pattern.compile("(?iU)(materialized|streaming)\\s*(view|table|/\\*|--|\\$\\{)" + "|\\b(undrop|restore|vacuum)\\b|(desc|describe|\\*/|\\n)\\s*history\\b");
 
     private final NamedTables names;
 
@@ -33,11 +36,23 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
         this.names = names;
     }
 
-    /** The parsers of other extensions wrap this one, because Iceberg requires its own to be the outermost. */
+    /**
+     * The parsers of other extensions wrap this one, because Iceberg requires its own to be the outermost. Delta Lake's does not,
+     * because it would claim the history statements of all tables.
+     */
     static void install(NamedTables names, SparkSessionExtensions extensions) {
         extensions.injectParser(new DerivedStatements(names));
         Buffer builders = (Buffer) SparkInternals.PARSER_BUILDERS.get(extensions);
-        Collections.rotate(JavaConverters.bufferAsJavaList(builders), 1);
+        List all = JavaConverters.bufferAsJavaList(builders);
+        int position = all.size() - 1;
+        while (position > 0 && !isDelta(all.get(position - 1))) {
+            position--;
+        }
+        Collections.rotate(all.subList(position, all.size()), 1);
+    }
+
+    static boolean isDelta(Object part) {
+        return part.getClass().getName().startsWith("io.delta.");
     }
 
     /** The command for SHOW CREATE TABLE. Spark has parsed that statement, so its Call has no text. */
@@ -67,8 +82,11 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
                     && DerivedStatements.KEYWORDS.matcher((String) given[0]).find()) {
                 String text = new VariableSubstitution().substitute((String) given[0]);
                 String[] parsed = this.names.requests.parseStatement(text);
-                if (parsed != null) {
+                if (parsed != null && !parsed[0].equals("HISTORY")) {
                     return this.command(text, parsed);
+                }
+                if (parsed != null && !this.isForDelta(parsed)) {
+                    return this.historyCommand(text, parsed);
                 }
             }
             try {
@@ -78,13 +96,39 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
             }
         }
 
+        /** After its first element, `parsed` has either a syntax error, or the result's columns and the parts of a name. */
+        private Object historyCommand(String text, String[] parsed) {
+            if (parsed.length == 2) {
+                throw NamedRelation.refuse(parsed[1]);
+            }
+            return this.command(text, new String[] {parsed[0], parsed[parsed.length - 1], parsed[1]});
+        }
+
+        /** Delta Lake gets its own syntax, paths, other catalogs, and every existing table that is not a stored table. */
+        private boolean isForDelta(String[] parsed) {
+            if (!DerivedStatements.isDelta(this.parser)) {
+                return false;
+            }
+            int parts = parsed.length - 2;
+            String catalog = parts > 2 ? parsed[2] : this.session.catalog().currentCatalog();
+            if (parts == 0 || !catalog.equalsIgnoreCase(NamedTables.CATALOG)) {
+                return true;
+            }
+            NamedTables.Lookup lookup = this.names.lookupOf(Plans.stateOf(this.session).catalog());
+            String schema = parts > 1 ? parsed[parts] : lookup.catalog.getCurrentDatabase();
+            String table = parsed[parts + 1];
+            return table.contains("/") || lookup.find(schema, table) == null && lookup.catalog.databaseExists(schema)
+                && lookup.catalog.tableExists(new TableIdentifier(table, Option.apply(schema)));
+        }
+
         /** `parsed` is either a syntax error, or the verb, the DataFrame's name and the columns of the result. */
         private Object command(String text, String[] parsed) {
             if (parsed.length == 1) {
                 throw NamedRelation.refuse(parsed[0]);
             }
             NamedTables.Lookup lookup = this.names.lookupOf(((SessionState) this.session.sessionState()).catalog());
-            NamedRelation target = new NamedRelation(lookup, this.session, parsed[1], StructType.fromDDL(parsed[2]));
+            StructType columns = parsed[2].isEmpty() ? new StructType() : StructType.fromDDL(parsed[2]);
+            NamedRelation target = new NamedRelation(lookup, this.session, parsed[1], columns);
             return new DerivedCommand(new Call(target, text), parsed[0], Map$.MODULE$.empty());
         }
     }

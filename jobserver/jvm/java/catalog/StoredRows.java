@@ -283,8 +283,13 @@ public final class StoredRows {
 
         /** Keeps the files for as long as `reader` is reachable. Returns `reader`. */
         Object track(Object reader) {
-            for (scala.collection.Iterator each = this.index().rootPaths().iterator(); each.hasNext(); ) {
-                References.track(each.next().toString(), reader);
+            for (Object segment : this.segments) {
+                StoredRows.tableOf(segment).track(reader);
+            }
+            List roots = this.segments.isEmpty() ? SessionParts.list(this.index().rootPaths()) : Collections.EMPTY_LIST;
+            boolean isRevised = roots.size() == 1 && this.revision.matches("\\w+"); // see `DataSegment.key`
+            for (Object root : roots) {
+                References.track(root + (isRevised ? "#" + this.revision : ""), reader);
             }
             return reader;
         }

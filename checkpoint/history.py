@@ -1,0 +1,102 @@
+"""The versions of tables that destructive changes have replaced, and the limits on keeping them. No I/O.
+
+The history is part of the manifest, so an entry is committed with its change. Releases up to 0.4.0 ignore and then lose it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from checkpoint import layout
+from checkpoint.records import NamedObject, Records
+
+MAX_VERSIONS = 10
+"""The most entries for one name."""
+SPACE_FACTOR, MIN_SPACE = 2, 64 * 2**20
+"""The files that only a table's history uses may take this multiple of its largest version, or this many bytes."""
+MAX_MANIFEST_BYTES = 2**20
+"""The size of all entries' records. Every full manifest repeats them."""
+DROP = "DROP"
+
+
+@dataclass(frozen=True)
+class PastVersion:
+    """A version that `operation` replaced at the Unix time `at`. `name` is in lower case, and follows the table's renames."""
+
+    name: str
+    version: str
+    operation: str
+    at: float
+    stored_name: str
+    line: str
+
+    @cached_property
+    def record(self) -> NamedObject:
+        """Parsed on first use, so that a takeover parses none."""
+        return Records({self.stored_name: self.line.encode()})[self.stored_name]
+
+
+History = tuple[PastVersion, ...]
+"""The entries of each name are in the order of their changes."""
+
+
+def number_of(version: str) -> int:
+    """A version's ID as the integer that SQL uses. It never comes to mean another version, as a position in the history would."""
+    epoch, counter = layout.parse_pair(version) or (0, 0)
+    return epoch * 10**9 + counter
+
+
+def without(history: History, versions: Sequence[str]) -> History:
+    gone = set(versions)
+    return tuple(each for each in history if each.version not in gone) if gone else history
+
+
+def extended(history: History, entries: Sequence[PastVersion]) -> History:
+    """Puts `entries` at the end, in place of any entries for the same versions."""
+    return (*without(history, [each.version for each in entries]), *entries) if entries else history
+
+
+def renamed(history: History, name: str, new_name: str) -> History:
+    """Moves a table's entries to its new name. Those of dropped tables stay, so that a rename makes room for UNDROP."""
+    own: list[PastVersion] = []
+    for each in history:
+        if each.name == name.lower():
+            own = [] if each.operation == DROP else [*own, replace(each, name=new_name.lower())]
+    return extended(history, own)
+
+
+def recorded(history: History, entry: PastVersion, current: NamedObject | None) -> History:
+    """Adds an entry, which always stays, and removes older ones that exceed a limit. `current` has replaced the entry."""
+    history = extended(history, [entry])
+    own = [each for each in reversed(history) if each.name == entry.name]
+    history = without(history, [each.version for each in own[_affordable(own, current) :]])
+    excess, gone = sum(len(each.line) for each in history) - MAX_MANIFEST_BYTES, []
+    newest = {each.name: each for each in history}
+    # A table that changes often must not displace the only entry of a dropped one.
+    for each in sorted(history[:-1], key=lambda each: newest[each.name] is each):
+        if excess > 0:
+            excess -= len(each.line)
+            gone.append(each.version)
+    return without(history, gone)
+
+
+def _affordable(newest_first: Sequence[PastVersion], current: NamedObject | None) -> int:
+    records = [each.record for each in newest_first[:MAX_VERSIONS]]
+    files = _files_of(current) if current else {}
+    live = sum(files.values())
+    limit = live + max(MIN_SPACE, SPACE_FACTOR * max(live, *(each.size for each in records)))
+    for count, record in enumerate(records):
+        files |= _files_of(record)
+        if count and sum(files.values()) > limit:
+            return count
+    return len(records)
+
+
+def _files_of(record: NamedObject) -> dict[str, int]:
+    sizes = {f"{record.path}/{file.name}": file.size for file in record.files}
+    for segment in record.segments:
+        path = segment.path_in(record.name)
+        sizes |= {f"{path}/{file.name}": file.size for file in segment.entries} or {path: segment.size}
+    return sizes

@@ -1,0 +1,119 @@
+"""Brings back the versions in a table's history (`checkpoint/history.py`), or erases them. Does not depend on Spark.
+
+Old files come back as a new version with a new lineage, so views, caches and concurrent writes treat that like an overwrite.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+
+from checkpoint import layout, reserve
+from checkpoint.appends import segments_of
+from checkpoint.contents import Changes, Keep, Operation
+from checkpoint.data import check_data
+from checkpoint.errors import Damaged
+from checkpoint.history import PastVersion, number_of
+from checkpoint.records import NamedObject
+from checkpoint.replicated import live_sources
+from jobserver.driver.objects import columns
+from jobserver.driver.objects.appends import LOCK_TIMEOUT, AppendRefused, changed_now
+from jobserver.driver.objects.journal import Journal
+from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.objects.retention import inherit
+
+
+@dataclass(frozen=True, slots=True)
+class Undo:
+    """Thread-safe. Raises the errors of `Appends.commit`."""
+
+    registry: Registry
+    journal: Journal
+
+    def history(self, name: str) -> list[PastVersion]:
+        """The versions that can be restored, newest first."""
+        return [each for each in self._entries(name) if not self.journal.has_expired(each)]
+
+    def restore(self, name: str, number: int) -> None:
+        """Gives a table the rows, columns and description of an earlier version. Its streams continue after their last batch."""
+        appends = self.registry.appends
+        appends.check(name)
+        with self.registry.turns.take(name), appends.locked(name, LOCK_TIMEOUT) as now:
+            if number == number_of(now.version):
+                appends.amend(now, Operation.RESTORE)
+                return
+            past = next((each for each in self.history(name) if number_of(each.version) == number), None)
+            if past is None:
+                raise AppendRefused(f"{name} has no version {number}; DESCRIBE HISTORY lists its versions")
+            self._publish(past, _restored(past.record, now), Changes(operation=Operation.RESTORE))
+
+    def undrop(self, name: str) -> None:
+        """Brings back the table of this name that was dropped last. A streaming table comes back without its stream."""
+        past = next((each for each in self.history(name) if each.operation == Operation.DROP), None)
+        if past is None:
+            raise AppendRefused(f"the history has no dropped table {name}")
+        record = replace(past.record, definition=None)
+        with self.registry.appends.lock(record.name):
+            self.registry.tables.admit(record)
+            self._publish(past, record, Changes(discard=[past.version], operation=Operation.UNDROP))
+
+    def vacuum(self, name: str) -> list[str]:
+        """Erases all but the current version of a table and of its views. Returns what still holds older rows."""
+        views, left = self.registry.derived.dependents(name), []
+        for view in views:
+            if live_sources(self.registry.record(view)):
+                self.registry.find(view, LOCK_TIMEOUT)  # refreshes it
+            else:
+                left.append(f"the snapshot view {view} keeps its rows until it is refreshed")
+        folders = self._folders([name, *views])
+        with reserve.allowed(reserve.Access.DROP):
+            self.journal.commit(Changes(discard=[each.version for each in self._entries(name)]))
+        return [*left, *self.registry.erase(folders)]
+
+    def purge(self, name: str) -> list[str]:
+        """Drops a table together with its history. Returns what still holds its rows."""
+        folders = self._folders([name])
+        self.registry.remove(name, free=True, keep=Keep.NOTHING)
+        return self.registry.erase(folders)
+
+    def _entries(self, name: str) -> list[PastVersion]:
+        return [each for each in reversed(self.journal.history()) if each.name == name.lower()]
+
+    def _folders(self, names: Iterable[str]) -> set[str]:
+        """The folders that hold the segments of these tables, also under former names."""
+        paths = []
+        for name in names:
+            paths.append(layout.object_path(name, layout.version(0, 0)))
+            for record in (self.registry.record(name), *(each.record for each in self._entries(name))):
+                paths += record.paths if record else ()
+        return {path.rpartition("/")[0] for path in paths}
+
+    def _publish(self, past: PastVersion, record: NamedObject, changes: Changes) -> None:
+        old, folder, appends = past.record, self.journal.folder, self.registry.appends
+        refusal = f"version {number_of(past.version)} of {record.name} cannot be restored"
+        with ExitStack() as holds:
+            for path in old.paths:
+                self.journal.hold(folder_id := path.rpartition("/")[2])
+                holds.callback(self.journal.release, folder_id)
+            if past not in self.journal.history():
+                raise AppendRefused(f"{refusal}: it has just left the history")
+            try:
+                check_data(folder.files, folder.context_id, old, "", contents=False)
+            except Damaged as damage:
+                raise AppendRefused(f"{refusal}: {damage.why}") from damage
+            home = "" if old.name == record.name else old.name
+            segments = [replace(each, home=each.home or home) for each in segments_of(appends.counted(old))]
+            appends.publish(changed_now(record), segments, (), extends=False, changes=changes)
+
+
+def _restored(old: NamedObject, now: NamedObject) -> NamedObject:
+    if now.definition is not None and columns.difference(now.schema or "", old.schema or ""):
+        raise AppendRefused(f"{now.name} is a {now.definition.kind}, and that version has other columns")
+    table = now.table and replace(now.table, description=old.table.description if old.table else "{}")
+    record = inherit(replace(now, schema=old.schema), now, sets_retention=False)
+    if now.retention and not record.retention:
+        raise AppendRefused(
+            f"the retention period of {now.name} needs the time column {now.retention.column}; remove the period first"
+        )
+    return replace(record, table=table or old.table)

@@ -1,0 +1,177 @@
+"""The history of tables: what enters it, what comes back from it, and when its files are deleted."""
+
+import pytest
+
+from checkpoint import history
+from checkpoint.appends import StreamBatch
+from checkpoint.catalog import verify
+from checkpoint.contents import Keep
+from checkpoint.errors import StoreUnavailable
+from checkpoint.history import MAX_VERSIONS, number_of
+from checkpoint.holds import holding
+from checkpoint.records import DataSegment, Kind, NamedObject, TableDetails
+from checkpoint.sweep_rules import partly_used
+from checkpoint.transplant import Source, transplant
+from jobserver.driver.objects import cleanup
+from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.tables import IfExists
+from jobserver.driver.objects.undo import Undo
+from jobserver.model.history_statements import HistoryStatement, Verb, is_about_history, parse
+from tests.fakes.files import MemoryFiles
+from tests.fakes.segments import CONTEXT, SECRET, Frame, Table
+
+
+class Undoable(Table):
+    def __init__(self, *arguments, **options):
+        super().__init__(*arguments, **options)
+        self.journal.undo_period = 3600
+        self.undo = Undo(self.registry, self.journal)
+
+    def causes(self, name="events"):
+        return [each.operation for each in self.undo.history(name)]
+
+    def drop(self):
+        self.registry.remove(self.name, free=True, keep=Keep.DATAFRAMES)
+
+    def restore_last(self):
+        self.undo.restore(self.name, number_of(self.undo.history(self.name)[0].version))
+
+    def folders(self):
+        return len(self.files.names(f"{CONTEXT}/objects/events"))
+
+
+@pytest.fixture
+def table(monkeypatch):
+    monkeypatch.setattr(cleanup, "MIN_DROPPED_BYTES", 0)
+    table = Undoable(MemoryFiles())
+    table.update([1])
+    return table
+
+
+def test_a_drop_and_its_history_share_a_manifest_that_old_releases_read(table):
+    before = len(list(table.journal.manifests()))
+    table.drop()
+    assert len(list(table.journal.manifests())) == before + 1
+    manifests = [data for path, data in table.files.content.items() if "/manifest/" in path]
+    assert {data[:11] for data in manifests} == {b'{"format":3'}
+    table.journal.purge(set)
+    successor = Undoable(table.files, 2)
+    successor.undo.undrop("EVENTS")
+    assert (successor.rows(), Undoable(table.files, 3).causes()) == ([1], [])
+
+
+def test_a_restore_starts_a_lineage_keeps_batch_numbers_and_can_be_undone(table):
+    old = table.record
+    table.append([2], replace=True)
+    table.append([3], batch=StreamBatch("s", "q", 0))
+    read = table.record
+    table.restore_last()
+    assert table.record.lineage_id not in (old.lineage_id, read.lineage_id)
+    with pytest.raises(AppendRefused, match="would be lost"):
+        table.appends.check_unchanged(table.record, [read.version])
+    table.append([4], batch=StreamBatch("s", "q", 1))
+    assert (table.rows(), table.causes()) == ([1, 4], ["RESTORE", "OVERWRITE"])
+    assert not list(table.journal.manifests())[-1].history
+    table.restore_last()
+    assert table.rows() == [2, 3]
+
+
+def test_a_jobs_update_enters_the_history_only_for_a_table(table):
+    table.update([2])
+    assert table.causes() == []
+    rows = Frame([3])
+    table.registry.tables.create(
+        "events", rows, rows.schema, TableDetails("default", "{}", "job"), IfExists.REPLACE
+    )
+    table.update([4])
+    table.restore_last()
+    assert (table.rows(), table.record.is_table) == ([3], True)
+
+
+def test_a_rename_takes_the_history_along_but_leaves_a_dropped_table(table):
+    table.drop()
+    table.update([2])
+    table.append([3], replace=True)
+    with pytest.raises(AppendRefused, match="already exists"):
+        table.undo.undrop("events")
+    table.registry.tables.rename("events", "other", "default")
+    table.sweep()
+    table = Undoable(table.files, 2)
+    table.undo.undrop("events")
+    assert table.rows() == [1]
+    table.name = "other"
+    table.restore_last()
+    assert table.rows() == [2]
+
+
+@pytest.mark.parametrize(("space", "kept"), [(history.MIN_SPACE, MAX_VERSIONS), (0, 2)])
+def test_the_history_of_a_table_is_bounded(table, monkeypatch, space, kept):
+    monkeypatch.setattr(history, "MIN_SPACE", space)
+    for _ in range(MAX_VERSIONS + 2):
+        table.append([2], replace=True)
+    table.journal.purge(set)
+    assert (len(table.causes()), table.folders()) == (kept, kept + 1)
+
+
+def test_a_busy_table_does_not_displace_a_dropped_one(table, monkeypatch):
+    table.drop()
+    monkeypatch.setattr(history, "MAX_MANIFEST_BYTES", 3 * len(table.journal.history()[0].line))
+    table.name = "busy"
+    table.update([1])
+    for _ in range(5):
+        table.append([2], replace=True)
+    assert (table.causes(), len(table.causes("busy")) <= 2) == (["DROP"], True)
+
+
+@pytest.mark.parametrize("cause", ["expired", "full"])
+def test_files_are_freed_when_the_period_ends_or_the_store_is_full(table, cause):
+    table.drop()
+    table.journal.folder.note_failure(StoreUnavailable("timeout"))
+    table.sweep()
+    assert table.folders() == 1
+    if cause == "expired":
+        table.journal.undo_period = 0
+    else:
+        table.journal.folder.note_failure(OSError(f"{CONTEXT}/objects/x: No space left on device"))
+    table.sweep()
+    assert (table.folders(), table.journal.history()) == (0, ())
+
+
+def test_a_vacuum_during_a_backup_says_so_and_completes_later(table):
+    table.append([2], replace=True)
+    with holding(table.files, "backup"):
+        assert (table.undo.vacuum("events"), table.folders()) == (["a backup is running"], 2)
+    table.registry.cleanup.catch_up()
+    assert (table.folders(), list(verify(table.files, CONTEXT, SECRET))) == (1, [])
+    assert (table.undo.purge("events"), table.folders(), table.causes()) == ([], 0, [])
+
+
+def test_a_version_with_a_lost_file_is_not_restored(table):
+    path = table.record.path
+    table.append([2], replace=True)
+    table.files.remove(f"{CONTEXT}/{path}")
+    with pytest.raises(AppendRefused, match="missing"):
+        table.restore_last()
+    assert table.rows() == [2]
+
+
+def test_a_copy_of_a_context_has_no_history(table):
+    table.append([2], replace=True)
+    transplant(table.files, Source(CONTEXT), "copy", SECRET)
+    copy = Undoable(table.files, context_id="copy")
+    assert (copy.rows(), copy.causes()) == ([2], [])
+
+
+@pytest.mark.parametrize(("reader", "needed"), [("#new", [{"a"}]), ("#unknown", []), ("", [])])
+def test_a_folder_loses_files_only_if_the_files_of_all_its_readers_are_known(table, reader, needed):
+    segment = DataSegment(table.record.version, 1, 1, 1, "", "sha 1 a\n", "new")
+    record = NamedObject("t", Kind.DATAFRAME, "", "", "", segments=(segment,))
+    assert list(partly_used([record], {segment.id + reader}).values()) == needed
+    assert not partly_used([record, table.record], ())
+
+
+def test_statements_are_told_from_descriptions_of_a_table_named_history():
+    assert not any(
+        map(is_about_history, ["desc history", "desc history;", "describe history.t", "desc history as json"])
+    )
+    assert parse("/* x */ DESC HISTORY s.`T` LIMIT 2;") == HistoryStatement(Verb.DESCRIBE, ("s", "t"), 2)
