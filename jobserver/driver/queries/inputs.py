@@ -28,6 +28,7 @@ from jobserver.driver.orders import JobFailed, RunOrder
 from jobserver.driver.queries.snapshots import age_warning, snapshots_among
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
 from jobserver.model import ErrorInfo, SqlQuery
+from jobserver.model.access.table_names import covers_object
 from jobserver.model.derived_statements import is_derived
 from jobserver.model.history_statements import is_about_history
 from jobserver.model.operations import ENDPOINTS, Operation, operation_of
@@ -108,7 +109,7 @@ class ActiveInputs:
         # In a shared session, other jobs could change what a query means. A statement about a view must not read that view.
         if self._shares_session or is_derived(query.text) or is_about_history(query.text):
             return QueryInputs({})
-        candidate_names = names_in(query.text, query.tables)
+        candidate_names = self._granted_names(query)
         find = self._registry.find_without_refresh if restore else self._registry.frame_in_memory
         versions = _versions_of(candidate_names, find)
         attempt.query.pin(versions)
@@ -123,7 +124,7 @@ class ActiveInputs:
 
     def for_cache_lookup(self, query: SqlQuery) -> QueryInputs:
         """The inputs of a query that is not a job yet. Empty if it would have to wait, restore or refresh. Never blocks."""
-        candidate_names = names_in(query.text, query.tables)
+        candidate_names = self._granted_names(query)
         if self._registry.commits_of(candidate_names):
             return QueryInputs({})
         found = self._registry.frames_at_hand(candidate_names) or ()
@@ -173,6 +174,16 @@ class ActiveInputs:
         return not any(derived.is_redefined(record.name) for record in records) and all(
             derived.sql_definitions.get(key) == derived.saved_sql_definitions.get(key) for key in keys
         )
+
+    def _granted_names(self, query: SqlQuery) -> Collection[str]:
+        """A quoted name with a dot is in the schema `default`, but may equal the object name of a table in another."""
+        names = names_in(query.text, query.tables)
+        if query.tables is None:
+            return names
+        schemas = {
+            each.name: each.table.schema for each in map(self._registry.record, names) if each and each.table
+        }
+        return [name for name in names if covers_object(query.tables, name, schemas.get(name, "default"))]
 
     def _has_stale_view(self, candidate_names: Collection[str]) -> bool:
         return any(map(self._registry.derived.is_stale, candidate_names))
