@@ -36,8 +36,9 @@
   {{ return(jobserver_replace_table() if replaces else dbt.materialization_incremental_spark()) }}
 {% endmaterialization %}
 
-{# dbt's generic snapshot needs only MERGE, and does not check the format. #}
+{# dbt's generic snapshot needs only MERGE, and does not check the format. It expects the model to have the key `database`. #}
 {% materialization snapshot, adapter='spark' %}
+  {% do model.setdefault('database', none) %}
   {{ return(dbt.materialization_snapshot_default() if jobserver_is_stored() else dbt.materialization_snapshot_spark()) }}
 {% endmaterialization %}
 

@@ -31,7 +31,7 @@ DBT = """
 import subprocess, sys, pathlib
 
 def dbt(command):
-    subprocess.run([pathlib.Path(sys.executable).with_name("dbt"), command], check=True, stdin=subprocess.DEVNULL)
+    subprocess.run([pathlib.Path(sys.executable).with_name("dbt"), *command.split()], check=True, stdin=subprocess.DEVNULL)
 """
 
 
@@ -50,6 +50,22 @@ def write_project(folder, balancer, project=PROJECT):
     write_files(folder, target, project)
 
 
+def thrift_target(port, context, schema):
+    return {
+        "type": "spark",
+        "method": "thrift",
+        "host": "127.0.0.1",
+        "port": port,
+        "auth": "CUSTOM",
+        "user": "ann",
+        "password": PASSWORD,
+        "schema": schema,
+        "threads": 4,
+        "poll_interval": 1,
+        "server_side_parameters": {"spark.jobserver.context": context},
+    }
+
+
 def write_files(folder, target, project):
     files = {**project, "profiles.yml": json.dumps({"shop": {"target": "ours", "outputs": {"ours": target}}})}
     for name, text in files.items():
@@ -66,24 +82,11 @@ def statuses(shell, folder, command):
 def test_the_thrift_method_builds_models_and_finds_them_after_the_driver_died(
     live, shop, thrift_port, client, tmp_path
 ):
-    target = {
-        "type": "spark",
-        "method": "thrift",
-        "host": "127.0.0.1",
-        "port": thrift_port,
-        "auth": "CUSTOM",
-        "user": "ann",
-        "password": PASSWORD,
-        "schema": "thrift_marts",
-        "threads": 4,
-        "poll_interval": 1,
-        "server_side_parameters": {"spark.jobserver.context": shop},
-    }
     named = {
         "models/named.sql": "select * from default.sales",
         "tests/all_sales.sql": "select 1 from {{ ref('named') }} having count(*) != 1000",
     }
-    write_files(tmp_path, target, PROJECT | named)
+    write_files(tmp_path, thrift_target(thrift_port, shop, "thrift_marts"), PROJECT | named)
     shell = client("dbt", DO_NOT_TRACK="1")
     shell.run(DBT)
     assert statuses(shell, tmp_path, "build") == ["pass"] * 3 + ["success"] * 4

@@ -31,8 +31,8 @@ SLOW = "where reflect('java.lang.Thread', 'sleep', 400 + id) != ''"
 WRITES = {
     "whole": f'spark.sql("insert overwrite whole {ROWS}").count()',
     "parts": f"""spark.sql("insert overwrite parts partition (day = 'a b:é') {ROWS}").count()""",
-    "saved": f'spark.sql("{ROWS}").write.saveAsTable("saved", mode="overwrite")',
-    "shuffled": f'spark.sql("{ROWS} {SLOW}").repartition(2).write.saveAsTable("shuffled", mode="overwrite")',
+    "saved": f'spark.sql("{ROWS}").write.saveAsTable("saved", "parquet", mode="overwrite")',
+    "shuffled": f'spark.sql("{ROWS} {SLOW}").repartition(2).write.saveAsTable("shuffled", "parquet", mode="overwrite")',
 }
 
 
@@ -89,8 +89,8 @@ def test_every_backup_has_one_whole_version(site, back_up, table):
             assert f"{paths[0].rpartition('/')[0]}/" in in_catalog
 
 
-def test_a_table_leaves_the_saved_catalog_if_its_overwrite_fails(site, back_up):
+def test_a_table_stays_in_the_saved_catalog_if_its_overwrite_fails(site, back_up):
     site.sql("create table failed using parquet as select 1 as id")
     code = "spark.range(1).where('raise_error(id) is null').write.saveAsTable('failed', mode='overwrite')"
     assert site.submit("code", "code:evaluate", "shop", {"code": code}).json["status"] == "ERROR"
-    assert f"{layout.TABLES}/failed/" not in back_up()[1]
+    assert f"{layout.TABLES}/failed/" in back_up()[1]

@@ -6,9 +6,7 @@ package jobserver;
 
 import java.util.ArrayList;
 import java.util.Collections;
-import java.util.LinkedHashSet;
 import java.util.List;
-import java.util.Set;
 import org.apache.spark.sql.catalyst.analysis.UnresolvedAttribute;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.Project;
@@ -43,11 +41,11 @@ final class TableFiles {
     static LogicalPlan exposeMetadata(LogicalPlan plan) {
         final LogicalPlan table = withoutAliases(plan);
         if (!(table instanceof View)) {
-            return keepingHidden(plan, (LogicalPlan) plan.mapChildren(new Plans.Rewrite() {
+            return (LogicalPlan) plan.mapChildren(new Plans.Rewrite() {
                 LogicalPlan rewrite(LogicalPlan child) {
                     return TableFiles.exposeMetadata(child);
                 }
-            }));
+            });
         }
         if (!TableReads.isTable(table) || StoredRows.rowsOf(table) == null || hasMetadata(table)) {
             return plan;
@@ -56,16 +54,6 @@ final class TableFiles {
         LogicalPlan result = new Project(plan.output(), wider);
         result.setTagValue(Project.hiddenOutputTag(), NamedTables.seq(Collections.singleton(Plans.column(wider, METADATA))));
         return result;
-    }
-
-    /** A join with USING has a fixed list of hidden columns. */
-    private static LogicalPlan keepingHidden(LogicalPlan old, LogicalPlan copy) {
-        if (copy != old && copy instanceof Project && copy.getTagValue(Project.hiddenOutputTag()).isDefined()) {
-            Set hidden = new LinkedHashSet(SessionParts.list(copy.metadataOutput()));
-            hidden.addAll(SessionParts.list(((Project) copy).child().metadataOutput()));
-            copy.setTagValue(Project.hiddenOutputTag(), NamedTables.seq(hidden));
-        }
-        return copy;
     }
 
     /** Adds `_metadata` to a version if `read` has it. */

@@ -1,9 +1,10 @@
 /*
  * Handles uses of a stored table's reported location, which is a glob of one version's files and names the table
- * (catalog/entries.py). A batch read gets the current rows. As a check of the analyzer, this class refuses the other uses.
+ * (catalog/entries.py). A batch read gets the current rows. As a check of the analyzer, this class refuses writes and external tables.
  */
 package jobserver;
 
+import java.io.IOException;
 import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -20,7 +21,7 @@ final class TableLocations extends scala.runtime.AbstractFunction1 {
     private static final Pattern LOCATION = Pattern.compile("/objects/(?:\\{|%7B)@([\\w.]+),");
     private static final Pattern REFUSED = Pattern.compile(
             "(InsertInto(HadoopFsRelation|\\w+Dir)|SaveIntoDataSource|Create(DataSource|Hive)?Table(AsSelect|Like)?"
-                    + "|AlterTable(SetLocation|AddPartition))Command|WriteToStream|StreamingRelation");
+                    + "|AlterTable(SetLocation|AddPartition))Command|WriteToStream");
 
     /** The table that the name "parquet.`LOCATION`" stands for, or null. Spark keeps no trace of the glob for such a name. */
     static String keyOf(List name) {
@@ -56,6 +57,7 @@ final class TableLocations extends scala.runtime.AbstractFunction1 {
                 Object paths = field instanceof CatalogTable ? (Object) ((CatalogTable) field).storage().locationUri() : field;
                 Matcher location = LOCATION.matcher(paths instanceof TreeNode ? "" : String.valueOf(paths));
                 if (location.find()) {
+                    deleteSinkLog(paths.toString());
                     throw NamedRelation.refuse("The location of the table " + location.group(1)
                             + " changes with every write, so it supports only batch reads. Use the table's name or a view,"
                             + " or create the table with USING parquet.");
@@ -66,5 +68,17 @@ final class TableLocations extends scala.runtime.AbstractFunction1 {
             this.apply(child);
         }
         return scala.runtime.BoxedUnit.UNIT;
+    }
+
+    /** Spark creates a file sink's log before the analysis, in a folder named like the glob. Readers would use that empty log. */
+    private static void deleteSinkLog(String sink) {
+        Matcher folder = Pattern.compile("FileSink\\[(.*/objects/\\{@[^/]*)/.*").matcher(sink);
+        try {
+            if (folder.matches()) {
+                new TableStore(SparkSession.active().sparkContext()).delete(new Path(folder.group(1)));
+            }
+        } catch (IOException error) {
+            throw NamedRelation.rethrow(error);
+        }
     }
 }

@@ -1,0 +1,96 @@
+"""Changes of stored tables from dbt with the shipped macros, from JDBC and from Spark Connect."""
+
+from importlib.resources import files
+
+import pytest
+
+from tests.clients.cluster import PASSWORD
+from tests.clients.interpreter import ClientError
+from tests.clients.test_dbt import DBT, PROJECT, statuses, thrift_target, write_files
+from tests.clients.test_jdbc_writes import CONNECT, rows
+
+SOURCE = "select * from changes.source"
+SNAPSHOT = "{{% snapshot {} %}} {{{{ config(unique_key='id', {}) }}}} select * from changes.source {{% endsnapshot %}}"
+MODELS = {
+    "dbt_project.yml": PROJECT["dbt_project.yml"],
+    "macros/jobserver.sql": (files("jobserver.client") / "dbt_macros.sql").read_text(),
+    "models/replaced.sql": "{{ config(materialized='table') }} "
+    "select id, if(v < 0, raise_error('negative'), v) v from changes.source",
+    "models/in_files.sql": "{{ config(materialized='table', file_format='orc') }}" + SOURCE,
+    "models/merged.sql": "{{ config(materialized='incremental', incremental_strategy='merge', unique_key='id', "
+    "on_schema_change='append_new_columns') }}" + SOURCE,
+    "snapshots/checked.sql": SNAPSHOT.format(
+        "checked", "strategy='check', check_cols=['v'], hard_deletes='invalidate'"
+    ),
+    "snapshots/timed.sql": SNAPSHOT.format("timed", "strategy='timestamp', updated_at='changed'"),
+}
+CREATE = "create table changes.source as select id, id v, timestamp'2026-01-01' changed from range(1, 4)"
+CHANGES = [
+    "delete from changes.source where id = 1",
+    "update changes.source set v = 20, changed = timestamp'2026-01-02' where id = 2",
+    "merge into changes.source t using (select 4 id, 4 v, timestamp'2026-01-02' changed) s on t.id = s.id "
+    "when matched then delete when not matched then insert *",
+]
+CHANGED = ["2 20", "3 3", "4 4"]
+
+
+@pytest.fixture
+def sql(shop, thrift_port, client):
+    """Runs a statement over JDBC, and returns its sorted rows as strings. The schema `changes` is new."""
+    python = client("jdbc")
+    python.run(CONNECT, url=f"hive://ann:{PASSWORD}@127.0.0.1:{thrift_port}/default?auth=CUSTOM", shop=shop)
+    rows(python, "create schema changes")
+    yield lambda text: sorted(" ".join(map(str, row)) for row in rows(python, text))
+    rows(python, "drop materialized view if exists replaced_total")
+    rows(python, "drop schema changes cascade")
+
+
+def test_dbt_replaces_merges_and_snapshots_what_jdbc_changes(sql, shop, thrift_port, client, tmp_path):
+    write_files(tmp_path, thrift_target(thrift_port, shop, "changes"), MODELS)
+    shell = client("dbt", DO_NOT_TRACK="1")
+    shell.run(DBT)
+    sql(CREATE)
+    sql("create table changes.replaced using parquet as select 'of an earlier release' note")
+    assert statuses(shell, tmp_path, "build") == ["success"] * 5
+    sql("create materialized view replaced_total as select sum(v) total from changes.replaced")
+
+    for statement in (*CHANGES, "alter table changes.source add column note string"):
+        sql(statement)
+    assert statuses(shell, tmp_path, "build") == ["success"] * 5
+    assert sql("table changes.replaced") == sql("select id, v from changes.in_files") == CHANGED
+    assert sql("select id, v from changes.merged where note is null") == ["1 1", *CHANGED]
+    history, later = "select id, v, dbt_valid_to is null from changes.", [f"{row} True" for row in CHANGED]
+    assert sql(history + "checked") == ["1 1 False", "2 2 False", *later]
+    assert sql(history + "timed") == ["1 1 True", "2 2 False", *later]
+
+    sql("update changes.source set v = -1 where id = 4")
+    with pytest.raises(ClientError):
+        shell.run("dbt('run --full-refresh')")
+    assert "negative" in (tmp_path / "target/run_results.json").read_text()
+    assert sql("table changes.replaced") == CHANGED
+    assert sql("select id, v from changes.merged") == ["2 20", "3 3", "4 -1"]
+    assert sql("table replaced_total") == ["27"]
+
+
+def test_spark_connect_saves_and_changes_a_table(sql, live, shop, client):
+    python, port = client("connect"), live.cluster.connect_ports[live.owner(shop)]
+    found = python.run(
+        """
+        from pyspark.sql import SparkSession, functions as f
+
+        spark = SparkSession.builder.remote(address).getOrCreate()
+        rows = spark.range(1, 4).selectExpr("id", "id v", "timestamp'2026-01-01' changed")
+        rows.write.saveAsTable("changes.source")
+        rows.where("id < 3").write.saveAsTable("changes.source", mode="overwrite")
+        rows.where("id = 3").write.saveAsTable("changes.source", mode="append")
+        for statement in changes:
+            spark.sql(statement)
+        table = spark.table("changes.source")
+        rows.alias("s").mergeInto("changes.source", f.expr("s.id = source.id")).whenNotMatched().insertAll().merge()
+        [[row[0] for row in table.select("_metadata.file_name").collect()], list(table.inputFiles())]
+        """,
+        address=f"sc://localhost:{port}/;context={shop};token={live.token('ann')}",
+        changes=CHANGES,
+    )
+    assert sql("select id, v from changes.source") == ["1 1", *CHANGED]
+    assert set() < set(found[0]) <= {path.rpartition("/")[2] for path in found[1]}
