@@ -64,6 +64,9 @@ def assemble_context(
         removing=lambda name: statements.removing(name),
         damage_reported=lambda reports: catalog.notice(reports),
         forget_outdated_plans=runtime.queries.forget_outdated_plans,
+        copy_to_file_table=lambda held, record: edits.copy_to_file_table(
+            held, record, runtime.names.forget_tables
+        ),
     )
     rebuilder = ProcessRebuilder(runtime.python, config.driver_id, services.rebuilt, runtime.store.data_file)
     registry: Registry = Registry(
@@ -94,7 +97,7 @@ def assemble_context(
         journal, registry, inputs, views, tables, statements, sessions, shared
     )
 
-    edits = TableEdits(
+    edits: TableEdits = TableEdits(
         spark,
         registry,
         catalog,

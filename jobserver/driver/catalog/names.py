@@ -96,6 +96,7 @@ class Names:
         """Start serving lookups from `registry` and `catalog`. Before this call, only a replica's queries find anything."""
         self._registry, self._inputs, self._catalog, self._writes = registry, inputs, catalog, writes
         self._serving = True
+        self.java.activate()
 
     def forget_tables(self) -> None:
         """Discards what a replica has learned about the catalog's tables."""

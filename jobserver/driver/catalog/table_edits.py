@@ -13,9 +13,10 @@ from pyspark.sql import DataFrame
 from checkpoint.contents import Keep, Operation
 from checkpoint.records import NamedObject, TableDetails
 from jobserver.driver.catalog import history
-from jobserver.driver.catalog.entries import NO_DETAILS, details_of
+from jobserver.driver.catalog.entries import NO_DETAILS, details_of, entry
 from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.catalog.statements import Statements
+from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.appends import AppendRefused
 from jobserver.driver.objects.held import LiveVersion
@@ -24,8 +25,10 @@ from jobserver.driver.objects.tables import Alteration, IfExists, NewRows
 from jobserver.driver.objects.undo import Undo
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.sessions import plan_of
+from jobserver.driver.spark.stored_rows import write_rows
 from jobserver.driver.threads.jobthreads import current
 from jobserver.model import AttemptRef
+from jobserver.pyspark_compat import handles
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +80,20 @@ class TableEdits:
     def execute_history(self, sql: str, session: Any) -> list[list[Any]]:
         """Executes one of the statements in `history.py`."""
         return history.execute(self.undo, sql, session, self._save_schema)
+
+    def copy_to_file_table(
+        self, held: LiveVersion, record: NamedObject, forget_tables: Callable[[], None]
+    ) -> None:
+        """Implements `RegistryHooks.copy_to_file_table`."""
+        self.catalog.use()
+        session, described = handles.java_session(self.spark.root), entry(record, None)
+        copy = java_classes.new(
+            self.spark.context, "FileTableCopy", session, record.name, described, record.schema
+        )
+        write_rows(held.value, copy.location())
+        copy.create()
+        forget_tables()
+        self.catalog.save()
 
     def _save_schema(self, schema: str) -> None:
         """The table is durable at once, so its schema must not wait for the end of the job that has created it."""

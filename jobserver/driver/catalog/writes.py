@@ -92,7 +92,8 @@ class NamedWrites:
         if job is not None and job.rebuilds is not None:
             if sink is not None:
                 raise AppendRefused(f"a job that rebuilds a named object cannot stream into {name}")
-            return  # the job's original run has stored these rows
+            if known and not self._registry.tables.is_table(name):
+                return  # the job's original run has stored these rows; a table may be a step of the recipe
         if (edit := request.edit()) is not None:
             self._edits.execute(name, edit, lambda: job and self._once_for(job, name), forget_lookups)
             return

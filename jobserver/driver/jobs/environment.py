@@ -53,7 +53,9 @@ class JobNamedObjects(NamedObjects):
             retention_column,
             level_chosen=storage_level is not None,
         )
-        return self._registry.get_or_create(checked_name(name), build, options, timeout, self._recipe)
+        return self._registry.get_or_create(
+            self._registry.conflicts.vacated(checked_name(name)), build, options, timeout, self._recipe
+        )
 
     def get(self, name: str, timeout: float = 60.0) -> Any:
         return self._registry.get(checked_name(name), timeout)
@@ -80,13 +82,17 @@ class JobNamedObjects(NamedObjects):
             retention_column,
             level_chosen=storage_level is not None,
         )
-        return self._registry.update(checked_name(name), build, options, timeout, self._recipe)
+        return self._registry.update(
+            self._registry.conflicts.vacated(checked_name(name)), build, options, timeout, self._recipe
+        )
 
     def forget(self, name: str) -> None:
-        self._registry.remove(checked_name(name), free=False)
+        if self._registry.conflicts.may_remove(checked_name(name)):
+            self._registry.remove(name, free=False)
 
     def destroy(self, name: str) -> None:
-        self._registry.remove(checked_name(name), free=True)
+        if self._registry.conflicts.may_remove(checked_name(name)):
+            self._registry.remove(name, free=True)
 
     def names(self) -> list[str]:
         return self._registry.names()
@@ -96,6 +102,8 @@ def sealer(
     ref: AttemptRef, progress: JobProgress, registry: Registry, recipe: Recipe | None = None
 ) -> Callable[[Any, Mapping[str, Callable[[], Any]]], None]:
     def commit(value: Any, updates: Mapping[str, Callable[[], Any]]) -> None:
+        for name in updates:
+            registry.conflicts.vacated(name)
         registry.update_together(updates, {ref.job_id: progress.saved(value)}, recipe)
 
     return commit

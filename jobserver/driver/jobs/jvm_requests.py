@@ -126,22 +126,28 @@ class _Requests(Conversation):
         return {"object": None if held is None else self._handed(held)}
 
     def _get_or_create(self, name: str, timeout: float) -> Message:
-        held = self._registry.find_or_create(checked_name(name), self._built, ObjectOptions(), timeout)
+        held = self._registry.find_or_create(
+            self._registry.conflicts.vacated(checked_name(name)), self._built, ObjectOptions(), timeout
+        )
         return {"object": self._handed(held)}
 
     def _update(self, name: str, timeout: float) -> Message:
-        held = self._registry.replace(checked_name(name), self._built, ObjectOptions(), timeout)
+        held = self._registry.replace(
+            self._registry.conflicts.vacated(checked_name(name)), self._built, ObjectOptions(), timeout
+        )
         return {"object": self._handed(held)}
 
     def _forget(self, name: str) -> Message:
-        self._registry.remove(checked_name(name), free=False)
+        if self._registry.conflicts.may_remove(checked_name(name)):
+            self._registry.remove(name, free=False)
         return {}
 
     def _destroy(self, name: str) -> Message:
         held = self._registry.held(checked_name(name))
         if held is not None and isinstance(held.value, JvmObject):
             self._called_back("removing", key=held.value.key)
-        self._registry.remove(name, free=True)
+        if self._registry.conflicts.may_remove(name):
+            self._registry.remove(name, free=True)
         return {}
 
     def _names(self) -> Message:

@@ -7,6 +7,7 @@ from typing import Any
 from pyspark.sql import DataFrame
 from pyspark.sql.functions import lit
 
+from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.build_settings import Settings, needs_own_computation, session_with
 from jobserver.driver.objects.held import Computation, LiveVersion
@@ -35,9 +36,7 @@ def check_schema(spark: Spark, schema: Any, java_session: Any) -> None:
 
 def detach(spark: Spark, held: LiveVersion, settings: Settings) -> None:
     """Move a DataFrame to a separate session with `settings`, so that resetting the job's session does not affect it."""
-    # Remove view nodes from the plan, because Spark forbids a permanent view over a plan that references a temporary view.
-    rule = getattr(handles.jvm(spark.context), "org.apache.spark.sql.catalyst.analysis.EliminateView$")
-    plan = getattr(rule, "MODULE$").apply(plan_of(held.value))
+    plan = java_classes.named(spark.context, "Plans").withoutViews(plan_of(held.value))
     java_frame = spark.java.rows_of(session_with(spark, settings), plan)
     hold(spark, held, java_frame, settings)
 

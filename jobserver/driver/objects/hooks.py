@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from checkpoint.damage import Report
 from checkpoint.manifest import NamedObject
+from jobserver.driver.objects.held import LiveVersion
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,3 +38,5 @@ class RegistryHooks:
     """Gets the context's current damage reports."""
     forget_outdated_plans: Callable[[set[int]], None]
     """Gets the serials of the current versions before dropped data is freed, because a cached plan keeps its files."""
+    copy_to_file_table: Callable[[LiveVersion, NamedObject], None]
+    """Durably creates a Parquet table with the name and the rows of a table."""

@@ -31,6 +31,7 @@ from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.late_writes import AsyncLimits, Lag
 from jobserver.driver.objects.lookup import Lookup
 from jobserver.driver.objects.maintenance import Maintenance
+from jobserver.driver.objects.name_conflicts import NameConflicts
 from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.origins import Recipe
 from jobserver.driver.objects.references import References
@@ -112,6 +113,7 @@ class Registry:
         self.tables = Tables(
             self._versions, storage, self.appends, self.derived, self.turns, self._builds.admit
         )
+        self.conflicts = NameConflicts(self._versions, self.appends, self.derived, self._seals, hooks)
         self.maintenance = Maintenance(
             self._versions, storage, self.appends, self.turns, self._restoration.warm_now
         )

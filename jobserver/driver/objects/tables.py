@@ -81,6 +81,10 @@ class Tables:
         self._turns = turns
         self._admit = admit
 
+    def is_table(self, name: str) -> bool:
+        """Whether SQL has created the object. Never waits."""
+        return (record := self._versions.stored.get(name)) is not None and record.is_table
+
     def create(self, name: str, frame: Any, schema: str, table: TableDetails, if_exists: IfExists) -> None:
         """Stores the rows of `frame` as a table with this JSON schema. Streams into a replaced table continue."""
         record = NamedObject(
@@ -90,6 +94,8 @@ class Tables:
             self._admit([name])
         read = self._appends.versions_read(name, frame)
         with self._written(name, frame, schema) as written, self._appends.lock(name):
+            if "." in name and not self.is_table(name):
+                self._claim(record)  # a job's DataFrame of this name is in the schema `default`
             if self._versions.known(name) and if_exists is IfExists.KEEP:
                 return
             if (old := self._versions.stored.get(name)) is None or if_exists is IfExists.FAIL:
@@ -137,6 +143,12 @@ class Tables:
     def _replace_files(
         self, record: NamedObject, new: NewRows, written: WrittenSegment, changes: Changes
     ) -> None:
+        replaced = sum(rows for files in new.files.values() for rows in files.values())
+        if changes.operation is Operation.UPDATE and written.segment.rows != replaced:
+            raise AppendRefused(
+                f"a subquery returned other rows each time that Spark ran it, so the update would lose or repeat rows of "
+                f"{record.name}; nothing was changed. Use MERGE, which reads its source once"
+            )
         if not (new.files or written.segment.rows):
             self._appends.amend(record, changes.operation)  # the acknowledgement must still pass the fence
             return
@@ -155,9 +167,10 @@ class Tables:
     def alter(self, name: str, compute: Callable[[LiveVersion, NamedObject], Alteration]) -> None:
         """Changes the columns or the details. Appends wait while files are rewritten, because they have the old columns."""
         self._appends.check(name)
+        self._appends.current(name)  # makes an async version read its files
         with self._turns.take(name), self._appends.locked(name, LOCK_TIMEOUT) as old:
             refuse_view(old)
-            new, old = compute(self._appends.loaded(old), old), self._appends.counted(old)
+            new, old = compute(self._in_files(old), old), self._appends.counted(old)
             if columns.as_nullable(new.schema) == columns.as_nullable(old.schema or "") and new.frame is None:
                 self._appends.amend(replace(old, table=new.table), Operation.ALTER)
                 return
@@ -179,16 +192,15 @@ class Tables:
         """Gives a table the name `new_name`, which is in `schema`. No file moves."""
         self._appends.check(name)
         self._appends.current(name)  # commits an async version
+        if name == new_name:
+            raise AppendRefused(f"the named object {name} already exists; rename it in two steps")
         first, second = sorted((name, new_name))  # all callers take build locks in this order
         with self._turns.take(name), self._appends.lock(first), self._appends.lock(second):
             self._appends.check(name)
             old = self._appends.counted(self._versions.stored[name])
             if old.definition is not None and old.definition.kind == VIEW:
                 raise AppendRefused(f"{name} is a {VIEW} and cannot be renamed")
-            if self._appends.loaded(old).record is None:
-                raise AppendRefused(
-                    f"{name} was updated during this statement, which has changed nothing; try again"
-                )
+            self._in_files(old)
             table = replace(old.table or TableDetails(schema, "{}"), schema=schema)
             record = changed_now(replace(old, name=new_name, table=table))
             self._claim(record)
@@ -202,6 +214,13 @@ class Tables:
         with _refusing():
             self._admit([record.name])
         self._claim(record)
+
+    def _in_files(self, record: NamedObject) -> LiveVersion:
+        if not (held := self._appends.loaded(record)).segments:
+            raise AppendRefused(
+                f"{record.name} was updated during this statement, which has changed nothing; try again"
+            )
+        return held
 
     def _claim(self, record: NamedObject) -> None:
         with self._versions.lock, _refusing():

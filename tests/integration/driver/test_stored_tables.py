@@ -217,6 +217,52 @@ def test_a_change_runs_again_after_an_overwrite_and_an_append_survives_a_new_col
     assert context.sql("table t") == [[5, 3, 31], [5, 4, 0]]
 
 
+def test_a_python_function_in_a_condition_finds_its_rows(context):
+    assert context.python("""
+        spark.udf.register("odd", lambda n: n % 2 == 1, "boolean")
+        spark.range(0, 8, 1, 4).write.saveAsTable("evens")
+        spark.sql("delete from evens where odd(id) and id < 6")
+        return sorted(row.id for row in spark.table("evens").collect())
+    """) == [0, 2, 4, 6, 7]
+
+
+def test_a_temporary_view_writes_to_its_table_and_fails_instead_of_returning_old_rows(context):
+    count, error = context.python("""
+        spark.table("evens").createTempView("early")
+        spark.sql("insert into early values (8)")
+        count = spark.table("early").count()
+        spark.sql("alter table evens rename column id to key")
+        try:
+            spark.table("early").count()
+        except Exception as error:
+            spark.catalog.dropTempView("early")
+            return count, str(error)
+    """)
+    assert count == 6
+    assert "given other columns" in error
+
+
+def test_the_named_objects_api_reads_a_table_but_neither_replaces_nor_drops_it(context):
+    assert context.python("""
+        objects, few = env.named_objects, spark.table("evens").where("key < 3")
+        objects.destroy("evens")
+        counts = [objects.get("evens").count(), objects.get_or_create("evens", lambda: few).count()]
+        return [*counts, spark.table("evens").count(), spark.table("default.evens").count()]
+    """) == [6, 2, 2, 6]
+
+
+def test_an_insert_during_the_conversion_of_a_file_table_fails_instead_of_being_lost(context, tmp_path):
+    context.sql("create table old using parquet as select 1 id")
+    job = context.start_gated(
+        tmp_path / "gate", "create or replace table old using jobserver as select id + GATE id from old"
+    )
+    error = context.error("insert into old values (2)")
+    (tmp_path / "gate").touch()
+    assert "during this write" in error
+    assert context.driver.outcome(job)["kind"] == "finished"
+    assert context.sql("table old") == [[1]]
+
+
 def test_a_dataframe_that_a_job_has_named_can_be_changed_and_survives_the_driver(context):
     rows = "select int(id) id, array(named_struct('a', int(id), 'b', 'x')) s, 'secret' gone from range(0, 4, 1, 4)"
     context.python(" env.named_objects.update('Frame', lambda: spark.sql(config['rows']))", rows=rows)
@@ -238,6 +284,7 @@ def test_a_dataframe_that_a_job_has_named_can_be_changed_and_survives_the_driver
         "table t",
         "table ours.t_moved",
         "show create table ours.t",
+        "table default.evens",
     ]
     before = context.results(*statements)
     assert before[0] == [[0, 0, None], [1, 1, None], [2, 2, None], [5000000000, 3, None]]

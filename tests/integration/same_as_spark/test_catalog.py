@@ -144,14 +144,13 @@ def test_an_unqualified_name_belongs_to_the_current_schema(client):
 @pytest.mark.parametrize(
     "text",
     [
-        "truncate table cat_sales",
         "drop view cat_sales",
         "create table cat_sales using parquet as select 99 as id",
         "create or replace view cat_sales as select 99 as id",
         "alter view cat_sales rename to cat_other",
     ],
 )
-async def test_a_name_cannot_be_truncated_dropped_as_a_view_or_redefined(client, jdbc, text):
+async def test_a_name_cannot_be_dropped_as_a_view_or_redefined(client, jdbc, text):
     assert "status" in client.reply(text)
     with pytest.raises(HiveError):
         await jdbc.rows(text)

@@ -56,6 +56,8 @@ public final class NamedTables {
     final Map covered = new ConcurrentHashMap();
     /** Null before `install`. */
     SparkContext context;
+    /** False in a standby. */
+    volatile boolean isActive;
     private TableAccess tableAccess;
     final CatalogRequests requests = new CatalogRequests();
     private final SqlDefinitions definitions = new SqlDefinitions(this.requests);
@@ -85,7 +87,11 @@ public final class NamedTables {
         this.tableAccess = new TableAccess(this, extensions);
     }
 
-    /** A replica has looked for tables in a catalog that lacked those of the context. */
+    public void activate() {
+        this.isActive = true;
+    }
+
+    /** Call it if tables have appeared that no session has created. A replica, for example, lacked those of the context. */
     public void forgetTables() {
         this.taken.clear();
     }
@@ -823,9 +829,6 @@ public final class NamedTables {
                     this.lookup.names.covered.put(name, new WeakReference(plan));
                 }
                 return;
-            }
-            if (this.lookup.describe(name) != null && !this.lookup.exists(name)) {
-                throw NamedRelation.refuse("A client's global view is stored under its name, but " + name + " is a table. Choose another name.");
             }
             if (!replace && this.exists(name)) {
                 super.create(name, view, true);

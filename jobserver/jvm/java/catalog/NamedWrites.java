@@ -5,6 +5,8 @@
  */
 package jobserver;
 
+import org.apache.spark.sql.catalyst.analysis.UnresolvedTableOrView;
+import org.apache.spark.sql.catalyst.catalog.TemporaryViewRelation;
 import java.util.Arrays;
 import org.apache.spark.sql.catalyst.AliasIdentifier;
 import java.lang.reflect.InvocationHandler;
@@ -61,6 +63,9 @@ public final class NamedWrites extends Rule {
             StoredCatalog.install(this.lookup, this.session);
             this.installed = true;
         }
+        if (plan instanceof UnresolvedTableOrView) {
+            this.lookup.names.responses().put(StoredCatalog.ONLY_DESCRIBES, plan);
+        }
         final NamedWrites rule = this;
         return ((LogicalPlan) plan).resolveOperators(new scala.runtime.AbstractPartialFunction() {
             public boolean isDefinedAt(Object node) {
@@ -91,6 +96,7 @@ public final class NamedWrites extends Rule {
         if (write instanceof InsertIntoStatement) {
             Object[] fields = CaseClasses.fieldsOf(write);
             NamedRelation target = this.targetOf(fields[0]);
+            target = target == null ? this.behindTemporaryView(fields[0]) : target;
             if (target == null) {
                 return write;
             }
@@ -207,6 +213,15 @@ public final class NamedWrites extends Rule {
         NamedRelation hidden = this.hidden((UnresolvedRelation) table);
         String key = hidden == null ? this.keyOf((UnresolvedRelation) table) : null;
         return key == null ? hidden : NamedRelation.find(this.lookup, this.session, key);
+    }
+
+    /** Spark lets INSERT write through a temporary view that was made of a whole table. */
+    private NamedRelation behindTemporaryView(Object table) {
+        Object view = table instanceof UnresolvedRelation ? SessionParts.orNull(this.lookup.catalog.getRawLocalOrGlobalTempView(((UnresolvedRelation) table).multipartIdentifier())) : null;
+        Object plan = view == null ? null : SessionParts.orNull(((TemporaryViewRelation) view).plan());
+        plan = plan == null ? null : TableFiles.withoutAliases((LogicalPlan) plan);
+        boolean isTable = TableReads.isTable(plan) && !this.lookup.exists(TableReads.keyOf(plan));
+        return isTable ? NamedRelation.find(this.lookup, this.session, TableReads.keyOf(plan)) : null;
     }
 
     /** The DataFrame of a name with the prefix HIDDEN, or of a reported location. Null for other names. */

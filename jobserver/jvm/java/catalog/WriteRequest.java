@@ -44,6 +44,9 @@ public final class WriteRequest {
 
     /** Waits for the driver's response. Throws Spark's own exception if the rows could not be computed. */
     void send() {
+        if (this.statement == null && this.target.description != null && this.target.description.isTable) {
+            WriteGuard.checkStoredTable(this.target.session);
+        }
         String id = UUID.randomUUID().toString();
         PENDING.put(id, this);
         try {

@@ -1,6 +1,7 @@
 /* Builds and rewrites Spark's plans, in a way that works with every supported release of Spark and with Janino. */
 package jobserver;
 
+import org.apache.spark.sql.catalyst.plans.logical.View;
 import java.util.ArrayList;
 import org.apache.spark.sql.Dataset;
 import org.apache.spark.sql.SparkSession;
@@ -19,7 +20,16 @@ import org.apache.spark.sql.types.DataType;
 import org.apache.spark.sql.types.StructType;
 import scala.Option;
 
-final class Plans {
+public final class Plans {
+    /** A plan that no longer follows the tables it reads, and that a permanent view may read. */
+    public static LogicalPlan withoutViews(LogicalPlan plan) {
+        return (LogicalPlan) plan.transformUpWithSubqueries(new Rewrite() {
+            LogicalPlan rewrite(LogicalPlan node) {
+                return node instanceof View ? ((View) node).child() : node;
+            }
+        });
+    }
+
     static SessionState stateOf(SparkSession session) {
         return (SessionState) session.sessionState();
     }

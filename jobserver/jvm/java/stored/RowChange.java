@@ -4,6 +4,8 @@
  */
 package jobserver;
 
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.catalyst.trees.TreePattern;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
@@ -151,6 +153,7 @@ public final class RowChange extends TableEdit {
     private LogicalPlan withCurrentInputs(LogicalPlan version) {
         final Map versions = new HashMap(Collections.singletonMap(this.target.name, version));
         final Map lookedUp = this.lookedUp;
+        final SparkSession session = this.target.session;
         final NamedTables.Lookup lookup = this.target.lookup;
         return (LogicalPlan) this.statement.transformUpWithSubqueries(new Plans.Rewrite() {
             LogicalPlan rewrite(LogicalPlan node) {
@@ -165,10 +168,7 @@ public final class RowChange extends TableEdit {
                         && !(seen instanceof LogicalPlan && TableReads.readsSameRows(node, (LogicalPlan) seen))) {
                     return node; // a DataFrame from before the statement keeps its rows
                 }
-                if (!versions.containsKey(key)) {
-                    versions.put(key, lookup.version(key));
-                }
-                return ((View) TableReads.rebind(node, (LogicalPlan) versions.get(key))).child();
+                return ((View) TableReads.current(node, key, versions, lookup, session)).child();
             }
         });
     }
@@ -214,7 +214,8 @@ public final class RowChange extends TableEdit {
         if (condition instanceof And) {
             return withSimpleFilters(withSimpleFilters(scan, ((And) condition).left()), ((And) condition).right());
         }
-        boolean simple =
+        // Python functions read ahead, so the rows that pass them could get the name of a later file.
+        boolean simple = !condition.containsPattern(TreePattern.PYTHON_UDF()) &&
                 condition.references().subsetOf(scan.outputSet()) && !SubqueryExpression.hasSubquery(condition);
         return simple ? (LogicalPlan) new Filter(condition, scan) : scan;
     }

@@ -14,6 +14,9 @@ import org.apache.spark.sql.execution.datasources.v2.V2SessionCatalog;
 import scala.Option;
 
 final class StoredCatalog extends V2SessionCatalog {
+    /** Marks an analysis by which `spark.catalog` finds the type of a name. It gets a named DataFrame as a view. */
+    static final Object ONLY_DESCRIBES = new Object();
+
     private final NamedTables.Lookup lookup;
     private final SparkSession session;
 
@@ -42,7 +45,8 @@ final class StoredCatalog extends V2SessionCatalog {
 
     public Table loadTable(Identifier name) {
         NamedRelation found = this.find(name);
-        return found == null ? super.loadTable(name) : (Table) new StoredTable(found, false);
+        boolean asListed = found == null || !found.description.isTable && this.lookup.names.responses().containsKey(ONLY_DESCRIBES);
+        return asListed ? super.loadTable(name) : (Table) new StoredTable(found, false);
     }
 
     public Table alterTable(Identifier name, org.apache.spark.sql.connector.catalog.TableChange... changes) {

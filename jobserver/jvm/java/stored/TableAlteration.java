@@ -64,6 +64,9 @@ public final class TableAlteration extends TableEdit {
                 this.describe(description, change);
                 continue;
             }
+            if (change instanceof UpdateColumnType && !old.sameType(this.target.schema())) {
+                throw NamedRelation.refuse("The columns of " + this.target.name + " have changed while the statement waited. Try again.");
+            }
             String[] path = ((ColumnChange) change).fieldNames();
             StructType next = this.changed(schema, (ColumnChange) change);
             boolean byName =
@@ -102,7 +105,7 @@ public final class TableAlteration extends TableEdit {
             DataType from = ((StructField) ((scala.Tuple2) found.get())._2()).dataType(),
                     to = ((UpdateColumnType) change).newDataType();
             String types = from.catalogString() + " to " + to.catalogString();
-            if (!from.equals(to) && (types.matches(LOSSY) || !schema.sameType(this.target.schema()))) {
+            if (!from.equals(to) && types.matches(LOSSY)) {
                 throw NamedRelation.refuse("Changing the column " + column + " from " + types
                         + " could change its values. Use CREATE OR REPLACE TABLE with a CAST.");
             }

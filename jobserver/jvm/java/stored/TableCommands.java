@@ -63,11 +63,7 @@ public final class TableCommands extends Rule {
                     node = TableLocations.resolve(rule, rule.session, (LogicalRelation) node);
                 }
                 if (TableReads.isTable(node)) {
-                    String key = TableReads.keyOf(node);
-                    if (!versions.containsKey(key)) {
-                        versions.put(key, rule.lookup().version(key));
-                    }
-                    return TableReads.rebind(node, (LogicalPlan) versions.get(key));
+                    return TableReads.current(node, TableReads.keyOf(node), versions, rule.lookup(), rule.session);
                 }
                 TableEdit edit = rule.editFor(node);
                 return edit == null ? node : edit.command();

@@ -241,9 +241,18 @@ public final class TableCreation extends TableEdit {
                             ? " is not a table in the context's checkpoint, or also names a named object. Drop it first."
                             : " does not exist. Use CREATE OR REPLACE TABLE."));
         }
-        this.store(schema, replaces);
-        if (converts) {
+        WriteGuard.checkStoredTable(this.target.session);
+        if (!converts) {
+            this.store(schema, replaces);
+            return;
+        }
+        FileTable old = lookup.names.tableAccess().fileTables().get((schema + "." + name).toLowerCase(Locale.ROOT));
+        old.countConversions(1);
+        try {
+            this.store(schema, true);
             lookup.tables().dropHidden(this.existing());
+        } finally {
+            old.countConversions(-1);
         }
     }
 

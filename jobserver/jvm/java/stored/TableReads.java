@@ -4,6 +4,17 @@
  */
 package jobserver;
 
+import java.util.Collections;
+import java.util.Map;
+import java.util.Set;
+import org.apache.spark.sql.SparkSession;
+import org.apache.spark.sql.catalyst.TableIdentifier;
+import org.apache.spark.sql.connector.catalog.SupportsRead;
+import org.apache.spark.sql.connector.catalog.TableCapability;
+import org.apache.spark.sql.connector.read.ScanBuilder;
+import org.apache.spark.sql.execution.QueryExecution;
+import org.apache.spark.sql.types.StructType;
+import org.apache.spark.sql.util.CaseInsensitiveStringMap;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -58,6 +69,27 @@ public final class TableReads extends Rule {
     static LogicalPlan rebind(LogicalPlan view, LogicalPlan version) {
         LogicalPlan rows = version == null || readsSameRows(view, version) ? null : withColumnsOf(view, version);
         return rows == null ? view : (LogicalPlan) CaseClasses.with(view, "child", rows);
+    }
+
+    /**
+     * Makes a result of this rule read the current rows. `versions` collects them by name, so that a query reads only one version.
+     * If the table is gone or has other columns, the result fails when it is scanned, because Spark also normalizes a plan to
+     * uncache it. A standby warms up with recorded plans, which stay as they are.
+     */
+    static LogicalPlan current(LogicalPlan view, String key, Map versions, NamedTables.Lookup lookup, SparkSession session) {
+        if (!versions.containsKey(key)) {
+            versions.put(key, isTable(view) && lookup.exists(key) ? null : lookup.version(key));
+        }
+        LogicalPlan version = (LogicalPlan) versions.get(key);
+        if (version == null ? !lookup.names.isActive : readsSameRows(view, version)) {
+            return view;
+        }
+        TableIdentifier name = ((View) view).desc().identifier();
+        if (version == null && lookup.catalog.tableExists(name)) { // it has become a file table
+            version = ((QueryExecution) session.table(name.quotedString()).queryExecution()).analyzed();
+        }
+        LogicalPlan rows = version == null ? null : withColumnsOf(view, version);
+        return (LogicalPlan) CaseClasses.with(view, "child", rows == null ? StoredRows.relationOf(new Outdated(key, view.schema()), view.output()) : rows);
     }
 
     static boolean readsSameRows(LogicalPlan one, LogicalPlan other) {
@@ -131,5 +163,32 @@ public final class TableReads extends Rule {
                 return (LogicalPlan) CaseClasses.with(child, "table", new V1Table((CatalogTable) shown));
             }
         });
+    }
+
+    static final class Outdated implements SupportsRead {
+        private final String name;
+        private final StructType schema;
+
+        Outdated(String name, StructType schema) {
+            this.name = name;
+            this.schema = schema;
+        }
+
+        public String name() {
+            return this.name;
+        }
+
+        public StructType schema() {
+            return this.schema;
+        }
+
+        public Set capabilities() {
+            return Collections.singleton(TableCapability.BATCH_READ);
+        }
+
+        public ScanBuilder newScanBuilder(CaseInsensitiveStringMap options) {
+            throw NamedRelation.refuse("The table " + this.name + " was dropped, renamed or given other columns after this query, DataFrame"
+                    + " or temporary view was created. Create that again.");
+        }
     }
 }

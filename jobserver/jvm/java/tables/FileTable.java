@@ -43,6 +43,7 @@ final class FileTable {
     private volatile boolean isGone;
 
     private boolean hasCommitted;
+    private int conversions;
 
     FileTable(FileTables tables, String name) {
         this.tables = tables;
@@ -105,6 +106,13 @@ final class FileTable {
         }
     }
 
+    /** Commits fail while a statement replaces this table with a stored one, which would lack their rows. */
+    void countConversions(int change) {
+        this.lock.writeLock().lock();
+        this.conversions += change;
+        this.lock.writeLock().unlock();
+    }
+
     void commitInTurn(TableChange change, Set replaced, boolean marksSuccess) throws Exception {
         this.lock.writeLock().lock();
         try {
@@ -112,7 +120,7 @@ final class FileTable {
             if (!this.running.contains(change)) {
                 throw new IOException("the write was canceled");
             }
-            if (this.isGone) {
+            if (this.isGone || this.conversions > 0) {
                 throw new IOException("table " + this.name + " was dropped, replaced or renamed during this write");
             }
             for (Object folder : replaced) {

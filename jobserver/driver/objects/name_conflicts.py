@@ -1,0 +1,69 @@
+"""Keeps the named objects API from replacing or dropping a table that SQL has created. Does not depend on Spark.
+
+A job may name an object like a table, and often builds it from that table. Only a file table can exist beside such an object.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from checkpoint.contents import Keep
+from checkpoint.records import NamedObject
+from jobserver.driver.objects.appends import AppendRefused, Appends
+from jobserver.driver.objects.derived import DerivedFrames
+from jobserver.driver.objects.hooks import RegistryHooks
+from jobserver.driver.objects.seals import Seals
+from jobserver.driver.objects.versions import Versions
+from jobserver.driver.threads.jobthreads import current
+
+_VERB = "used as the name of another object"
+
+
+@dataclass(frozen=True, slots=True)
+class NameConflicts:
+    """Thread-safe."""
+
+    versions: Versions
+    appends: Appends
+    derived: DerivedFrames
+    seals: Seals
+    hooks: RegistryHooks
+
+    def vacated(self, name: str) -> str:
+        """Returns `name`, after turning a table of that name into a file table. Raises the errors of `Appends.commit`."""
+        if self._table(lower_name := name.lower()):
+            with self.appends.lock(lower_name):
+                if record := self._table(lower_name):
+                    self._convert(record)
+        return name
+
+    def may_remove(self, name: str) -> bool:
+        """False for a table. The calling job then gets a warning."""
+        if record := self._table(name):
+            _warn(f"{name} is a table, so it was not removed. Use DROP TABLE.")
+        return record is None
+
+    def _convert(self, record: NamedObject) -> None:
+        name = record.name
+        if record.batches or record.definition or record.retention:
+            raise AppendRefused(
+                f"{name} cannot be {_VERB}, because it is a table with a stream or a retention period"
+            )
+        with self.derived.removing(name, _VERB):
+            pass  # refuses before the copy, during which no lock may hold up the refreshes of views
+        self.hooks.copy_to_file_table(self.appends.loaded(record), record)
+        with self.derived.removing(name, _VERB):
+            self.seals.seal_removal(name, True, Keep.TABLES)
+        _warn(
+            f"The table {name} is now a Parquet file table, because this job gave its name to a named object. "
+            "To replace the rows of a table, use INSERT OVERWRITE."
+        )
+
+    def _table(self, name: str) -> NamedObject | None:
+        record = self.versions.stored.get(name)
+        return record if record is not None and record.is_table else None
+
+
+def _warn(text: str) -> None:
+    if attempt := current():
+        attempt.warn(text)
