@@ -29,7 +29,10 @@ public final class SqlDefinitions implements ExternalCatalogEventListener {
     }
 
     static boolean areFollowed(SparkSession session) {
-        return session.sparkContext().conf().get("spark.sql.catalogImplementation", "in-memory").equals("in-memory");
+        return session.sparkContext()
+                .conf()
+                .get("spark.sql.catalogImplementation", "in-memory")
+                .equals("in-memory");
     }
 
     /** Reports all definitions of the restored catalog, and from now on their changes. */
@@ -79,7 +82,10 @@ public final class SqlDefinitions implements ExternalCatalogEventListener {
         boolean exists = all.databaseExists(schema);
         String key = TableDescription.keyOf(schema, name);
         this.note(VIEW + key, exists && all.tableExists(schema, name) ? of(all.getTable(schema, name)) : null, changes);
-        this.note(FUNCTION + key, exists && all.functionExists(schema, name) ? of(all.getFunction(schema, name)) : null, changes);
+        this.note(
+                FUNCTION + key,
+                exists && all.functionExists(schema, name) ? of(all.getFunction(schema, name)) : null,
+                changes);
     }
 
     private void note(String key, Definition found, Map changes) {
@@ -114,19 +120,27 @@ public final class SqlDefinitions implements ExternalCatalogEventListener {
 
     /** For a replica's query: a CatalogTable, a CatalogFunction, or true for a schema. Otherwise null. */
     Object replicated(NamedTables.Lookup lookup, String kind, String schema, String name) {
-        Object found = this.plans == null ? null : this.requests.getDefinition(lookup.asker(), kind + TableDescription.keyOf(schema, name));
+        Object found = this.plans == null
+                ? null
+                : this.requests.getDefinition(lookup.asker(), kind + TableDescription.keyOf(schema, name));
         return found instanceof Definition ? ((Definition) found).entry : found;
     }
 
     /** Null unless a catalog's entry is a view or a SQL function. */
     static Definition of(Object entry) {
-        if (entry instanceof CatalogTable && ((CatalogTable) entry).tableType().name().equals("VIEW")) {
+        if (entry instanceof CatalogTable
+                && ((CatalogTable) entry).tableType().name().equals("VIEW")) {
             CatalogTable view = (CatalogTable) entry;
             Map properties = new TreeMap(JavaConverters.mapAsJavaMap(view.properties()));
             Object schema = properties.getOrDefault("view.catalogAndNamespace.part.1", NamedTables.SCHEMA);
-            return new Definition(entry, "" + SessionParts.orNull(view.viewText()), schema, view.schema().json() + properties);
+            return new Definition(
+                    entry,
+                    "" + SessionParts.orNull(view.viewText()),
+                    schema,
+                    view.schema().json() + properties);
         }
-        if (!(entry instanceof CatalogFunction) || !((CatalogFunction) entry).className().equals("sqlFunction.")) {
+        if (!(entry instanceof CatalogFunction)
+                || !((CatalogFunction) entry).className().equals("sqlFunction.")) {
             return null;
         }
         StringBuilder json = new StringBuilder();
@@ -134,7 +148,8 @@ public final class SqlDefinitions implements ExternalCatalogEventListener {
             json.append(((FunctionResource) part).uri().substring(3)); // each part begins with its index
         }
         Map parts = TableDescription.parse(json.toString());
-        String text = parts.get("sqlFunction.inputParam") + "\n" + parts.get("sqlFunction.expression") + "\n" + parts.get("sqlFunction.query");
+        String text = parts.get("sqlFunction.inputParam") + "\n" + parts.get("sqlFunction.expression") + "\n"
+                + parts.get("sqlFunction.query");
         return new Definition(entry, text, NamedTables.SCHEMA, json.toString());
     }
 
@@ -149,7 +164,9 @@ public final class SqlDefinitions implements ExternalCatalogEventListener {
                 CatalogTable view = node instanceof View && !((View) node).isTempView() ? ((View) node).desc() : null;
                 boolean isUsed = view != null
                         && view.identifier().catalog().contains(NamedTables.CATALOG)
-                        && used.containsKey(SqlDefinitions.VIEW + TableDescription.keyOf(view.database(), view.identifier().table()));
+                        && used.containsKey(SqlDefinitions.VIEW
+                                + TableDescription.keyOf(
+                                        view.database(), view.identifier().table()));
                 return isUsed ? (LogicalPlan) SessionParts.list(node.children()).get(0) : node;
             }
         });
@@ -163,7 +180,10 @@ public final class SqlDefinitions implements ExternalCatalogEventListener {
             this.entry = entry;
             this.fields.put("text", text);
             this.fields.put("schema", schema);
-            this.fields.put("digest", UUID.nameUUIDFromBytes((text + details).getBytes(StandardCharsets.UTF_8)).toString());
+            this.fields.put(
+                    "digest",
+                    UUID.nameUUIDFromBytes((text + details).getBytes(StandardCharsets.UTF_8))
+                            .toString());
         }
 
         public String json() {

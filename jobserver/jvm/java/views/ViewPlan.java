@@ -52,7 +52,8 @@ public final class ViewPlan {
         this.session = (SessionState) ((SparkSession) session).sessionState();
         this.text = text;
         this.session.analyzer(); // attaches the lookup
-        NamedTables.Lookup lookup = (NamedTables.Lookup) Reflection.get(this.session.catalog().tempViews(), "lookup");
+        NamedTables.Lookup lookup =
+                (NamedTables.Lookup) Reflection.get(this.session.catalog().tempViews(), "lookup");
         lookup.assumed = TableDescription.parse(assumed);
         lookup.used = SqlDefinitions.areFollowed((SparkSession) session) ? this.used : null;
         this.session.catalogManager().setCurrentCatalog((String) schema.get(0));

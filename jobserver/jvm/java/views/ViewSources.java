@@ -94,7 +94,8 @@ final class ViewSources {
                     true, "reads the view " + ((View) plan).desc().identifier().table() + ", which can be replaced");
         }
         this.note(plan.children().isEmpty() && !type.matches(FIXED_LEAVES), "reads data outside named DataFrames");
-        this.reachesOutside |= plan.children().isEmpty() ? !type.matches(FIXED_LEAVES) : type.equals("ScriptTransformation");
+        this.reachesOutside |=
+                plan.children().isEmpty() ? !type.matches(FIXED_LEAVES) : type.equals("ScriptTransformation");
         this.note(type.equals("Sample"), "takes a sample");
         this.note(type.matches("SQL.*|ScriptTransformation"), "calls code that can be replaced");
         for (Object each : SessionParts.list(plan.expressions())) {
