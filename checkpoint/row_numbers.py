@@ -14,6 +14,7 @@ from checkpoint.contents import Operation
 from checkpoint.records import NamedObject, RowNumbers
 
 _REPLACING = (Operation.CREATE, Operation.REPLACE, Operation.OVERWRITE, Operation.TRUNCATE)
+_UPDATING = (Operation.UPDATE, Operation.MERGE, Operation.REPLACE_WHERE)
 _KEEPING_ROWS = (Operation.ALTER, Operation.CHANGE_COLUMNS, Operation.RENAME)
 
 
@@ -63,8 +64,11 @@ def renumbered(
         untouched = sum(one.rows for one, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
         end = end_of(old).rows
         numbers = replace(numbers, first=max(numbers.first, end - untouched), removed=end - (new.rows or 0))
-    elif old is None or operation not in _KEEPING_ROWS:
+    elif operation in _UPDATING:
         return new
+    elif old is None or operation not in _KEEPING_ROWS:
+        # Restored rows may belong to an earlier generation, whose readers must not treat them as new.
+        numbers = RowNumbers(0, _numbers_of(new).sequence)
     return replace(new, table=replace(new.table, numbers=replace(numbers, lineage=new.lineage_id)))
 
 

@@ -90,7 +90,7 @@ class GetColumns:
 
 @dataclass(frozen=True, slots=True)
 class GetOffset:
-    """Returns the offset after the last row of a table, or `start` if no row follows that. A new stream has the offset "", before all rows."""
+    """Returns the offset after the last row of a table, or `start` if no row follows. `start` is empty for a new stream."""
 
     name: str
     start: str

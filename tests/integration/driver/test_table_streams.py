@@ -78,7 +78,7 @@ def test_an_unfinished_batch_has_the_same_rows_after_compaction_and_a_failover(c
     second = read("log")
     uncommit("log", 1)
     location = lambda: dict(row[:2] for row in sql("describe extended log"))["Location"]
-    oldest = location().partition("/objects/")[2].partition(",")[0]
+    oldest = location().split(",")[1]
     sql(*(f"insert into log values ({id})" for id in range(6, 20)))
     while oldest in location():
         time.sleep(0.2)

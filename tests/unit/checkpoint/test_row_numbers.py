@@ -46,6 +46,7 @@ def test_an_offset_stays_before_the_first_unread_row(table, position):
         after(SECOND, Operation.UPDATE, c=5, b=3),
         after(after(SECOND, Operation.MERGE, c=8), Operation.ALTER, c=8),
         after(SECOND, None, c=8),
+        after(after(SECOND, Operation.TRUNCATE, c=0), Operation.RESTORE, a=5, b=3),
         replace(SECOND, lineage="rolled back"),
     ],
 )

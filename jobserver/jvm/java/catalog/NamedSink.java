@@ -160,7 +160,8 @@ public final class NamedSink implements Sink {
         table.description = this.target.description;
         LogicalPlan insert = table.insert(new Project(NamedTables.seq(columns), rows), false, true);
         SessionState state = Plans.stateOf(session);
-        LogicalPlan resolved = state.executePlan(insert, state.executePlan$default$2()).analyzed();
+        LogicalPlan resolved =
+                state.executePlan(insert, state.executePlan$default$2()).analyzed();
         return Plans.frame(session, ((InsertIntoDataSourceCommand) resolved).query());
     }
 

@@ -106,7 +106,8 @@ public final class TableSource implements StreamSourceProvider {
                 throw NamedRelation.refuse("A column of " + this.table.name + " was renamed, dropped or changed."
                         + " Call readStream.table again, and restart the stream from its checkpoint.");
             }
-            QueryExecution query = (QueryExecution) Plans.frame(this.table.session, rows).queryExecution();
+            QueryExecution query =
+                    (QueryExecution) Plans.frame(this.table.session, rows).queryExecution();
             Object[] given = {query.toRdd(), this.schema(), Boolean.TRUE};
             try {
                 return (Dataset) Reflection.call(this.table.session, "internalCreateDataFrame", given);

@@ -136,7 +136,8 @@ def test_files_are_read_with_options_that_override_lenient_settings():
 )
 def test_the_jvm_asks_the_driver_only_about_likely_statements(sql):
     java = (Path(jobserver.__file__).parent / "jvm/java/catalog/DerivedStatements.java").read_text()
-    pattern = json.loads(re.search(r'Pattern\.compile\((".*")\)', java)[1]).replace("(?iU)", "(?i)")
+    literals = re.findall(r'"[^"]*"', re.search(r'(?s)Pattern\.compile\((.*?")\);', java)[1])
+    pattern = "".join(map(json.loads, literals)).replace("(?iU)", "(?i)")
     assert bool(re.search(pattern, sql)) == is_derived(sql)
 
 
