@@ -1,6 +1,7 @@
 """Tables from CREATE TABLE, and changes of their rows and columns. A Parquet table is the oracle. The tests run in order."""
 
 import re
+from importlib.metadata import version
 
 import pytest
 
@@ -12,14 +13,14 @@ AS_ON_PARQUET = [
     "create table {t} (id int not null comment 'key', c char(3), v varchar(2), d int default 7) {using}"
     " comment 'about' tblproperties ('a' = 'b', 'x' = 'y')",
     "create table if not exists {t} (other int) {using}",
-    "insert into {t} (id, c) values (1, 'a')",
+    "insert into {t} (id, c, v) values (1, 'a', null)",
     "insert into {t} values (2, 'bb', 'v', default), (3, null, null, null)",
     "select id, length(c) from {t} where c = 'a'",
     "alter table {t} add columns (e string default 'old' comment 'new', f array<int>)",
     "alter table {t} alter column e set default 'later'",
     "alter table {t} alter column d comment 'seven'",
     "alter table {t} add column g date",
-    "insert into {t} (id) values (4)",
+    "insert into {t} (id, c, v) values (4, null, null)",
     "alter table {t} set tblproperties ('a' = 'c')",
     "alter table {t} unset tblproperties ('x')",
     "select * from {t} a join {t} b using (id) where a.e = 'old' or b.id = 4",
@@ -185,8 +186,13 @@ def test_a_refused_statement_names_the_cause_and_changes_nothing(context, statem
 
 
 def test_changes_compare_char_columns_with_padding_and_keep_the_defaults_of_added_columns(context):
+    kind = (
+        "string" if version("pyspark").startswith("3.") else "char(2)"
+    )  # Spark 3.5 has no defaults for CHAR
     assert context.sql(
-        "delete from ours.t_moved where c = 'a'",
+        f"alter table ours.t_moved add column p {kind} default 'p'",
+        "insert into ours.t_moved (id, c) values (9, 'a')",
+        "delete from ours.t_moved where c = 'a' and p = 'p'",
         "update ours.t_moved set c = 'z' where c = 'bb'",
         "select distinct id, c, e from ours.t_moved",
     ) == [[2, "z  ", "old"], [3, None, "old"], [4, None, "later"]]

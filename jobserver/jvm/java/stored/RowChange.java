@@ -4,6 +4,7 @@
  */
 package jobserver;
 
+import org.apache.spark.sql.catalyst.util.CharVarcharUtils;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.catalyst.trees.TreePattern;
 import java.util.ArrayList;
@@ -248,10 +249,17 @@ public final class RowChange extends TableEdit {
         });
     }
 
-    /** `rows` is null if there are no files. The analyzer must not give CHAR columns new IDs. */
+    /** `rows` is null if there are no files. CHAR columns are padded here, because the analyzer would give them new IDs. */
     static LogicalPlan read(StoredRows.Rows rows, Object columns) {
-        LogicalPlan plan = rows == null ? ViewSources.empty(columns) : StoredRows.relationOf(rows, columns);
-        plan.setAnalyzed();
-        return plan;
+        if (rows == null) {
+            return ViewSources.empty(columns);
+        }
+        LogicalPlan files = StoredRows.relationOf(rows, DataTypeUtils.toAttributes(rows.schema().asNullable()));
+        files.setAnalyzed();
+        List stored = SessionParts.list(files.output()), padded = new ArrayList();
+        for (Object wanted : SessionParts.list(columns)) {
+            padded.add(ViewSources.alias(CharVarcharUtils.addPaddingForScan((Attribute) stored.get(padded.size())), wanted));
+        }
+        return new Project(NamedTables.seq(padded), files);
     }
 }

@@ -56,7 +56,11 @@ public final class StoredTable implements V2TableWithV1Fallback, SupportsRead, S
     }
 
     LogicalPlan plan() {
-        return StoredRows.relationOf(this, DataTypeUtils.toAttributes(this.schema()));
+        LogicalPlan plan = StoredRows.relationOf(this, DataTypeUtils.toAttributes(this.schema()));
+        if (this.isTarget) {
+            plan.setAnalyzed(); // Spark 3.5 would pad CHAR columns, and then not recognize the target of a DELETE
+        }
+        return plan;
     }
 
     public String name() {
