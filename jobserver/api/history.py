@@ -74,8 +74,9 @@ async def get_submission(call: Call) -> HttpResponse:
         what["team"] = job.team
     if session := await call.service.sessions.of_job(job):
         what["session"] = session.label
+    on_failover = "rerun" if spec.write_once else spec.on_failover.value
     return json_response(
-        {"principal": job.principal, **what, "pool": spec.pool.value, "onFailover": spec.on_failover.value}
+        {"principal": job.principal, **what, "pool": spec.pool.value, "onFailover": on_failover}
     )
 
 

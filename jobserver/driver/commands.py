@@ -298,9 +298,8 @@ class Commands:
         return Done()
 
     def _flush(self, sender: Sender, request: requests.Flush) -> replies.Flushed:
-        sealed, journal = self._runtime.active.registry.flush(request.seconds), self._ownership.journal
-        appended = [job for job in journal.progress_keys() if journal.appended_by(job)] if journal else []
-        return replies.Flushed(sealed, tuple(appended))
+        sealed = self._runtime.active.registry.flush(request.seconds)
+        return replies.Flushed(sealed, self._services.unrepeatable(), self._services.safe_writes())
 
     def _prepare_sleep(self, sender: Sender, request: requests.PrepareSleep) -> replies.ReasonsToStay:
         return self._driver.rest(request.seconds)

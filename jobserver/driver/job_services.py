@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cached_property
+from typing import Any
 
 from checkpoint.contents import Changes
 from jobserver.driver.job_factory import JobFactory
@@ -13,8 +15,10 @@ from jobserver.driver.jobs.processes import Kills
 from jobserver.driver.jobs.profiler import Profiler
 from jobserver.driver.jobs.progress_board import ProgressBoard
 from jobserver.driver.jobs.result_store import keep_result
+from jobserver.driver.jvm import java_classes
 from jobserver.driver.listener import Connection
-from jobserver.driver.objects.retried_appends import retry_refusal
+from jobserver.driver.objects.retried_appends import retry_refusal, unrepeatable
+from jobserver.driver.objects.tracked_writes import COMMITTED, TrackedWrite
 from jobserver.driver.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.ownership import Ownership
 from jobserver.driver.replica.answered import AnsweredQueries
@@ -28,7 +32,9 @@ from jobserver.model.cells import SAVED
 from jobserver.model.derived import UPKEEP
 from jobserver.model.loads import LOAD
 from jobserver.model.messages.events import AttemptAccepted, AttemptFinished
+from jobserver.model.operations import JDBC, operation_of
 from jobserver.model.progress import JobProgress
+from jobserver.model.sql_effects import is_table_write
 from jobserver.model.stored_results import INLINE_LIMIT
 from jobserver.pyspark_compat import executions
 from jobserver.results.frames import Produced
@@ -83,10 +89,13 @@ class JobServices:
 
     def job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         """Load the job, and give it a session and its environment. Raises LoadRefused or JobFailed."""
-        attempt.appends_once = order.appends_once
+        attempt.tracked = self._tracked_write(attempt, order)
+        attempt.appends_once = order.appends_once and attempt.tracked is None
         # A streaming job is restarted in any case, and fails only if it tries to repeat an append.
         journal = self._ownership.journal
-        appended = journal.appended_by(order.ref.job_id) if journal and not order.streaming else ()
+        appended = (
+            unrepeatable(journal.progress_of(order.ref.job_id)) if journal and not order.streaming else ()
+        )
         # A load appends only once, as its last step, so its retry only returns the result.
         if order.main_class != LOAD and (refusal := retry_refusal(appended, order.ref.attempt)):
             raise JobFailed(ErrorInfo(refusal, "jobserver.NotRetried"))
@@ -96,6 +105,42 @@ class JobServices:
         if not order.accelerate:
             self._runtime.accelerator.exclude(attempt)
         return self._factory.job(attempt, order)
+
+    def _tracked_write(self, attempt: RunningAttempt, order: RunOrder) -> TrackedWrite | None:
+        """Only the statement's text decides, so that a write is also tracked if an older server has sent it."""
+        is_jdbc = order.main_class == JDBC and not order.binaries
+        if not is_table_write(
+            order.sql.text if order.sql else operation_of(order.config).text if is_jdbc else ""
+        ):
+            return None
+        return TrackedWrite(
+            order.ref,
+            self._ownership.journal,
+            order.repeats_writes,
+            lambda on: self._watch(attempt.group if on else None),
+        )
+
+    @cached_property
+    def _watch(self) -> Any:
+        return java_classes.named(self._runtime.spark.context, "WriteTargets").watch
+
+    def unrepeatable(self) -> tuple[str, ...]:
+        """The IDs of the jobs whose retry would be refused because of the rows that they have written."""
+        if (journal := self._ownership.journal) is None:
+            return ()
+        return tuple(job for job in journal.progress_keys() if unrepeatable(journal.progress_of(job)))
+
+    def safe_writes(self) -> tuple[str, ...]:
+        """The IDs of the jobs whose statement is changing exactly one stored table, or has done so."""
+        jobs = {one.ref.job_id for one in self.runner.running if one.tracked and one.tracked.is_safe_to_retry}
+        if (journal := self._ownership.journal) is not None:
+            jobs |= {
+                job
+                for job in journal.progress_keys()
+                for one in journal.appended_by(job)
+                if one.name == COMMITTED
+            }
+        return tuple(sorted(jobs))
 
     def record_engine(self, attempt: RunningAttempt) -> None:
         """Record in `attempt.query.engine` whether the attempt's queries ran in DuckDB or on Spark. Makes a blocking JVM call."""
@@ -158,7 +203,11 @@ class JobServices:
         # Never delete a Livy session's saved state or pending upkeep. Older servers wrongly report them as ended jobs.
         if ref.job_id.startswith((SAVED, UPKEEP)):
             return
-        if ended and journal is not None and journal.progress_of(ref.job_id) is not None:
+        if not ended or journal is None or (saved := journal.progress_of(ref.job_id)) is None:
+            return
+        if saved.inline is None and saved.path is None:
+            journal.forget_later(ref.job_id)
+        else:
             self._runtime.background.submit(lambda: journal.commit(Changes(forget=(ref.job_id,))))
 
     def has_streams(self) -> bool:

@@ -45,6 +45,7 @@ class RunOrder:
     streaming: bool = False
     manifest: str | None = None
     """Set only for a replica's query: the manifest whose writes it must see."""
+    repeats_writes: bool = False
 
 
 class RunnableJob(Protocol):
@@ -72,6 +73,7 @@ def run_order(request: Run) -> RunOrder:
         request.accelerate,
         request.appends_once,
         request.streaming,
+        repeats_writes=request.repeats_writes,
     )
 
 

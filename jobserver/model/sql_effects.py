@@ -19,7 +19,7 @@ class Effect(StrEnum):
 
     QUERY = "query"  # changes nothing, so it may run again
     STATE = "state"  # changes only its session, so it must be replayed in every new driver
-    WRITE = "write"  # changes data that outlives the driver, so it must never run again
+    WRITE = "write"  # changes data that outlives the driver, so it must not take effect twice
 
 
 _QUERIES = frozenset({"select", "values", "table", "show", "desc", "describe", "explain", "list"})
@@ -30,6 +30,9 @@ _INSERTS = frozenset({("insert", "into"), ("insert", "overwrite"), ("insert", "w
 _WITHIN_CTES = frozenset({",", "(", "as", "max"})
 """Tokens that can follow a closing parenthesis inside a WITH clause, before the main statement starts."""
 _SUBSTITUTION = "${"
+_TABLE_WRITE = re.compile(
+    r"(insert|update|delete|merge|truncate|restore|undrop|with|from|(create|(create or )?replace|alter|drop|comment on) table)\b"
+)
 _STATE = re.compile(r"(set|reset|use|declare|add|cache|uncache|(create( or replace)?|drop) temp(orary)?)\b")
 """CLEAR CACHE is not listed, because it frees the named DataFrames and the cached tables of all sessions."""
 _LONGEST_KEY = 1000
@@ -49,6 +52,11 @@ def effect_of(sql: str) -> Effect:
     if first in _QUERIES or (first == "set" and _shows_settings(joined(islice(tokens(sql), _LONGEST_KEY)))):
         return Effect.QUERY
     return Effect.STATE if _STATE.match(" ".join(head)) else Effect.WRITE
+
+
+def is_table_write(sql: str) -> bool:
+    """Whether the statement may write to a stored table, and has no effect until Spark has analyzed it, unlike a script."""
+    return bool(_TABLE_WRITE.match(" ".join(islice(words(sql), 4)))) and effect_of(sql) is Effect.WRITE
 
 
 def dropped_global_view(sql: str) -> str | None:

@@ -20,6 +20,7 @@ from ha.coordination import OwnerNode
 from ha.events import DriverLost, Event, MoveAsked, MoveFailed, OwnerSeen, Quiet, Reconfigure, TakeOverAsked
 from ha.phases import Phase
 from jobserver.model.errors import JobServerError, MoveRefused
+from jobserver.model.messages.replies import Flushed
 from jobserver.model.messages.requests import Flush, Shutdown
 from jobserver.model.protocol import MOVED
 from jobserver.owner.checkpoint_check import known_damage, refusal
@@ -95,16 +96,15 @@ class Mover:
         await jobs.streaming.pause(max(seconds_left(deadline), min(grace, LATE_JOB_GRACE)))
         jobs.pause()
         await jobs.table.ended(jobs.running - old, min(grace, LATE_JOB_GRACE))
-        appended: list[str] = []
+        reply = Flushed(sealed=False)
         if jobs.running - jobs.table.movable_streams():
             reply = await self.takeover.link.request(Flush(0), timeout=FLUSH_TIMEOUT)
-            appended = list(reply.appended)
-        stuck = jobs.table.not_again(appended)
+        stuck = jobs.table.not_again(reply.appended, reply.safe_writes)
         if stuck:
             why = (
                 "it has appended rows"
-                if stuck[0].id in appended
-                else "onFailover is fail, or this is its last attempt"
+                if stuck[0].id in reply.appended
+                else "it could write twice, onFailover is fail, or this is its last attempt"
             )
             raise MoveRefused(
                 f"job {stuck[0].id} cannot be retried ({why}) and did not "

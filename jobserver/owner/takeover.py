@@ -364,6 +364,7 @@ class Takeover:
             binary_path=self._parts.binary_path,
             superseded=self._superseded,
             job_ended=self._job_ended,
+            driver_id=_known(self._driver).driver_id,
         )
         why = None if self._death is None else self._death.why
         if why is None and self._server_lost:

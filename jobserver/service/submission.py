@@ -62,6 +62,7 @@ class Submission:
     team: str | None = None
     saved_query: str | None = None
     inherited: tuple[tuple[str, ...], ...] = ()
+    write_once: bool = False
 
     @property
     def own_settings(self) -> dict[str, Any]:
@@ -109,6 +110,7 @@ def job_spec(submission: Submission, binaries: tuple[BinaryRef, ...]) -> JobSpec
         reuse=submission.reuse and not for_csv,
         accelerate=submission.accelerate,
         inherited=submission.inherited,
+        write_once=submission.write_once,
     )
 
 

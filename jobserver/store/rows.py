@@ -299,6 +299,8 @@ def spec_of(text: str, priority: int) -> JobSpec:
         attempts_given=fields.get("attempts_given", False),
         rerun_given=fields.get("rerun_given", False),
         for_csv=fields.get("for_csv", False),
+        write_once=fields.get("write_once", False),
+        tracked_by=fields.get("tracked_by", ""),
         stream=history_of(fields["stream"]) if "stream" in fields else None,
     )
 
@@ -333,6 +335,8 @@ def _spec_text(spec: JobSpec) -> str:
         fields["rerun_given"] = True
     if spec.for_csv:
         fields["for_csv"] = True
+    if spec.write_once:
+        fields |= {"write_once": True, "tracked_by": spec.tracked_by}
     if spec.stream is not None:
         fields["stream"] = asdict(spec.stream)
     return _dumps(fields)

@@ -74,6 +74,7 @@ class FakeDriver:
         self.closed_sessions: list[str] = []
         self.seals = True
         self.appended: list[str] = []
+        self.safe_writes: list[str] = []
         self.unsaved: list[str] = []
         self.begun: set[AttemptRef] = set()
         """Attempts that it refuses as begun before, whatever it holds."""
@@ -294,7 +295,7 @@ class FakeDriver:
         return Refusal(Refused.CANNOT, "it was materialized")
 
     def _on_flush(self, request, writer):
-        return Flushed(self.seals, tuple(self.appended))
+        return Flushed(self.seals, tuple(self.appended), tuple(self.safe_writes))
 
     def _on_rest(self, request, writer):
         if self.of_older_release:

@@ -23,8 +23,8 @@ from tests.soak import rows
 BINARY = "soak_jobs"
 QUERY_PAUSE, READ_PAUSE, JOB_PAUSE = 0.5, 2.0, 8.0
 """Seconds between two accelerated queries, two queries of the appended rows or of their view, and two jobs of each other kind."""
-INTERRUPTED = "The statement may have written data|interrupted after it had appended rows"
-"""The errors of appends whose driver failed."""
+INTERRUPTED = "interrupted after it had appended or changed rows"
+"""The error of a Python job whose driver failed after its append. A SQL job must survive that."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ from jobserver.model.contexts.proxy_users import ProxyUsers, proxy_user, request
 from jobserver.model.contexts.settings import PROXY_USER
 from jobserver.model.derived_statements import is_derived
 from jobserver.model.errors import BadRequest
-from jobserver.model.sql_effects import Effect, effect_of
+from jobserver.model.sql_effects import Effect, effect_of, is_table_write
 from jobserver.service.callback_rules import check_url
 from jobserver.service.jobs import Submission, context_settings
 
@@ -61,7 +61,8 @@ ATTEMPTS = IntegerParameter(
 ON_FAILOVER = StringParameter(
     "onFailover",
     "Whether the job is rerun or fails if its driver dies. Defaults to "
-    "`rerun`, or to `fail` for SQL that writes data. A job that has appended rows is rerun only if this or `maxAttempts` is set.",
+    "`rerun`, but SQL that writes data is then rerun only if it changes one stored table. "
+    "A job that has appended rows is rerun only if this or `maxAttempts` is set.",
     tuple(OnFailover),
 )
 PRIORITY = IntegerParameter(
@@ -149,14 +150,14 @@ def submission(
         _check_arguments(config.get("arguments"))
     extras = _block(config)
     accelerate = _flag(query, extras, "accelerate")
-    # SQL that writes data is rerun after a failover only if the request sets `on-failover`. Server defaults are ignored.
+    on_failover, write_once = _choice(query, extras, "on-failover", OnFailover.RERUN), False
+    # SQL that writes data may take effect twice only if the request sets `on-failover`. Server defaults are ignored.
     # The statements for materialized views and streaming tables are safe to rerun.
     if sql is not None and effect_of(sql.text) is Effect.WRITE and not is_derived(sql.text):
+        write_once = on_failover == OnFailover.RERUN and is_table_write(sql.text)
         on_failover = _choice(
             query, _block(config if posted is None else posted), "on-failover", OnFailover.FAIL
         )
-    else:
-        on_failover = _choice(query, extras, "on-failover", OnFailover.RERUN)
     return Submission(
         main_class=check_text("the main class", main_class, _MAX_CLASS),
         binaries=binaries,
@@ -167,6 +168,7 @@ def submission(
         max_attempts=_whole(query, extras, "max-attempts", 3),
         attempts_given=_whole(query, extras, "max-attempts", 0) > 0,
         on_failover=on_failover,
+        write_once=write_once,
         rerun_given=_choice(query, extras, "on-failover", OnFailover.FAIL) == OnFailover.RERUN,
         priority=_whole(query, extras, "priority", 0),
         pool=Pool(_choice(query, extras, "pool", Pool.INTERACTIVE)),

@@ -1,4 +1,4 @@
-"""Keeps a retried job from storing the rows of its appends twice. Pure.
+"""Keeps a retried job from repeating its appends and other changes of rows. Pure.
 
 Skipping an append instead would lose rows if the retry computes different ones. So the job fails, and its user decides.
 """
@@ -7,7 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from checkpoint.manifest import Appended
+from checkpoint.manifest import Appended, Progress
+from jobserver.driver.objects.tracked_writes import COMMITTED, STARTED
+
+
+def unrepeatable(progress: Progress | None) -> list[Appended]:
+    """The committed writes of a job that rule out its retry. A table that the retry can create again does not."""
+    if progress is None:
+        return []
+    harmless = {COMMITTED, STARTED, *(table.name for table in progress.created if table.replaceable)}
+    return [each for each in progress.appended if each.name not in harmless]
 
 
 def retry_refusal(appended: Sequence[Appended], attempt: int) -> str | None:
@@ -16,7 +25,7 @@ def retry_refusal(appended: Sequence[Appended], attempt: int) -> str | None:
     if not earlier:
         return None
     return (
-        f"The job was interrupted after it had appended rows ({', '.join(earlier)}). It is not retried, because that "
-        "could store them twice. Those rows are stored; submit a job that appends only the rest. If the job is safe to "
-        "repeat, submit it with onFailover=rerun"
+        f"The job was interrupted after it had appended or changed rows (rows written: {', '.join(earlier)}). It is not "
+        "retried, because that could apply those writes twice. They are stored; submit a job that does only the rest. If the "
+        "job is safe to repeat, submit it with onFailover=rerun"
     )

@@ -6,6 +6,7 @@ import json
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from pyspark.errors import AnalysisException, IllegalArgumentException, ParseException
@@ -17,7 +18,7 @@ from jobserver.driver.accelerator.shapes import ShapedQuery
 from jobserver.driver.queries.query_check import restricted_sql
 from jobserver.driver.result_cache.entries import CacheKey, ResultCache
 from jobserver.driver.result_cache.hit_counts import MAX_WARM_UP_DURATION, HitCounts
-from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.driver.threads.jobthreads import RunningAttempt, current
 from jobserver.model import ALL_ROWS, ResultFormat, SqlQuery
 from jobserver.model.access.table_names import Tables
 from jobserver.model.contexts.settings import ContextSettings
@@ -87,7 +88,10 @@ class SqlJob:
 
     def _analyzed(self) -> Any:
         if self._frame is None:
-            self._frame = self._sql(self._session(), self._query.text, json.loads(self._query.args))
+            session, attempt = self._session(), current()
+            execute = partial(self._sql, session, self._query.text, json.loads(self._query.args))
+            tracked = attempt.tracked if attempt else None
+            self._frame = tracked.run(execute, lambda: session.range(0).select()) if tracked else execute()
         return self._frame
 
     def _sql(self, session: Any, text: str, args: Args) -> Any:

@@ -11,6 +11,7 @@ import json
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -134,9 +135,9 @@ class JdbcEndpoint:
                 uses.enter_context(session.running())
                 uses.callback(self._user.remove)
                 self._user.set(operation.details["user"])
-                yield from (self._listing if "patterns" in operation.details else self._statement)(
-                    session, operation
-                )
+                yield from (
+                    self._listing if "patterns" in operation.details else partial(self._statement, attempt)
+                )(session, operation)
         except SPARK_ERRORS as error:
             info = error_info(error)
             message = without_plan(info.message)
@@ -172,10 +173,17 @@ class JdbcEndpoint:
         )
         return within_limit(first_line(head), (f",\n{json.dumps(row)}" for row in rows), self._result_limit)
 
-    def _statement(self, session: JdbcSession, operation: Operation) -> Iterator[Any]:
+    def _statement(
+        self, attempt: RunningAttempt, session: JdbcSession, operation: Operation
+    ) -> Iterator[Any]:
         settings, rest = operation.details["settings"], operation.details.get("rest")
         with session.using(settings):
-            frame = session.sql(operation.text, operation.tables, args=rest and json.loads(rest["args"]))
+            execute = partial(
+                session.sql, operation.text, operation.tables, args=rest and json.loads(rest["args"])
+            )
+            frame = (
+                attempt.tracked.run(execute, session.java.emptyDataFrame) if attempt.tracked else execute()
+            )
         if operation.details["effect"] != Effect.QUERY:
             session.note(operation.text)
         elif rest:

@@ -172,6 +172,8 @@ class Flushed(Reply):
 
     sealed: bool
     appended: tuple[str, ...] = ()
+    safe_writes: Annotated[tuple[str, ...], OMITTED_AT_DEFAULT] = ()
+    """The IDs of the jobs whose statement takes effect once if it is interrupted and retried."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -197,6 +197,8 @@ class Run(Request[replies.Done]):
         bool, Inline(lambda on: {"in_turn": True} if on else {}, lambda all: "in_turn" in all)
     ] = False
     """Whether the owner runs a session's statements in order, which older owners do not. Only the key's presence counts."""
+    repeats_writes: Annotated[bool, OMITTED_AT_DEFAULT] = False
+    """Whether a retried SQL statement may repeat a write whose outcome the manifest does not record."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ class Capability(StrEnum):
     """An optional part of the protocol. Both sides list theirs in `hello`, and use only those that they share."""
 
     STREAM_EVENTS = "stream-events"
+    TRACKED_WRITES = "tracked-writes"
 
 
 @dataclass(frozen=True, slots=True)

@@ -176,6 +176,10 @@ class JobSpec:
     """Whether the submitter has set `on_failover` to `rerun`. Version 0.2.0 does not record this."""
     for_csv: bool = added(False)
     """Whether CSV was requested. `result_format` is then JSON, because version 0.2.0 would reject another value."""
+    write_once: bool = added(False)
+    """Whether the job is a SQL write that is retried where that is safe. Older servers only obey `on_failover`."""
+    tracked_by: str = added("")
+    """The ID of the last driver that was to run such a write and that records its effect in the manifest."""
 
     @property
     def _default_retries(self) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any
 
@@ -30,7 +30,7 @@ from jobserver.model.messages.events import (
     StreamsChanged,
 )
 from jobserver.model.messages.requests import Kill
-from jobserver.model.messages.values import StreamingAttempt
+from jobserver.model.messages.values import Capability, StreamingAttempt
 from jobserver.model.replicas import ABANDONED, is_abandoned, query_of
 from jobserver.model.waiting import FOR_MOVE
 from jobserver.owner.jobs.cache_lookup import CacheLookup
@@ -79,10 +79,12 @@ class ContextJobs:
         binary_path: BinaryPath,
         superseded: Callable[[str], None],
         job_ended: JobEnded,
+        driver_id: str = "",
     ) -> None:
         self.context = context
         self._settings = settings
         self._link = link
+        self._driver_id = driver_id
         self._store = store
         self._writes = writes
         self._waiters = waiters
@@ -113,7 +115,8 @@ class ContextJobs:
         `saved` maps job IDs to the attempt whose progress is in the checkpoint. `why` is the old driver's exit reason.
         """
         unfinished = await self._own_jobs()
-        await self._recovery.decide_all(unfinished, held, saved or {}, why)
+        last_driver = self.context.driver.driver_id if self.context.driver else None
+        await self._recovery.decide_all(unfinished, held, saved or {}, why, last_driver)
         await self._recovery.isolate_suspects(self._settings.isolation_timeout)
         came, self._recovering = self._recovering or [], None
         for event in came:
@@ -218,6 +221,8 @@ class ContextJobs:
         and OwnerUnavailable if this epoch ends during the call, in which case the job may have been accepted.
         """
         job_id = new.record.id
+        if tracked := self._tracked(new.record):
+            new = replace(new, record=tracked)
         if (
             self._open
             and self._cache_lookup.worth_trying(new.record.spec)
@@ -416,7 +421,16 @@ class ContextJobs:
         self._limits.begin(job)
         await self._delivery.deliver(job)
 
+    def _tracked(self, job: JobRecord) -> JobRecord | None:
+        """The job with this driver as its `tracked_by`. None if nothing must be stored before the job's next attempt."""
+        is_new = job.spec.write_once and job.spec.tracked_by != self._driver_id
+        if is_new and Capability.TRACKED_WRITES in self._link.capabilities:
+            return replace(job, spec=replace(job.spec, tracked_by=self._driver_id))
+        return None
+
     async def _start(self, job: JobRecord) -> None:
+        if (tracked := self._tracked(job)) and await self._writes.store_spec(tracked):
+            job = tracked
         attempt = job.attempt + 1
         at = self._writes.now()
         team = limited_team(job)

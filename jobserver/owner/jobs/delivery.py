@@ -6,7 +6,15 @@ import logging
 from collections.abc import Callable
 
 from jobserver.launch.link import DriverLink, LinkBroken, RefusedByDriver
-from jobserver.model import AttemptOutcome, AttemptRef, BinaryRef, ErrorInfo, JobRecord, OutcomeKind
+from jobserver.model import (
+    AttemptOutcome,
+    AttemptRef,
+    BinaryRef,
+    ErrorInfo,
+    JobRecord,
+    OnFailover,
+    OutcomeKind,
+)
 from jobserver.model.cells import is_cell
 from jobserver.model.messages.requests import JobBinary, Run
 from jobserver.model.protocol import Refused
@@ -68,4 +76,5 @@ def run_request(job: JobRecord, binary_path: BinaryPath, *, awaited: bool) -> Ru
         streaming=spec.stream is not None,
         awaited=awaited,
         in_turn=is_cell(spec),
+        repeats_writes=spec.rerun_given and spec.on_failover is OnFailover.RERUN,
     )

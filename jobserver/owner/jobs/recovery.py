@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
 from jobserver.launch.link import DriverLink
 from jobserver.model import AttemptRef, ErrorInfo, JobRecord, JobState
@@ -51,11 +52,17 @@ class JobRecovery:
         """The jobs that the replaced driver was running."""
 
     async def decide_all(
-        self, unfinished: list[JobRecord], held: Held | None, saved: Mapping[str, int], why: str | None
+        self,
+        unfinished: list[JobRecord],
+        held: Held | None,
+        saved: Mapping[str, int],
+        why: str | None,
+        last_driver: str | None,
     ) -> None:
         """Recovers every unfinished job. See `ContextJobs.recover` for the arguments. Raises Superseded."""
         if held is None:
             unfinished = await self._examine_death(unfinished, why == SERVER_LOST)
+            self.death = replace(self.death, driver=last_driver)
         for decision in plan(unfinished, held, why, self.death):
             await self.carry_out(decision)
         known = {job.id for job in unfinished}

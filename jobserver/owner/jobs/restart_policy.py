@@ -77,7 +77,7 @@ def crashes_too_often(crashes: int, *, server_lost: bool) -> bool:
 
 def may_rerun(job: JobRecord) -> bool:
     """Whether the job's options allow it to run more than once."""
-    return job.spec.on_failover is OnFailover.RERUN and job.spec.max_attempts > 1
+    return (job.spec.on_failover is OnFailover.RERUN or job.spec.write_once) and job.spec.max_attempts > 1
 
 
 def _restart_may_help(job: JobRecord, status: StreamStatus | None, error: ErrorInfo) -> bool:

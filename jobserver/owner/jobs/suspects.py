@@ -80,13 +80,14 @@ class Death:
     """A driver crash: the jobs that were running, and the job that is confirmed as the cause (`culprit`), if any.
 
     `running` omits healthy streaming jobs. `stream_crashes` maps the ID of each streaming job that may have caused this crash to
-    the number of crashes that it may have caused since it last made progress.
+    the number of crashes that it may have caused since it last made progress. `driver` is the ID of the dead driver.
     """
 
     running: tuple[JobRecord, ...] = ()
     culprit: JobRecord | None = None
     server_lost: bool = False
     stream_crashes: Mapping[str, int] = field(default_factory=dict)
+    driver: str | None = None
 
     def is_culprit(self, job: JobRecord) -> bool:
         return self.culprit is not None and self.culprit.id == job.id

@@ -150,15 +150,18 @@ class JobTable:
         job = self.rows.get(attempt.job_id)
         return job is not None and job.attempt == attempt.attempt and job.state is not JobState.RESTARTING
 
-    def not_again(self, appended: Collection[str] = ()) -> list[JobRecord]:
-        """Returns the running or starting jobs that cannot be retried, given the IDs of those that have `appended` rows."""
+    def not_again(self, appended: Collection[str] = (), safe_writes: Collection[str] = ()) -> list[JobRecord]:
+        """Returns the running or starting jobs that cannot be retried. The arguments are those of the reply `Flushed`."""
         rows = [self.rows[job_id] for job_id in sorted(self.admission.running) if job_id in self.rows]
         # a killed job keeps its slot until the driver has ended it
         jobs = [job for job in rows if not job.state.final and not moves_freely(job)]
         return [
             job
             for job in jobs
-            if job.spec.on_failover is OnFailover.FAIL
+            if (
+                job.spec.on_failover is OnFailover.FAIL
+                and not (job.spec.write_once and job.id in safe_writes)
+            )
             or job.id in appended
             or job.attempt + (job.state is not JobState.RUNNING) >= job.spec.last_attempt
         ]

@@ -186,7 +186,9 @@ async def test_a_job_that_outlasts_the_grace_runs_again_on_the_other_server_and_
 
 
 @pytest.mark.parametrize(
-    "once", [{}, {"on_failover": "fail"}, {"max_attempts": 1}], ids=["appended", "fail", "last attempt"]
+    "once",
+    [{}, {"on_failover": "fail"}, {"max_attempts": 1}, {"on_failover": "fail", "write_once": True}],
+    ids=["appended", "fail", "last attempt", "external write"],
 )
 async def test_a_job_that_may_not_run_twice_refuses_the_move_and_runs_on(cluster, moved, once):
     context, owner, other = moved
@@ -202,6 +204,17 @@ async def test_a_job_that_may_not_run_twice_refuses_the_move_and_runs_on(cluster
     old.finish(old.started[0].job_id, '"whole"')
     assert (await waiting).job.result == '"whole"'
     assert (await other.contexts.view("ctx")).epoch == 1
+
+
+async def test_a_write_to_a_stored_table_moves_to_the_next_driver(cluster, moved):
+    _, _, other = moved
+    waiting = asyncio.create_task(other.jobs.submit(submission("hold", on_failover="fail", write_once=True)))
+    await until(lambda: cluster.driver().started, "the job runs")
+    [job] = cluster.driver().safe_writes = [cluster.driver().started[0].job_id]
+    await other.switchover.by_name("ctx", other.me.id, 0.05, keep_driver=False)
+    await until(lambda: cluster.driver().started, "the job runs again")
+    cluster.driver().finish(job, "1")
+    assert (await waiting).job.attempt == 2
 
 
 async def test_updates_that_cannot_be_sealed_refuse_the_move_and_nothing_changes(cluster, moved):

@@ -85,13 +85,13 @@ async def test_each_row_comes_once_whichever_server_is_asked(cluster, client, mo
         await client.fetch(handle)
 
 
-async def test_after_both_deaths_state_and_rows_are_there_a_query_runs_again_and_a_write_does_not(
+async def test_after_both_deaths_state_and_rows_are_there_a_query_runs_again_and_a_script_does_not(
     cluster, client
 ):
     await client.rows("set a=1")
     half = await client.start("select")
     begun = await client.fetch(half, 5)
-    query, write = await client.start("select slowly"), await client.start("insert slowly")
+    query, write = await client.start("select slowly"), await client.start("begin insert slowly")
     await until(lambda: len(cluster.driver().started) == 4, "both run", 60)
     driver = cluster.driver()
     await cluster.kill(cluster.first)
@@ -103,6 +103,19 @@ async def test_after_both_deaths_state_and_rows_are_there_a_query_runs_again_and
     ).text(5)
     assert len(cluster.driver().started) == 1
     assert cluster.driver().state["by"] == "set a=1"
+
+
+async def test_running_and_queued_writes_are_passed_to_each_next_driver(cluster, client):
+    writes = [await client.start(f"insert slowly {n}") for n in range(3)]
+    await until(lambda: len(cluster.driver().started) == 2, "two run", 60)
+    driver = cluster.driver()
+    await cluster.kill(cluster.first)
+    driver.kill()
+    client.url = cluster.urls[1]
+    assert await client.rest(writes[0]) == await client.rest(writes[1]) == ROWS
+    await until(lambda: len(cluster.driver().started) == 3, "the third runs", 60)
+    cluster.driver().kill()
+    assert await client.rest(writes[2]) == ROWS
 
 
 async def test_a_repeated_call_neither_writes_twice_nor_skips_rows(cluster, client):

@@ -292,11 +292,11 @@ def test_a_job_repeats_its_appends_after_a_driver_failure_only_if_it_may(live, c
     send(live.driver(client.context), signal.SIGKILL)
 
     for job, name in ((appended, "appended"), (seeds_always, "seeds_always")):
-        assert f"had appended rows (1 to '{name}')" in live.ended(job, 180)["result"]["message"]
+        assert f"(rows written: 1 to '{name}')" in live.ended(job, 180)["result"]["message"]
         assert client.ids(name).count(0) == 1
     retried = live.ended(not_yet)
     assert (retried["status"], retried.get("warnings", []), client.ids("not_yet")) == ("FINISHED", [], [0])
-    assert "may have appended the same rows" in live.ended(allowed)["warnings"][0]
+    assert "may have written the same rows" in live.ended(allowed)["warnings"][0]
     assert client.ids("allowed") == [0, 0]
     (tmp_path / "_next").write_text('{"id": 2}')
     (tmp_path / "_next").rename(tmp_path / "2.json")

@@ -159,3 +159,19 @@ def test_a_statement_that_writes_is_retried_only_if_the_client_asks(sql, on_fail
         {"sql": sql}, rerun, WaitOptions(True, 1.0), JobSubmitter("me"), LIMITS, posted={}
     )
     assert by_default.on_failover == on_failover
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ({"sql": "/* first */ MERGE into t"}, True),
+        ({"sql": "create or replace table t (a int)"}, True),
+        ({"sql": "delete from t", "onFailover": "fail"}, False),
+        ({"sql": "with a as (select 1) select * from a"}, False),
+        ({"sql": "begin delete from t; end"}, False),
+        ({"sql": "execute immediate 'delete from t'"}, False),
+        ({"sql": "drop schema s cascade"}, False),
+    ],
+)
+def test_only_a_single_write_to_a_table_may_be_finished_by_the_next_driver(query, expected):
+    assert asked(query).write_once is expected

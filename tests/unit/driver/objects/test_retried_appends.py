@@ -40,7 +40,7 @@ def test_a_retry_cannot_append_again_after_compactions_saved_progress_and_a_fail
         table.compact()
     second = Table(table.files, 2)
     second.journal.commit(Changes(begun={"job": 2}))
-    with pytest.raises(AppendRefused, match=r"appended rows \(3 to 'events'\).*onFailover=rerun"):
+    with pytest.raises(AppendRefused, match=r"\(rows written: 3 to 'events'\).*onFailover=rerun"):
         second.append([0, 1], once_for=SECOND)
     assert (second.rows(), second.journal.progress_of("job").inline) == (list(range(100)), b"saved")
     second.journal.commit(Changes(forget=["job"]))

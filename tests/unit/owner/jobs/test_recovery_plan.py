@@ -18,6 +18,7 @@ from jobserver.model import (
     SqlQuery,
 )
 from jobserver.owner.jobs.recovery_plan import Accept, Attached, Deliver, Fail, Queue, Rerun, after_loss, plan
+from jobserver.owner.jobs.suspects import Death
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
@@ -89,3 +90,10 @@ def test_a_statement_that_writes_says_that_its_write_may_have_happened():
     running = job(JobState.RUNNING, 1, on_failover=OnFailover.FAIL)
     (decision,) = plan([replace(running, spec=replace(running.spec, sql=insert))], None)
     assert "may have written data" in decision.error.message
+
+
+@pytest.mark.parametrize(("tracked_by", "expected"), [("dead", Rerun), ("earlier", Fail), ("", Fail)])
+def test_a_write_is_retried_only_if_the_dead_driver_has_tracked_it(tracked_by, expected):
+    running = job(JobState.RUNNING, 1, on_failover=OnFailover.FAIL)
+    running = replace(running, spec=replace(running.spec, write_once=True, tracked_by=tracked_by))
+    assert isinstance(plan([running], None, death=Death(driver="dead"))[0], expected)
