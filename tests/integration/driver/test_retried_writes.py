@@ -25,6 +25,8 @@ STORED = [
     "create or replace table {t}_gone (id int)",
     "truncate table {t}_gone",
     "drop table {t}_gone",
+    "undrop table {t}_gone",
+    "drop table {t}_gone purge",
 ]
 ROWS = [[1, 111, None], [2, 11, None], [3, 11, None], [4, 11, None]]
 OTHER = [
