@@ -161,16 +161,14 @@ def _still_created(
 ) -> tuple[Created, ...]:
     """A table stops being replaceable when someone else or a stream writes to it.
 
-    So it does when its job removes rows from another table, because it may now have their only copy.
+    It also does when its job changes another object, which may have had the table's rows or may tell a retry to skip them.
     """
     pairs = [(before.objects[new.name], new) for new in changes.put if new.name in before.objects]
     written = {new.name for old, new in pairs if _user_state(old) != _user_state(new)}
     replaceable = {one.name for one in tables if one.replaceable}
     if changes.author != job:
         replaceable -= written
-    elif (
-        changes.operation not in (None, Operation.INSERT) and not written.union(changes.remove) <= replaceable
-    ):
+    elif changes.operation not in (Operation.CREATE, Operation.INSERT) and not changes.touched <= replaceable:
         replaceable.clear()
     replaceable -= {new.name for old, new in pairs if old.batches != new.batches}
     return tuple(

@@ -35,6 +35,7 @@ The checksum of an uploaded data file is in `data_checksum_1`.
 A manifest of format 5, with a materialized view and its source, is in `manifest_views_1.json`.
 A checkpoint with the aggregation states of materialized views is in `views_1.tar.xz`.
 A manifest that records a job's appends is in `manifest_appended_1.json`.
+One with statements and created tables is in `manifest_retries_1.json`, and a SQL write's spec in `job_spec_write_once_1.json`.
 The spec of a restricted SQL job, a `query` grant, and that job as it is forwarded to its owner are in `query_level_1.jsonl`.
 The spec of a job that may repeat its appends is in `job_spec_rerun_1.json`, and that of a CSV export in `job_spec_csv_1.json`.
 Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/scala/test_frozen.py`).

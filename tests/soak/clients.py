@@ -55,7 +55,7 @@ class Clients:
         on_spark = replace(
             sql_task({"context": name, "maxAttempts": "20", "accelerate": "false"}), kind="spark"
         )
-        append = Task(rows.APPEND, {"context": name}, _insert, lambda _number: {})
+        append = Task(rows.APPEND, {"context": name, "maxAttempts": ATTEMPTS}, _insert, lambda _number: {})
         readers = [self.stream.reader(kind) for kind in (READER, VIEW_READER)]
         self.jobs = self._workload([on_spark, append, context.task("rewrite"), *readers], JOB_PAUSE)
         self.workloads = [

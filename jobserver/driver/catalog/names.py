@@ -221,7 +221,8 @@ class Names:
             case requests.IsUpdating(name):
                 return any(self._registry.is_updated_by(name, attempt) for attempt in attempts)
             case requests.GetLeftOver(name):
-                return self._registry.appends.left_over(name, attempts[0].ref) if attempts else None
+                job = next((one.ref for one in attempts if one.records_tables), None)
+                return job and self._registry.appends.left_over(name, job)
             case requests.ParseStatement(text):
                 return outline(text)
             case requests.BeforeStatement(is_stored):

@@ -94,6 +94,8 @@ class NamedWrites:
                 raise AppendRefused(f"a job that rebuilds a named object cannot stream into {name}")
             if known and not self._registry.tables.is_table(name):
                 return  # the job's original run has stored these rows; a table may be a step of the recipe
+        if job is not None and job.records_tables and self._in_stream():
+            job.streams.record_write()
         if (edit := request.edit()) is not None:
             self._edits.execute(name, edit, lambda: job and self._once_for(job, name), forget_lookups)
             return
@@ -131,14 +133,17 @@ class NamedWrites:
             names, schema = current_names(record, names), record.schema or schema
         return DataFrame(sink.cast(rows, json.dumps(names), schema), self._spark.root)
 
+    def _in_stream(self) -> bool:
+        return self._spark.context.getLocalProperty("sql.streaming.queryId") is not None
+
     def _once_for(self, job: RunningAttempt, name: str) -> AttemptRef | None:
         """The attempt, if a retry must not repeat its append. Otherwise returns None, and warns if this is a retry."""
         # An append in `foreachBatch` runs in its query's thread. Spark may repeat it, and it must not prevent a restart.
-        if job.appends_once and self._spark.context.getLocalProperty("sql.streaming.queryId") is None:
+        if job.appends_once and not self._in_stream():
             return job.ref
-        if job.ref.attempt > 1:
+        if job.ref.attempt > 1 and not (job.tracked and job.tracked.is_safe_to_retry):
             job.warn(
-                f"This job appended to {name} after a retry. An earlier attempt may have appended the same rows."
+                f"This job wrote to {name} after a retry. An earlier attempt may have written the same rows."
             )
         return None
 

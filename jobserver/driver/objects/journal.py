@@ -201,7 +201,7 @@ class Journal:
     def _with_job_records(self, changes: Changes) -> Changes:
         if (attempt := current()) is not None and attempt.tracked is not None:
             changes = attempt.tracked.recorded(changes)
-        elif attempt is not None:
+        elif attempt is not None and attempt.records_tables:
             changes = replace(changes, author=attempt.ref.job_id)
         with self._changed:
             self._ended_jobs.intersection_update(self._writer.contents().progress)

@@ -14,6 +14,7 @@ from typing import Any
 
 from checkpoint.appends import segments_of, with_files_replaced
 from checkpoint.contents import Changes, Operation
+from checkpoint.manifest import Created
 from checkpoint.records import VIEW, Kind, NamedObject, Retention, TableDetails
 from jobserver.driver.objects import columns, former_columns, retention
 from jobserver.driver.objects.appends import (
@@ -30,6 +31,7 @@ from jobserver.driver.objects.options import DEFAULT_LEVEL
 from jobserver.driver.objects.records import held_of
 from jobserver.driver.objects.turns import Turns
 from jobserver.driver.objects.versions import Versions
+from jobserver.driver.threads.jobthreads import current
 from jobserver.model import AttemptRef
 
 MAX_TRIES = 5
@@ -40,6 +42,7 @@ class IfExists(StrEnum):
     """What a new table does to an existing one of its name."""
 
     FAIL = "fail"
+    APPEND = "append"  # like FAIL, because Spark turns such a write into an INSERT if it finds the table
     KEEP = "keep"
     REPLACE = "replace"
 
@@ -86,7 +89,10 @@ class Tables:
         return (record := self._versions.stored.get(name)) is not None and record.is_table
 
     def create(self, name: str, frame: Any, schema: str, table: TableDetails, if_exists: IfExists) -> None:
-        """Stores the rows of `frame` as a table with this JSON schema. Streams into a replaced table continue."""
+        """Stores the rows of `frame` as a table with this JSON schema. Streams into a replaced table continue.
+
+        If a retried job repeats a creation, the table is replaced. If that could lose rows, it is kept as it is.
+        """
         record = NamedObject(
             name, Kind.DATAFRAME, "", "materialize", "sync", DEFAULT_LEVEL, schema, table=table
         )
@@ -96,11 +102,12 @@ class Tables:
         with self._written(name, frame, schema) as written, self._appends.lock(name):
             if "." in name and not self.is_table(name):
                 self._claim(record)  # a job's DataFrame of this name is in the schema `default`
+            created, if_exists = self._creation(name, if_exists, written.segment.rows, replaceable=not read)
             if self._versions.known(name) and if_exists is IfExists.KEEP:
                 return
-            if (old := self._versions.stored.get(name)) is None or if_exists is IfExists.FAIL:
+            if (old := self._versions.stored.get(name)) is None or if_exists is not IfExists.REPLACE:
                 self._claim(record)
-                self._appends.overwrite(record, written, Operation.CREATE)
+                self._appends.overwrite(record, written, Operation.CREATE, created)
                 return
             self._appends.check(name)
             if old.definition is not None:
@@ -109,7 +116,28 @@ class Tables:
                 )
             self._appends.check_unchanged(old, read)
             record = replace(record, version=old.version, used=old.used, batches=old.batches)
-            self._appends.overwrite(record, written, Operation.REPLACE)
+            self._appends.overwrite(record, written, Operation.REPLACE, created)
+
+    def _creation(
+        self, name: str, if_exists: IfExists, rows: int, *, replaceable: bool
+    ) -> tuple[Created | None, IfExists]:
+        """What to record for a retry of the calling job, and what to do if the table exists. Requires the build lock."""
+        if (attempt := current()) is None or not attempt.records_tables:
+            return None, if_exists
+        earlier, number = self._appends.created_by(attempt.ref, name), attempt.ref.attempt
+        if earlier is not None and earlier.attempt == number:
+            return None, if_exists  # a retry repeats the first creation first
+        created = Created(name, number, if_exists.value, rows, replaceable)
+        if earlier is None or earlier.mode != if_exists or if_exists is IfExists.REPLACE:
+            return created, if_exists
+        if earlier.replaceable:
+            attempt.warn(f"This attempt has replaced the table {name}, which an earlier attempt had created.")
+            return created, IfExists.REPLACE
+        attempt.warn(
+            f"This attempt has kept the rows of the table {name}, which an earlier attempt had created."
+        )
+        self._appends.record_creation(replace(earlier, attempt=number))
+        return None, IfExists.KEEP
 
     def change_rows(
         self,

@@ -77,6 +77,11 @@ class StreamUse:
     """It owns streaming queries that it has started."""
     has_dstreams: bool = False
     """It has started a StreamingContext. Unlike `has_queries`, this does not affect how the job is retried."""
+    has_written: bool = False
+    """One of its queries has written to a stored table. This can be known before `has_queries`."""
+
+    def record_write(self) -> None:
+        self.has_written = True
 
     def record_checkpoint(self) -> None:
         self.checkpointed = True

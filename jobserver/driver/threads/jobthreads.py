@@ -102,6 +102,15 @@ class RunningAttempt:
         return first
 
     @property
+    def records_tables(self) -> bool:
+        """Whether a retry would create and fill its new tables again. A restarted stream does not repeat its batches."""
+        streams = self.streams
+        has_streams = (
+            streams.checkpointed or streams.has_queries or streams.has_dstreams or streams.has_written
+        )
+        return not (has_streams or streams.in_session or self.tracked or self.rebuilds)
+
+    @property
     def killing(self) -> bool:
         """Whether the attempt is being killed. In that case, the `Killer` reports its outcome."""
         return self._fate.get("by") == "killer"

@@ -40,6 +40,9 @@ JOBS = {
     "saved": "spark.range(2).write.saveAsTable('{t}')",
     "appended": "[spark.range(n, n + 1).write.mode('append').saveAsTable('{t}') for n in (0, 1)]",
     "overwritten": "spark.range(1).write.mode('overwrite').saveAsTable('{t}'); spark.sql('insert into {t} values (1)')",
+    "streamed": "spark.sql('create table if not exists {t} (id long)'); "
+    "spark.readStream.format('rate-micro-batch').option('rowsPerBatch', 1).load().writeStream.trigger(once=True)"
+    ".foreachBatch(lambda rows, _: rows.selectExpr(str(env.attempt - 1)).write.insertInto('{t}')).start().awaitTermination()",
     "shared": "spark.range(1).write.saveAsTable('{t}')",
 }
 REFUSED_JOBS = {

@@ -128,7 +128,7 @@ public final class TableCreation extends TableEdit {
 
     /** The argument `if_exists` with which an earlier attempt of the calling job has created a table, or null. */
     static String leftOver(NamedTables.Lookup lookup, TableDescription table) {
-        return table == null || !table.isTable ? null : lookup.names.requests.getLeftOver(lookup.asker(), table.key);
+        return table == null || !table.isTable || lookup.names.context.getLocalProperty("sql.streaming.queryId") != null ? null : lookup.names.requests.getLeftOver(lookup.asker(), table.key);
     }
 
     /** Whether `saveAsTable` must not find the table, so that a retried job gets as far as `run`. */
@@ -223,7 +223,14 @@ public final class TableCreation extends TableEdit {
                             + " Remove that clause, or use CREATE TABLE with a format such as parquet.");
         }
         checkName(lookup, schema, name);
-        boolean exists = lookup.catalog.tableExists(this.table.identifier());
+        String ifExists = replaces
+                ? "replace"
+                : this.mode == SaveMode.Ignore ? "keep" : this.mode == SaveMode.Append ? "append" : "fail";
+        if (ifExists.equals(leftOver(lookup, this.existing()))) {
+            this.store(schema, ifExists);
+            return;
+        }
+        boolean exists = this.existing() != null || lookup.catalog.tableExists(this.table.identifier());
         if (exists && this.mode == SaveMode.Ignore) {
             return;
         }
@@ -243,27 +250,27 @@ public final class TableCreation extends TableEdit {
         }
         WriteGuard.checkStoredTable(this.target.session);
         if (!converts) {
-            this.store(schema, replaces);
+            this.store(schema, ifExists);
             return;
         }
         FileTable old = lookup.names.tableAccess().fileTables().get((schema + "." + name).toLowerCase(Locale.ROOT));
         old.countConversions(1);
         try {
-            this.store(schema, true);
+            this.store(schema, ifExists);
             lookup.tables().dropHidden(this.existing());
         } finally {
             old.countConversions(-1);
         }
     }
 
-    private void store(String schema, boolean replaces) {
+    private void store(String schema, String ifExists) {
         StructType columns = this.rows == null ? this.table.schema() : this.columnsOfQuery();
         columns = stored(columns);
         this.rows = this.rows == null ? Plans.noRows(columns) : this.rows;
         this.with("columns", columns.json())
                 .with("schema", schema)
                 .with("description", NamedTables.json(TableDescription.of(this.table)));
-        this.with("if_exists", replaces ? "replace" : this.mode == SaveMode.Ignore ? "keep" : "fail");
+        this.with("if_exists", ifExists);
         super.run();
     }
 

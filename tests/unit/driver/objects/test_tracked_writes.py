@@ -103,6 +103,7 @@ def test_an_insert_costs_one_manifest_which_also_forgets_ended_jobs(table):
         ("job", "events", Operation.DELETE, True),
         ("job", "source", Operation.INSERT, True),
         ("job", "source", Operation.DELETE, False),
+        ("job", "source", None, False),
         ("other", "source", Operation.DELETE, True),
         ("other", "events", Operation.INSERT, False),
         (None, "events", None, False),
