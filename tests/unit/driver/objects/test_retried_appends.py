@@ -90,6 +90,7 @@ def test_a_thread_that_outlives_its_job_can_write_only_if_the_job_was_not_killed
         job=lambda: f"job {group},null,{group},scope", name=lambda: "events", statement=lambda: None
     )
     served, errors, names = [], [], Names(None, None)
+    names.java = SimpleNamespace(activate=lambda: None)
     names.serve(
         None, None, None, SimpleNamespace(find=lambda _: request, serve=lambda *given: served.append(given))
     )
