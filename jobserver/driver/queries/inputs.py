@@ -33,6 +33,7 @@ from jobserver.model.derived_statements import is_derived
 from jobserver.model.history_statements import is_about_history
 from jobserver.model.operations import ENDPOINTS, Operation, operation_of
 from jobserver.model.sql_definitions import VIEW, FindDefinition, through_views
+from jobserver.model.sql_effects import dropped_table
 from jobserver.model.sql_names import MAX_CACHED_LENGTH, from_clauses, names_in, schema_in
 
 FindRecord = Callable[[str], NamedObject | None]
@@ -108,6 +109,8 @@ class ActiveInputs:
     def for_job(self, attempt: RunningAttempt, query: SqlQuery, *, restore: bool) -> QueryInputs:
         # In a shared session, other jobs could change what a query means. A statement about a view must not read that view.
         if self._shares_session or is_derived(query.text) or is_about_history(query.text):
+            return QueryInputs({})
+        if dropped_table(query.text):  # an input would keep the files that PURGE must delete
             return QueryInputs({})
         candidate_names = self._granted_names(query)
         find = self._registry.find_without_refresh if restore else self._registry.frame_in_memory

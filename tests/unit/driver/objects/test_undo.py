@@ -1,9 +1,12 @@
 """The history of tables: what enters it, what comes back from it, and when its files are deleted."""
 
+from dataclasses import replace
+
 import pytest
 
 from checkpoint import history
-from checkpoint.appends import StreamBatch
+from checkpoint.appends import StreamBatch, segment_of
+from checkpoint.base import Base
 from checkpoint.catalog import verify
 from checkpoint.contents import Keep
 from checkpoint.errors import StoreUnavailable
@@ -12,6 +15,7 @@ from checkpoint.holds import holding
 from checkpoint.records import DataSegment, Kind, NamedObject, TableDetails
 from checkpoint.sweep_rules import partly_used
 from checkpoint.transplant import Source, transplant
+from jobserver.backup.context_files import ContextFiles
 from jobserver.driver.objects import cleanup
 from jobserver.driver.objects.appends import AppendRefused
 from jobserver.driver.objects.tables import IfExists
@@ -168,6 +172,22 @@ def test_a_folder_loses_files_only_if_the_files_of_all_its_readers_are_known(tab
     record = NamedObject("t", Kind.DATAFRAME, "", "", "", segments=(segment,))
     assert list(partly_used([record], {segment.id + reader}).values()) == needed
     assert not partly_used([record, table.record], ())
+
+
+def test_backups_omit_a_replaced_file_and_a_regular_cleanup_deletes_it():
+    table = Table(MemoryFiles(), full_every=1)
+    table.update([1])
+    record, folder = table.record, f"{CONTEXT}/{table.record.path}"
+    table.files.write_new(f"{folder}/part-1", b"deleted rows")
+    segment = replace(segment_of(record.version, record.files, 1), revision="new")
+    table.appends.publish(record, [segment], (), extends=False)
+    copied = ContextFiles(table.files, CONTEXT).data(Base(None, table.journal.objects()))
+    assert list(copied) == [f"{record.path}/part-0"]
+    table.sweep()
+    assert table.files.names(folder) == ["part-0", "part-1"], "an older manifest needs the whole folder"
+    table.append([2])
+    table.sweep()
+    assert (table.files.names(folder), table.rows()) == (["part-0"], [1, 2])
 
 
 def test_statements_are_told_from_descriptions_of_a_table_named_history():
