@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import TypeVar
 
 from checkpoint.errors import StaleAttempt
-from checkpoint.history import History, PastVersion, extended, recorded, renamed, without
+from checkpoint.history import History, PastVersion, extended, packed, recorded, renamed, without
 from checkpoint.manifest import Appended, BaseRef, Created, Manifest, NamedObject, Progress
 from checkpoint.records import VIEW, Kind, Records
 
@@ -132,7 +132,7 @@ def _history_after(before: Contents, changes: Changes, after: Records) -> Histor
                 if new and _has_history(new, changes.keep)
                 else Operation.DROP
             )
-            line = Records.of(before.objects).lines[name].decode()
+            line = packed(Records.of(before.objects).lines[name])
             history = recorded(
                 history, PastVersion(name.lower(), old.version, cause, changes.at, name, line), new
             )

@@ -5,6 +5,8 @@ The history is part of the manifest, so an entry is committed with its change. R
 
 from __future__ import annotations
 
+import zlib
+from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -16,7 +18,7 @@ MAX_VERSIONS = 10
 """The most entries for one name."""
 SPACE_FACTOR, MIN_SPACE = 2, 64 * 2**20
 """The files that only a table's history uses may take this multiple of its largest version, or this many bytes."""
-MAX_MANIFEST_BYTES = 2**20
+MAX_MANIFEST_BYTES = 512 * 1024
 """The size of all entries' records. Every full manifest repeats them."""
 DROP = "DROP"
 
@@ -31,15 +33,21 @@ class PastVersion:
     at: float
     stored_name: str
     line: str
+    """The result of `packed`."""
 
     @cached_property
     def record(self) -> NamedObject:
         """Parsed on first use, so that a takeover parses none."""
-        return Records({self.stored_name: self.line.encode()})[self.stored_name]
+        return Records({self.stored_name: zlib.decompress(b64decode(self.line))})[self.stored_name]
 
 
 History = tuple[PastVersion, ...]
 """The entries of each name are in the order of their changes."""
+
+
+def packed(line: bytes) -> str:
+    """Compresses a record's JSON line, because a takeover verifies and scans every byte of the history."""
+    return b64encode(zlib.compress(line)).decode("ascii")
 
 
 def number_of(version: str) -> int:
