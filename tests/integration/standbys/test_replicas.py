@@ -17,6 +17,7 @@ from tests.fakes.hive_client import HiveClient
 from tests.integration.harness.leftovers import no_process_left
 from tests.integration.harness.live_cluster import Live
 from tests.integration.harness.signals import freeze_between_writes, kill_server, other_than
+from tests.table_sequences.comparison import Comparison, sample
 
 pytestmark = [pytest.mark.spark, pytest.mark.spark35, pytest.mark.busy]
 
@@ -177,6 +178,10 @@ def test_both_drivers_answer_through_either_server(live, other):
         ]
         assert [rows(reply) for reply in replies] == [[[1000 - first]] for first in range(40)]
         assert {reply.get("replica") for reply in replies} == {None, other}
+
+
+def test_changes_of_a_table_give_the_rows_of_iceberg(live, busy_owner):
+    Comparison(live, CONTEXT, replica=True).run(sample())
 
 
 def test_a_replica_sees_each_acknowledged_write(live):
