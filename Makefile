@@ -165,13 +165,14 @@ matrix: setup
 	@$(BIN)/python -m scripts.matrix $(ONLY)
 
 # The recipes of docs/data-sources.md, in a separate environment with the extra `lake`. The first run downloads 750 MB of jars.
-# One part: PART="-k delta"
+# One part: PART="-k delta". It also compares changes of tables with Iceberg: PART="-k table_sequences" SEED=7 SEQUENCES=20
 LAKE := VENV=.venv-lake SPARK=lake
 lake:
 	@$(MAKE) --no-print-directory test $(LAKE) PROCESSES=0 TESTS='--timeout=3600 tests/lake $(PART)'
 
+# One benchmark: ONLY=table_changes_delta
 bench-lake:
-	@$(MAKE) --no-print-directory bench $(LAKE) BENCH="failover_delta appends_delta dashboard_delta $(BENCH)"
+	@$(MAKE) --no-print-directory bench $(LAKE) BENCH="$(or $(ONLY),failover_delta appends_delta dashboard_delta table_changes_delta) $(BENCH)"
 
 # The Kafka and Cassandra recipes of docs/data-sources.md, against real servers. Cassandra needs Java 17. The first run downloads
 # 200 MB of jars. One part: PART="-k kafka"

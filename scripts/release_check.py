@@ -59,7 +59,7 @@ SUITES = {
     "fences": Suite(),
     "spark35": Suite((_ONE_PROCESS,), full=("ALL=1",)),
     "extended": Suite((_ONE_PROCESS,)),
-    "lake": Suite(),
+    "lake": Suite(_SEED, ("SEQUENCES=2",)),
     "differential": Suite(_SEED, ("FUNCTIONS=100", "DOCTESTS=20", "EXAMPLES=3", "APPENDS=1", "SEQUENCES=1")),
     "views": Suite(_SEED, ("SEQUENCES=2",)),  # one with ANSI mode, and one without
     "accelerator": Suite(_SEED, ("COMPARISONS=2000",)),

@@ -1,4 +1,7 @@
-"""Runs sequences on Iceberg in plain Spark. As a program, it records the sample that CI uses (`make tables-sample`)."""
+"""Runs sequences on Iceberg in plain Spark.
+
+To record the sample that CI uses: .venv-lake/bin/python -m tests.table_sequences.oracle
+"""
 
 import json
 import tempfile
