@@ -32,7 +32,7 @@ public final class TableCommands extends Rule {
     static void install(final NamedTables names, SparkSessionExtensions extensions) {
         TableCreation.markDefaultFormat();
         if (names.context.version().startsWith("3.")) {
-            OmittedColumns.install(extensions);
+            CharColumns.install(extensions);
         }
         extensions.injectCheckRule(new scala.runtime.AbstractFunction1() {
             public Object apply(Object session) {

@@ -1,6 +1,13 @@
-/* Spark 3.5 fills an omitted CHAR or VARCHAR column with a value of that type, which no DataFrame may have. This makes it a string. */
+/*
+ * Corrects two faults of Spark 3.5 with CHAR and VARCHAR. An INSERT fills an omitted column with a value of that type, which no
+ * DataFrame may have. A DELETE expects that type from the query for the remaining rows, which returns strings.
+ */
 package jobserver;
 
+import java.util.ArrayList;
+import java.util.List;
+import org.apache.spark.sql.catalyst.expressions.AttributeReference;
+import org.apache.spark.sql.catalyst.plans.logical.DeleteFromTable;
 import org.apache.spark.sql.SparkSessionExtensions;
 import org.apache.spark.sql.catalyst.expressions.Cast;
 import org.apache.spark.sql.catalyst.expressions.Expression;
@@ -12,11 +19,11 @@ import org.apache.spark.sql.catalyst.util.CharVarcharUtils;
 import org.apache.spark.sql.execution.datasources.InsertIntoDataSourceCommand;
 import scala.runtime.AbstractPartialFunction;
 
-public final class OmittedColumns extends Rule {
+public final class CharColumns extends Rule {
     static void install(SparkSessionExtensions extensions) {
         extensions.injectPostHocResolutionRule(new scala.runtime.AbstractFunction1() {
             public Object apply(Object session) {
-                return new OmittedColumns();
+                return new CharColumns();
             }
         });
     }
@@ -24,6 +31,9 @@ public final class OmittedColumns extends Rule {
     public TreeNode apply(TreeNode plan) {
         return ((LogicalPlan) plan).resolveOperators(new Plans.Rewrite() {
             LogicalPlan rewrite(LogicalPlan node) {
+                if (node instanceof DeleteFromTable) {
+                    return CharColumns.withStrings((DeleteFromTable) node);
+                }
                 InsertIntoDataSourceCommand insert = node instanceof InsertIntoDataSourceCommand ? (InsertIntoDataSourceCommand) node : null;
                 if (insert == null || !(insert.logicalRelation().relation() instanceof NamedRelation)) {
                     return node;
@@ -31,6 +41,18 @@ public final class OmittedColumns extends Rule {
                 return (LogicalPlan) CaseClasses.with(insert, "query", insert.query().transformExpressions(new AsString()));
             }
         });
+    }
+
+    static LogicalPlan withStrings(DeleteFromTable delete) {
+        LogicalPlan target = TableFiles.withoutAliases(delete.table());
+        if (StoredTable.of(target) == null) {
+            return delete;
+        }
+        List columns = new ArrayList();
+        for (Object column : SessionParts.list(target.output())) {
+            columns.add(CharVarcharUtils.cleanAttrMetadata((AttributeReference) column));
+        }
+        return (LogicalPlan) CaseClasses.with(delete, "table", CaseClasses.with(target, "output", NamedTables.seq(columns)));
     }
 
     static final class AsString extends AbstractPartialFunction {
