@@ -42,7 +42,8 @@ public final class ReplacedTables implements ExternalCatalogEventListener {
     }
 
     static boolean isSaveAsTable(StackTraceElement frame) {
-        return frame.getMethodName().equals("saveAsTable") || frame.getClassName().endsWith(".SaveAsV1TableCommand");
+        return frame.getMethodName().equals("saveAsTable")
+                || frame.getClassName().endsWith(".SaveAsV1TableCommand");
     }
 
     static boolean isSaving(Thread thread) {

@@ -42,7 +42,10 @@ final class TableCaches {
                 if (!(entry.plan() instanceof LeafNode) && isOutdated(entry, rebound(entry, key, seen))) {
                     LogicalPlan current = rebound(entry, key, (LogicalPlan) names.requests.getPlan("", key));
                     CachedRDDBuilder old = entry.cachedRepresentation().cacheBuilder();
-                    if (isOutdated(entry, current) && remove(manager, entry) && current != null && old.tableName().isDefined()) {
+                    if (isOutdated(entry, current)
+                            && remove(manager, entry)
+                            && current != null
+                            && old.tableName().isDefined()) {
                         add(session, current, old);
                     }
                 }
@@ -95,8 +98,11 @@ final class TableCaches {
                 if (!TableReads.isTable(node) || !key.equals(TableReads.keyOf(node))) {
                     return node;
                 }
-                if (version == null || !TableReads.readsSameRows(node, version)
-                        && !TableFiles.withMetadataFor(node, version).schema().sameType(node.schema())) {
+                if (version == null
+                        || !TableReads.readsSameRows(node, version)
+                                && !TableFiles.withMetadataFor(node, version)
+                                        .schema()
+                                        .sameType(node.schema())) {
                     fits[0] = false;
                 }
                 return TableReads.rebind(node, version);

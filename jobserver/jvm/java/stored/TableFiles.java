@@ -52,13 +52,16 @@ final class TableFiles {
         }
         LogicalPlan wider = asFiles(plan, true);
         LogicalPlan result = new Project(plan.output(), wider);
-        result.setTagValue(Project.hiddenOutputTag(), NamedTables.seq(Collections.singleton(Plans.column(wider, METADATA))));
+        result.setTagValue(
+                Project.hiddenOutputTag(), NamedTables.seq(Collections.singleton(Plans.column(wider, METADATA))));
         return result;
     }
 
     /** Adds `_metadata` to a version if `read` has it. */
     static LogicalPlan withMetadataFor(LogicalPlan read, LogicalPlan version) {
-        return hasMetadata(read) && !hasMetadata(version) && StoredRows.rowsOf(version) != null ? asFiles(version, true) : version;
+        return hasMetadata(read) && !hasMetadata(version) && StoredRows.rowsOf(version) != null
+                ? asFiles(version, true)
+                : version;
     }
 
     /** Makes an analyzed plan read files where it needs their names. */
@@ -87,7 +90,9 @@ final class TableFiles {
     static LogicalPlan tablesAsFiles(LogicalPlan plan) {
         return (LogicalPlan) plan.transformDownWithSubqueries(new Plans.Rewrite() {
             LogicalPlan rewrite(LogicalPlan node) {
-                return TableReads.isTable(node) && StoredRows.rowsOf(node) != null ? TableFiles.asFiles(node, false) : node;
+                return TableReads.isTable(node) && StoredRows.rowsOf(node) != null
+                        ? TableFiles.asFiles(node, false)
+                        : node;
             }
         });
     }
@@ -95,12 +100,14 @@ final class TableFiles {
     /** `plan` is a chain of nodes above stored rows. */
     static LogicalPlan asFiles(LogicalPlan plan, boolean addMetadata) {
         if (plan instanceof DataSourceV2Relation) {
-            LogicalRelation read = (LogicalRelation) CaseClasses.with(relation(StoredRows.rowsOf(plan)), "output", plan.output());
+            LogicalRelation read =
+                    (LogicalRelation) CaseClasses.with(relation(StoredRows.rowsOf(plan)), "output", plan.output());
             LogicalPlan files = addMetadata ? (LogicalPlan) read.withMetadataColumns() : (LogicalPlan) read;
             files.setAnalyzed(); // CHAR columns are already padded above
             return files;
         }
-        LogicalPlan child = asFiles((LogicalPlan) SessionParts.list(plan.children()).get(0), addMetadata);
+        LogicalPlan child =
+                asFiles((LogicalPlan) SessionParts.list(plan.children()).get(0), addMetadata);
         if (plan instanceof Project && addMetadata) {
             List columns = new ArrayList(SessionParts.list(((Project) plan).projectList()));
             columns.add(Plans.column(child, METADATA));
@@ -114,8 +121,11 @@ final class TableFiles {
         scala.collection.immutable.Map options = ScalaCopies.updated(plain.options(), "ignoreCorruptFiles", "false");
         options = ScalaCopies.updated(options, "ignoreMissingFiles", "false");
         options = ScalaCopies.updated(options, "parquet.page.verify-checksum.enabled", "true");
-        Object[] fields = {rows.index(), new StructType(), rows.schema(), Option.empty(), plain.fileFormat(), options, rows.session};
-        return LogicalRelation$.MODULE$.apply((BaseRelation) rows.track(CaseClasses.create(HadoopFsRelation.class, fields)), false);
+        Object[] fields = {
+            rows.index(), new StructType(), rows.schema(), Option.empty(), plain.fileFormat(), options, rows.session
+        };
+        return LogicalRelation$.MODULE$.apply(
+                (BaseRelation) rows.track(CaseClasses.create(HadoopFsRelation.class, fields)), false);
     }
 
     static LogicalPlan withoutAliases(LogicalPlan plan) {

@@ -32,12 +32,16 @@ final class TableLocations extends scala.runtime.AbstractFunction1 {
 
     /** Replaces a read of the location of one of this context's tables with a read of that table. Keeps other nodes. */
     static LogicalPlan resolve(TableCommands rule, SparkSession session, LogicalRelation read) {
-        HadoopFsRelation files = read.relation() instanceof HadoopFsRelation ? (HadoopFsRelation) read.relation() : null;
+        HadoopFsRelation files =
+                read.relation() instanceof HadoopFsRelation ? (HadoopFsRelation) read.relation() : null;
         if (files == null || !(files.fileFormat() instanceof ParquetFileFormat)) {
             return read;
         }
-        Matcher location = LOCATION.matcher(((scala.collection.Map) files.options()).get("path").toString());
-        if (!location.find() || !StoredRows.isInCheckpoint(files.location().rootPaths().apply(0).toString())) {
+        Matcher location = LOCATION.matcher(
+                ((scala.collection.Map) files.options()).get("path").toString());
+        if (!location.find()
+                || !StoredRows.isInCheckpoint(
+                        files.location().rootPaths().apply(0).toString())) {
             return read;
         }
         NamedTables.Lookup lookup = rule.lookup();
@@ -54,7 +58,9 @@ final class TableLocations extends scala.runtime.AbstractFunction1 {
     public Object apply(Object plan) {
         if (REFUSED.matcher(((TreeNode) plan).nodeName()).matches()) {
             for (Object field : CaseClasses.fieldsOf((scala.Product) plan)) {
-                Object paths = field instanceof CatalogTable ? (Object) ((CatalogTable) field).storage().locationUri() : field;
+                Object paths = field instanceof CatalogTable
+                        ? (Object) ((CatalogTable) field).storage().locationUri()
+                        : field;
                 Matcher location = LOCATION.matcher(paths instanceof TreeNode ? "" : String.valueOf(paths));
                 if (location.find()) {
                     deleteSinkLog(paths.toString());

@@ -69,7 +69,10 @@ final class FileTableReplacement extends TableEdit {
     }
 
     private CatalogTable current() {
-        return this.target.lookup.tables().getTable(this.table.database(), this.table.identifier().table());
+        return this.target
+                .lookup
+                .tables()
+                .getTable(this.table.database(), this.table.identifier().table());
     }
 
     private static String folderOf(URI location) {
@@ -98,9 +101,12 @@ final class FileTableReplacement extends TableEdit {
             Boolean.FALSE
         };
         this.catalog.refreshTable(name);
-        InsertIntoHadoopFsRelationCommand insert = (InsertIntoHadoopFsRelationCommand) Plans.stateOf(this.target.session)
-                .executePlan((LogicalPlan) CaseClasses.create(InsertIntoStatement.class, fields), CommandExecutionMode.SKIP())
-                .analyzed();
+        InsertIntoHadoopFsRelationCommand insert =
+                (InsertIntoHadoopFsRelationCommand) Plans.stateOf(this.target.session)
+                        .executePlan(
+                                (LogicalPlan) CaseClasses.create(InsertIntoStatement.class, fields),
+                                CommandExecutionMode.SKIP())
+                        .analyzed();
         Object options = ScalaCopies.updated(insert.options(), "partitionOverwriteMode", "static");
         Plans.frame(this.target.session, (LogicalPlan) CaseClasses.with(insert, "options", options));
         Object written = CaseClasses.with(this.current(), "schema", this.columns);

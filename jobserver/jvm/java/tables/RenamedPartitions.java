@@ -17,7 +17,8 @@ final class RenamedPartitions {
     /** The partitions that the table must have after the rename. Empty if the catalog needs no correction. */
     static List of(ExternalCatalog catalog, String schema, String name, String newName) {
         List partitions = new ArrayList();
-        if (!(catalog instanceof InMemoryCatalog) || !catalog.getTable(schema, name).tableType().name().equals("MANAGED")) {
+        if (!(catalog instanceof InMemoryCatalog)
+                || !catalog.getTable(schema, name).tableType().name().equals("MANAGED")) {
             return partitions;
         }
         String from = catalog.getTable(schema, name).location().getPath() + "/";
@@ -25,7 +26,8 @@ final class RenamedPartitions {
         for (Object each : SessionParts.list(catalog.listPartitions(schema, name, Option.empty()))) {
             CatalogTablePartition partition = (CatalogTablePartition) each;
             String path = partition.location().getPath();
-            URI location = path.startsWith(from) ? new Path(to, path.substring(from.length())).toUri() : partition.location();
+            URI location =
+                    path.startsWith(from) ? new Path(to, path.substring(from.length())).toUri() : partition.location();
             Object storage = CaseClasses.with(partition.storage(), "locationUri", Option.apply(location));
             partitions.add(CaseClasses.with(partition, "storage", storage));
         }
