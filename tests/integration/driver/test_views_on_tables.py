@@ -89,7 +89,7 @@ def test_cached_results_follow_a_swap_of_tables(both):
     assert both.sql(query) == both.replicated(query) == [[1, 20, 10]]
 
 
-def test_a_connection_reads_its_current_schema(both):
+def test_a_connection_reads_the_schema_that_it_uses(both):
     query = "select sum(n) from t"
     for schema, total in (("sales", 20), ("default", 1)):
         assert both.replicated(query, schema) == [[total]]
