@@ -47,8 +47,9 @@ nav:
   - User guide:
       - loading.md
       - data-sources.md
-      - catalog-tables.md
+      - tables.md
       - undo.md
+      - catalog-tables.md
       - live-data.md
       - streaming-tables.md
       - views.md

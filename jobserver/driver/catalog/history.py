@@ -61,7 +61,7 @@ def execute(undo: Undo | None, sql: str, session: Any, save_schema: Callable[[st
 def _resolve(undo: Undo, parts: tuple[str, ...], catalog: Any) -> tuple[str, str]:
     """The schema and the object name of a stored table, which may have been dropped."""
     defaults = (catalog.currentCatalog().lower(), catalog.currentDatabase().lower())
-    *catalogs, schema, table = *defaults[: max(3 - len(parts), 0)], *parts
+    *catalogs, schema, table = defaults[: max(3 - len(parts), 0)] + parts
     name = table if schema == NO_DETAILS.schema else f"{schema}.{table}"
     name = (undo.registry.frame_columns(name) or [name])[0]
     record = undo.registry.record(name) or next((each.record for each in undo.history(name)), None)

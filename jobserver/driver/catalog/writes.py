@@ -97,7 +97,9 @@ class NamedWrites:
         if job is not None and job.records_tables and self._in_stream():
             job.streams.record_write()
         if (edit := request.edit()) is not None:
-            self._edits.execute(name, edit, lambda: job and self._once_for(job, name), forget_lookups)
+            self._edits.execute(
+                name, edit, lambda: self._once_for(job, name) if job else None, forget_lookups
+            )
             return
         self._registry.appends.check(name)
         if sink is not None:
