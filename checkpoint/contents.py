@@ -67,6 +67,7 @@ class Changes:
     * `operation`: set in the one commit with which a user's change of a table takes effect, and never for maintenance.
     * `at`: the Unix time for new entries of the history, or None to add none. `discard`: versions that leave the history.
     * `author`: the ID of the job that commits, if known. `created`: the table that it creates.
+    * `streamed`: the names of tables whose rows a stream is about to read.
     """
 
     put: Sequence[NamedObject] = ()
@@ -81,6 +82,7 @@ class Changes:
     discard: Sequence[str] = ()
     author: str | None = None
     created: Created | None = None
+    streamed: Sequence[str] = ()
 
     @property
     def touched(self) -> set[str]:
@@ -159,13 +161,13 @@ def _with_created(saved: Progress, table: Created) -> Progress:
 def _still_created(
     job: str, tables: Sequence[Created], before: Contents, changes: Changes
 ) -> tuple[Created, ...]:
-    """A table stops being replaceable when someone else or a stream writes to it.
+    """A table stops being replaceable when someone else writes to it, or when a stream reads it or writes to it.
 
     It also does when its job changes another object, which may have had the table's rows or may tell a retry to skip them.
     """
     pairs = [(before.objects[new.name], new) for new in changes.put if new.name in before.objects]
     written = {new.name for old, new in pairs if _user_state(old) != _user_state(new)}
-    replaceable = {one.name for one in tables if one.replaceable}
+    replaceable = {one.name for one in tables if one.replaceable and one.name not in changes.streamed}
     if changes.author != job:
         replaceable -= written
     elif changes.operation not in (Operation.CREATE, Operation.INSERT) and not changes.touched <= replaceable:

@@ -325,6 +325,13 @@ class Appends:
         """Commits that the calling attempt uses an existing table as if it had created it."""
         self._journal.commit(Changes(created=table))
 
+    def record_stream_read(self, name: str) -> None:
+        """Keeps a retry from replacing a table that its job has created, because the stream would read the same rows again."""
+        jobs = map(self._journal.progress_of, self._journal.progress_keys())
+        if any(table.name == name and table.replaceable for job in jobs if job for table in job.created):
+            with self.lock(name):  # a retry may have just decided to replace the table
+                self._journal.commit(Changes(streamed=[name]))
+
     def check_unchanged(self, record: NamedObject, read: Sequence[str]) -> None:
         """Refuses an overwrite that would undo an append, update or rollback that followed one of the versions in `read`."""
         held = self._versions.held(record.name)

@@ -111,6 +111,9 @@ def _restored(old: NamedObject, now: NamedObject) -> NamedObject:
     if now.definition is not None and columns.difference(now.schema or "", old.schema or ""):
         raise AppendRefused(f"{now.name} is a {now.definition.kind}, and that version has other columns")
     table = now.table and replace(now.table, description=old.table.description if old.table else "{}")
+    if table and columns.difference(now.schema or "", old.schema or ""):
+        # Otherwise a stream would keep ignoring its values for a dropped column that has come back.
+        table = replace(table, former_columns=old.table.former_columns if old.table else {})
     record = inherit(replace(now, schema=old.schema), now, sets_retention=False)
     if now.retention and not record.retention:
         raise AppendRefused(

@@ -8,14 +8,17 @@ from checkpoint import layout, manifest
 from checkpoint.contents import Changes, Operation
 from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import Appended, Created, Progress
+from checkpoint.records import TableDetails
+from checkpoint.row_numbers import end_of, position_of
 from jobserver.driver.objects.retried_appends import retry_refusal, unrepeatable
+from jobserver.driver.objects.tables import IfExists
 from jobserver.driver.objects.tracked_writes import COMMITTED, STARTED, TrackedWrite
 from jobserver.driver.orders import JobFailed
 from jobserver.driver.threads.jobthreads import RunningAttempt, current, work_for
 from jobserver.model import AttemptRef
 from jobserver.store.rows import _spec_text, spec_of
 from tests.fakes.files import Fault, FaultyFiles
-from tests.fakes.segments import SECRET, Table
+from tests.fakes.segments import SECRET, Frame, Table
 from tests.frozen import FOLDER
 
 
@@ -118,6 +121,27 @@ def test_a_new_table_is_replaceable_until_that_could_lose_rows(table, author, na
     assert journal.progress_of("job").created[0].replaceable is replaceable
     journal.commit(Changes(progress={"job": Progress(1, b"saved")}))
     assert journal.progress_of("job").created == ()
+
+
+def create(table, number):
+    attempt, rows = RunningAttempt(AttemptRef("job", number), "group", "interactive"), Frame([1, 2])
+    work_for(attempt)
+    try:
+        table.registry.tables.create(
+            "t", rows, rows.schema, TableDetails("default", "{}", "job"), IfExists.KEEP
+        )
+    finally:
+        work_for(None)
+    return table.registry.record("t")
+
+
+def test_a_stream_does_not_read_a_table_again_when_the_job_that_created_it_is_retried(table):
+    offset = end_of(create(table, 1))
+    table.appends.record_stream_read("t")
+    last = table.journal.last_commit
+    table.appends.record_stream_read("t")
+    assert table.journal.last_commit == last
+    assert position_of(offset, create(Table(table.files, 2), 2)) == 2
 
 
 def test_the_stored_records_stay_readable():

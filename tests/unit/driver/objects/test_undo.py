@@ -18,11 +18,12 @@ from checkpoint.transplant import Source, transplant
 from jobserver.backup.context_files import ContextFiles
 from jobserver.driver.objects import cleanup
 from jobserver.driver.objects.appends import AppendRefused
-from jobserver.driver.objects.tables import IfExists
+from jobserver.driver.objects.former_columns import current_names
+from jobserver.driver.objects.tables import Alteration, IfExists
 from jobserver.driver.objects.undo import Undo
 from jobserver.model.history_statements import HistoryStatement, Verb, is_about_history, parse
 from tests.fakes.files import MemoryFiles
-from tests.fakes.segments import CONTEXT, SECRET, Frame, Table
+from tests.fakes.segments import CONTEXT, SECRET, Frame, Table, schema_of
 
 
 class Undoable(Table):
@@ -195,3 +196,16 @@ def test_statements_are_told_from_descriptions_of_a_table_named_history():
         map(is_about_history, ["desc history", "desc history;", "describe history.t", "desc history as json"])
     )
     assert parse("/* x */ DESC HISTORY s.`T` LIMIT 2;") == HistoryStatement(Verb.DESCRIBE, ("s", "t"), 2)
+
+
+def test_a_stream_fills_a_renamed_column_again_when_its_drop_is_undone(table):
+    def alter(renamed, **types):
+        rows = Frame([1], schema_of(**types))
+        table.registry.tables.alter(
+            "events", lambda _, old: Alteration(rows.schema, old.table, rows, renamed)
+        )
+
+    alter({"at": "time"}, time="timestamp", n="long")
+    alter({}, n="long")
+    table.restore_last()
+    assert current_names(table.record, ["at", "n"]) == ["time", "n"]
