@@ -17,7 +17,7 @@ from jobserver.driver.jobs.progress_board import ProgressBoard
 from jobserver.driver.jobs.result_store import keep_result
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.listener import Connection
-from jobserver.driver.objects.retried_appends import retry_refusal, unrepeatable
+from jobserver.driver.objects.retried_appends import retry_refusal, retry_warnings, unrepeatable
 from jobserver.driver.objects.tracked_writes import COMMITTED, TrackedWrite
 from jobserver.driver.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.ownership import Ownership
@@ -93,12 +93,12 @@ class JobServices:
         attempt.appends_once = order.appends_once and attempt.tracked is None
         # A streaming job is restarted in any case, and fails only if it tries to repeat an append.
         journal = self._ownership.journal
-        appended = (
-            unrepeatable(journal.progress_of(order.ref.job_id)) if journal and not order.streaming else ()
-        )
+        saved = journal.progress_of(order.ref.job_id) if journal and not order.streaming else None
         # A load appends only once, as its last step, so its retry only returns the result.
-        if order.main_class != LOAD and (refusal := retry_refusal(appended, order.ref.attempt)):
+        if order.main_class != LOAD and (refusal := retry_refusal(unrepeatable(saved), order.ref.attempt)):
             raise JobFailed(ErrorInfo(refusal, "jobserver.NotRetried"))
+        for warning in retry_warnings(saved):
+            attempt.warn(warning)
         self.profiler.note_retry(attempt)
         if order.manifest is not None or (journal and journal.has_replicas):
             self.answered.started(order)

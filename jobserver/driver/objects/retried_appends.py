@@ -19,6 +19,15 @@ def unrepeatable(progress: Progress | None) -> list[Appended]:
     return [each for each in progress.appended if each.name not in harmless]
 
 
+def retry_warnings(progress: Progress | None) -> list[str]:
+    """The warnings for an attempt that starts. It may mistake a table that was only partly filled for a complete one."""
+    return [
+        f"An interrupted attempt has created the table {table.name}. If this job skips steps when that table exists, "
+        "check that it has all its rows."
+        for table in (progress.created if progress else ())
+    ]
+
+
 def retry_refusal(appended: Sequence[Appended], attempt: int) -> str | None:
     """Why `attempt` must not continue after the job's committed appends `appended`, or None if it may."""
     earlier = [f"{each.rows} to {each.name!r}" for each in appended if each.attempt < attempt]

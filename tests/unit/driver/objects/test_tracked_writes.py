@@ -10,7 +10,7 @@ from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import Appended, Created, Progress
 from checkpoint.records import TableDetails
 from checkpoint.row_numbers import end_of, position_of
-from jobserver.driver.objects.retried_appends import retry_refusal, unrepeatable
+from jobserver.driver.objects.retried_appends import retry_refusal, retry_warnings, unrepeatable
 from jobserver.driver.objects.tables import IfExists
 from jobserver.driver.objects.tracked_writes import COMMITTED, STARTED, TrackedWrite
 from jobserver.driver.orders import JobFailed
@@ -142,6 +142,13 @@ def test_a_stream_does_not_read_a_table_again_when_the_job_that_created_it_is_re
     table.appends.record_stream_read("t")
     assert table.journal.last_commit == last
     assert position_of(offset, create(Table(table.files, 2), 2)) == 2
+
+
+def test_a_retry_is_warned_that_its_table_may_be_incomplete(table):
+    assert not retry_warnings(table.journal.progress_of("job"))
+    create(table, 1)
+    [warning] = retry_warnings(Table(table.files, 2).journal.progress_of("job"))
+    assert "the table t." in warning
 
 
 def test_the_stored_records_stay_readable():
