@@ -109,7 +109,17 @@ def changed(contents: Contents, changes: Changes) -> Contents:
         progress[job] = replace(saved, appended=(*others, total))
     for job, saved in progress.items():
         if saved.created:
-            progress[job] = replace(saved, created=_still_created(job, saved.created, contents, changes))
+            # A retry cannot repeat the rows of a table that its job has both created and dropped.
+            drops = (
+                changes.author == job
+                and changes.operation is Operation.DROP
+                and changes.keep is not Keep.TABLES
+            )
+            gone = {one.name for one in saved.created if drops and one.name in changes.remove}
+            appended = tuple(one for one in saved.appended if one.name not in gone)
+            progress[job] = replace(
+                saved, appended=appended, created=_still_created(job, saved.created, contents, changes)
+            )
     if changes.author is not None and (table := changes.created) is not None:
         progress[changes.author] = _with_created(progress.get(changes.author, Progress(table.attempt)), table)
     for job in changes.forget:

@@ -54,7 +54,7 @@ class DerivedFrames:
         self._dependencies = threading.Lock()
         self.rollbacks = 0
         self.sql_definitions: Mapping[str, SqlDefinition] = {}
-        self.saved_sql_definitions = self.sql_definitions
+        self.saved_sql_definitions: Mapping[str, SqlDefinition] = self.sql_definitions
         self._catch_up, self.recompute = hooks.catch_up_view, hooks.recompute_view
 
     def definition(self, name: str) -> Definition | None:

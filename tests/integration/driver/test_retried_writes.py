@@ -43,11 +43,14 @@ JOBS = {
     "streamed": "spark.sql('create table if not exists {t} (id long)'); "
     "spark.readStream.format('rate-micro-batch').option('rowsPerBatch', 1).load().writeStream.trigger(once=True)"
     ".foreachBatch(lambda rows, _: rows.selectExpr(str(env.attempt - 1)).write.insertInto('{t}')).start().awaitTermination()",
+    "guarded": "spark.catalog.tableExists('{t}') or spark.range(env.attempt).write.saveAsTable('{t}')",
+    "scratch": "[spark.sql(text) for text in ('create table part (id long)', 'insert into part values (0), (1)', "
+    "'create table {t} as table part', 'drop table part')]",
     "shared": "spark.range(1).write.saveAsTable('{t}')",
 }
 REFUSED_JOBS = {
     "shared_appends": "spark.sql('create table {t} (id long)'); spark.sql('insert into {t} values (0)')",
-    "branching": "spark.range(2).write.mode('append' if spark.catalog.tableExists('{t}') else 'error').saveAsTable('{t}')",
+    "branching": "spark.range(2).write.mode('append' if env.attempt > 1 else 'error').saveAsTable('{t}')",
 }
 
 

@@ -1,6 +1,7 @@
 /* Spark's own session catalog, extended by the named DataFrames and the tables in the manifest. Plugins delegate to it. */
 package jobserver;
 
+import org.apache.spark.sql.catalyst.analysis.NoSuchTableException;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.Locale;
@@ -45,7 +46,12 @@ final class StoredCatalog extends V2SessionCatalog {
 
     public Table loadTable(Identifier name) {
         NamedRelation found = this.find(name);
-        boolean asListed = found == null || !found.description.isTable && this.lookup.names.responses().containsKey(ONLY_DESCRIBES);
+        boolean onlyDescribes = found != null && this.lookup.names.responses().containsKey(ONLY_DESCRIBES);
+        if (onlyDescribes && TableCreation.leftOver(this.lookup, found.description) != null) {
+            // An earlier attempt of this job may have filled the table only in part, so the retry must not skip that work.
+            throw NamedRelation.rethrow(new NoSuchTableException(found.description.schema, found.description.name));
+        }
+        boolean asListed = found == null || onlyDescribes && !found.description.isTable;
         return asListed ? super.loadTable(name) : (Table) new StoredTable(found, false);
     }
 
