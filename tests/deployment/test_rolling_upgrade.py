@@ -36,6 +36,7 @@ UNREADABLE = {
         6,
         "has format 5",
     ),
+    "0.4.0": ("create table size as select count(*) n from sales", "table size", 6, "has format 6"),
 }
 """For each release: a statement that prevents a rollback to it, a query of its effect, its result, and what the release logs."""
 
@@ -154,7 +155,7 @@ def prepare_rollback(rollout: Rollout, release: Release, previous: Release, live
     """The steps of "Rolling back to 0.3.0" that precede the replacement of the servers."""
     change_secrets(rollout, release, "status", NEW_SECRET)
 
-    rollout.sql("CREATE TABLE kept AS SELECT * FROM events")
+    rollout.sql("CREATE TABLE kept USING parquet AS SELECT * FROM events")
     for kind in ("materialized view", "streaming table"):
         for name, *_ in rollout.sql(f"show {kind}s").value["rows"]:
             rollout.sql(f"drop {kind} {name}")

@@ -41,7 +41,8 @@ def write_tables(site, number):
     rows = f"select {number}L as id from range(0, 4, 1, 2)"
     site.sql(f"insert into ledger values ({number})")
     site.sql(f"insert overwrite overwritten {rows}")
-    site.evaluate(f"spark.sql('{rows}').write.mode('overwrite').saveAsTable('replaced')")
+    site.evaluate(f"spark.sql('{rows}').write.mode('overwrite').format('parquet').saveAsTable('replaced')")
+    site.evaluate(f"spark.sql('{rows}').write.mode('overwrite').saveAsTable('stored')")
 
 
 def cell(site, session, code):
@@ -165,6 +166,8 @@ def test_tables_and_views_are_restored_to_one_moment(site, old):
     assert ledger == list(range(len(ledger)))
     assert (overwritten, replaced) == ([overwritten[0]] * 4, [replaced[0]] * 4)
     assert old.acknowledged.tables <= replaced[0] <= overwritten[0] <= ledger[-1] <= replaced[0] + 1
+    stored = site.column("stored")
+    assert stored == [max(old.acknowledged.tables, *stored)] * 4
 
 
 def test_the_stream_continues_with_its_state(site, old):

@@ -23,7 +23,7 @@ JOBS = """
 def setup(spark, env, config):
     for name in ("appended", "streamed"):
         env.named_objects.get_or_create(name, lambda: spark.range(0))
-    spark.range(5).write.saveAsTable("numbers")
+    spark.range(5).write.format("parquet").saveAsTable("numbers")
     spark.sql("create view odd as select * from numbers where id % 2 = 1")
 
 def stream(spark, env, config):

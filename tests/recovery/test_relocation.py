@@ -33,7 +33,7 @@ def recipe(spark, env, config):
 STREAM = "spark.readStream.table('ledger').writeStream.trigger(availableNow=True).toTable('fed').awaitTermination()"
 SINK = """
 rows = spark.readStream.schema('id long').json(config['input']).writeStream.trigger(availableNow=True)
-rows.toTable('sunk', checkpointLocation=env.streaming_checkpoint('sunk')).awaitTermination()
+rows.format('parquet').toTable('sunk', checkpointLocation=env.streaming_checkpoint('sunk')).awaitTermination()
 """
 EXPECTED = {
     "ledger": [7],

@@ -94,7 +94,16 @@ def files(live: Live):
 
 def test_concurrent_and_failed_writes_leave_whole_tables(live: Live, context: str) -> None:
     code = live.upload(Path(file_table_jobs.__file__).read_text())
-    assert live.ended(live.start(code, "job:run", context), 400)["result"] == ["flat", "parts"]
+    assert live.ended(live.start(code, "job:run", context), 400)["result"] == list(file_table_jobs.TABLES)
+
+
+def test_a_killed_driver_leaves_whole_tables(live: Live, context: str, tmp_path: Path) -> None:
+    code = live.upload(Path(file_table_jobs.__file__).read_text())
+    live.value(code, "job:fill", context, timeout=180)
+    job = live.start(code, "job:overwrite", context, {"folder": str(tmp_path)})
+    live.eventually(lambda: file_table_jobs.are_blocked(tmp_path), bool, 120)
+    assert not end_all(session_of(live.driver(context)), grace=0)
+    assert live.ended(job, 400)["result"] == list(file_table_jobs.INTERRUPTED)
 
 
 def test_objects_and_tables_survive_their_server_and_driver_and_damage_is_detected(

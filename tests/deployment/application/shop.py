@@ -64,13 +64,13 @@ def release(spark, env, config):
 
 
 def grow(spark, env, config):
-    """Appends to a DataFrame, and creates one with a retention period, one for a stream, and a catalog table."""
+    """Appends to a DataFrame, and creates one with a retention period, one for a stream, and a file table."""
     objects = env.named_objects
     objects.append("orders", spark.range(20_000, 21_000).selectExpr(*ORDER))
     visits = spark.range(1).selectExpr("id", "current_timestamp() as at")
     objects.update("visits", lambda: visits, retention="7d", retention_column="at")
     objects.update("clicks", lambda: spark.createDataFrame([], "id long"))
-    spark.range(1).write.saveAsTable("receipts")
+    spark.range(1).write.format("parquet").saveAsTable("receipts")
 
 
 def ingest(spark, env, config):

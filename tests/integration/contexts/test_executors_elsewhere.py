@@ -18,7 +18,7 @@ import pyspark
 import pytest
 
 from jobserver.local.java import find_java, modules_of
-from tests.integration.harness import file_table_jobs
+from tests.integration.harness import file_table_jobs, table_context
 from tests.integration.harness.driver_client import LIMIT, DriverProcess, Running, eventually
 
 pytestmark = [pytest.mark.spark, pytest.mark.spark35_all, pytest.mark.rank(14)]
@@ -295,6 +295,23 @@ def test_executors_in_kubernetes_are_told_where_the_driver_is_reached_not_where_
 def test_concurrent_and_failed_writes_leave_whole_tables(running: Running) -> None:
     outcome = running.outcome(running.start(Path(file_table_jobs.__file__).read_text()), 400)
     assert outcome["kind"] == "finished", outcome["error"]
+
+
+@pytest.mark.extended("test_the_next_driver_has_the_old_or_the_new_rows_of_each_interrupted_overwrite")
+def test_a_killed_driver_leaves_whole_tables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in WORKER.items():
+        monkeypatch.setenv(name, value)
+    code = Path(file_table_jobs.__file__).read_text()
+    context = table_context.Context(tmp_path, spark_conf=SETTINGS)
+    try:
+        context.driver.value(code, "job:fill")
+        job = context.driver.start(code, "job:overwrite", folder=str(tmp_path))
+        assert eventually(lambda: file_table_jobs.are_blocked(tmp_path), 120)
+        context.fail_over()
+        outcome = context.driver.outcome(context.driver.start(code, "job:overwrite", job, 2), 400)
+        assert outcome["kind"] == "finished", outcome["error"]
+    finally:
+        context.process.stop()
 
 
 def test_executors_keep_the_vector_module_if_the_drivers_java_has_it(running: Running) -> None:

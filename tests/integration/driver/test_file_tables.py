@@ -63,7 +63,7 @@ def context(tmp_path_factory):
 
 
 def test_concurrent_and_failed_writes_leave_whole_tables(context):
-    assert context.driver.value(Path(file_table_jobs.__file__).read_text()) == ["flat", "parts"]
+    assert context.driver.value(Path(file_table_jobs.__file__).read_text()) == list(file_table_jobs.TABLES)
 
 
 def test_rows_partitions_and_files_are_those_of_an_external_table_which_spark_commits(context, tmp_path):

@@ -30,14 +30,15 @@ def gated(spark, env, config):
 class Context:
     """The drivers of one context, one after the other."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, **config):
+        self.config = config
         self.folder, self.checkpoint = folder, folder / "checkpoints/test/ctx-1"
         self.warehouse = self.checkpoint / layout.TABLES
         self.start_driver(1)
 
     def start_driver(self, epoch):
         self.process = DriverProcess(
-            self.folder / str(epoch), checkpoint_root=str(self.folder / "checkpoints")
+            self.folder / str(epoch), checkpoint_root=str(self.folder / "checkpoints"), **self.config
         )
         self.driver = Running(self.process, self.folder, epoch)
 

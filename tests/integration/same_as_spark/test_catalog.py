@@ -42,6 +42,7 @@ def resumed(spark, env, config):
     import os, signal
     for part in range(env.progress.load(0), 2):
         spark.range(part, part + 1).write.mode("append").saveAsTable("loaded")
+        spark.range(part, part + 1).write.mode("append").format("parquet").saveAsTable("loaded_files")
         env.progress.save(part + 1)
         if part == 0:
             os.kill(config["jvm"], signal.SIGKILL)
@@ -216,7 +217,8 @@ def test_tables_and_views_of_jobs_survive_the_driver_and_views_follow_updates(li
     client.job("recipe")
     client.job("resumed", jvm=live.running(client.context)["driver"]["jvm_pid"])
     assert client.job("concurrent") == [["id"]] * 10
-    assert client.rest("select id from loaded order by id") == [[0], [1]]
+    for table in ("loaded", "loaded_files"):
+        assert client.rest(f"select id from {table} order by id") == [[0], [1]]
     client.job("name", name="sales", query="select id + 1 as id from sales")
     assert client.rest("select * from total, marts.copy, global_temp.doubled") == [[6, 3, 12]]
     assert client.rest("select day, sum(id) from days group by 1 order by 1") == [[1, 3], [2, 9]]

@@ -153,9 +153,10 @@ def run(spark, env, config):
     assert [live.ended(job)["result"] for job in jobs] == [["a", "b;c"], ["a,b", "c"]]
 
 
-def test_with_another_warehouse_only_writes_to_managed_tables_fail(live, context, tmp_path):
+@pytest.mark.parametrize("writer", ["write", "write.format('parquet')"], ids=["stored", "files"])
+def test_with_another_warehouse_only_writes_to_managed_tables_fail(live, context, tmp_path, writer):
     made = run(
-        live, context, "SparkSession.builder.getOrCreate().range(2).write.saveAsTable('kept')", tmp_path
+        live, context, f"SparkSession.builder.getOrCreate().range(2).{writer}.saveAsTable('kept')", tmp_path
     )
     assert made["status"] == "FINISHED", made
     source = """

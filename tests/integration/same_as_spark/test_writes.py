@@ -156,19 +156,23 @@ def test_a_script_reads_its_own_insert(client):
     assert client.rows("begin insert into scripted values (1); select count(*) from scripted; end") == [[1]]
 
 
-def test_row_changes_are_refused_with_advice(client):
-    client.job("create", name="fixed")
-    for text in (
-        "update fixed set id = 1",
-        "delete from default.fixed f where f.id = 1",
-        "merge into fixed t using (select 1 as id) s on t.id = s.id when not matched then insert *",
+def test_statements_change_the_rows_and_columns_of_a_named_dataframe(client):
+    client.job("create", name="changed")
+    merge = "merge into changed t using (select 3 as id) s on t.id = s.id when not matched then insert *"
+    for text, ids in (
+        ("insert into changed values (0), (2)", [0, 2]),
+        ("update changed set id = 1 where id = 2", [0, 1]),
+        ("delete from default.changed c where c.id = 1", [0]),
+        (merge, [0, 3]),
     ):
-        reply = client.reply(text)
-        assert reply.status == 400, str(reply)
-        assert "Delta Lake or Iceberg" in reply.body.decode()
-    assert "Delta Lake" in client.execute(
-        "rows = spark.range(1); rows.writeTo('fixed').overwrite(rows.id > 0)"
-    )
+        client.rows(text)
+        assert sorted(client.ids("changed")) == ids, text
+    overwrite = "spark.range(4, 5).writeTo('changed').overwrite(col('id') > 0)"
+    assert client.execute(f"from pyspark.sql.functions import col; {overwrite}") is None
+    client.rows("alter table changed add columns (note string)")
+    assert client.rows("select * from changed order by id") == [[0, None], [4, None]]
+    client.rows("truncate table changed")
+    assert client.ids("changed") == []
 
 
 def test_a_write_to_a_wrong_target_names_the_cause(client):
