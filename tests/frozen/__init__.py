@@ -9,6 +9,7 @@ code of today: `tests/unit/project/test_frozen_samples.py` and `tests/integratio
 | b4d756d       | 0.1.0   | 3        | 0004   | `token_1`, `scorecard_1.json`, `cells_1.tar.xz`, `cells_1_plan.xz`               |
 | 171e5a0       | 0.2.0   | 3        | 0007   | `jvm_objects_1_*`, `source_origin_1.json`, and the newer forms of saved sessions |
 | 69033abb      | 0.3.0   | 3, 4     | 0008   | `appends_1.tar.xz`, `context_settings_2.json`, `driver_frames_69033abb.jsonl`    |
+| deea1f68      | 0.4.0   | 3 to 5   | 0010   | `manifest_views_1.json`, `views_1.tar.xz`, `backup_1.tar.xz`, `upkeep_1.json`    |
 
 `interface.txt` lists the routes, commands, settings and Python signatures of all releases. `interface.py` extends it.
 
@@ -34,6 +35,8 @@ The logs of a stream, with and without checksums, are in `stream_logs_1.json`.
 The checksum of an uploaded data file is in `data_checksum_1`.
 A manifest of format 5, with a materialized view and its source, is in `manifest_views_1.json`.
 A checkpoint with the aggregation states of materialized views is in `views_1.tar.xz`.
+A manifest of format 6, with a renamed table, its history and a materialized view, is in `manifest_tables_1.json`.
+The offset of a stream that reads that table is in `table_offset_1.json`.
 A manifest that records a job's appends is in `manifest_appended_1.json`.
 One with statements and created tables is in `manifest_retries_1.json`, and a SQL write's spec in `job_spec_write_once_1.json`.
 The spec of a restricted SQL job, a `query` grant, and that job as it is forwarded to its owner are in `query_level_1.jsonl`.
