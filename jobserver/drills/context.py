@@ -55,12 +55,12 @@ class Context:
             self._fingerprints = built.result
 
     def delete(self) -> None:
-        """Stops the context if it is running."""
+        """Stops the context if it is running, and deletes its checkpoint without an undo period."""
 
         def ended() -> bool:
             found = self.cluster.find(f"/contexts/{self.name}")
             if found is not None and found["state"] not in (*FINAL, "STOPPING"):
-                self.cluster.send(self.cluster.anybody(), "DELETE", f"/contexts/{self.name}")
+                self.cluster.send(self.cluster.anybody(), "DELETE", f"/contexts/{self.name}?purge=true")
             return found is None or found["state"] in FINAL
 
         self.cluster.until(f"context {self.name} to stop", ended)
