@@ -69,6 +69,7 @@ class Cleanup:
         self._revertible: list[str] = []
         self._dropped: dict[str, int] = {}
         self._erasing: set[str] = set()
+        self._unerased: list[set[str]] = []  # the folders of each erasure that a reader has delayed
         self._unpinned: set[str] = set()
         self._attempts = 0
 
@@ -113,20 +114,23 @@ class Cleanup:
         """Deletes all obsolete files now. Returns why some remain below `folders`, for the timer. Raises CheckpointError."""
         store = self._journal.folder
         with self._running:
-            ids = {name for folder in folders for name in store.files.names(store.path(folder))}
+            # Once a renamed table has lost its history, only the earlier erasure knows its former folders.
+            given = set(folders)
+            below = given.union(*(each for each in self._unerased if each & given))
+            ids = {name for folder in below for name in store.files.names(store.path(folder))}
             self._forget_plans()
             for _ in range(FIRST_COLLECTIONS):  # one collection may only release the owner of a cache
                 self._references.collect_if_referenced(self._still_read(ids) - self._pinned(), urgent=True)
             left = self._still_read(ids)
+            self._unerased = [each for each in self._unerased if not each & given] + ([below] if left else [])
             reasons = ["a running job or a session still refers to an older version"] if left else []
             if may_revert := self._may_need_revert():
                 reasons.append("a damaged object may need its older versions")
-            else:
-                self._journal.purge(self._in_use)
-            if self._backup_runs():
+            is_purged = not may_revert and self._journal.purge(self._in_use)
+            if self._backup_runs() or not (is_purged or may_revert):  # the backup may just have ended
                 reasons.append("a backup is running")
             if reasons:
-                keys = {*left, _UNREAD} if may_revert or self._held else left
+                keys = {*left, _UNREAD} if self._held or not is_purged else left
                 self._erasing |= keys
                 self._schedule()
             return reasons
@@ -183,6 +187,8 @@ class Cleanup:
             if not self._backup_runs():  # a backup that began meanwhile may have prevented the deletion
                 self._dropped = {key: size for key, size in self._dropped.items() if key not in unused}
                 self._erasing -= unused
+                if not self._erasing:
+                    self._unerased.clear()
 
     def _may_need_revert(self) -> bool:
         """Whether a damaged object has older versions. A purge would delete them, and they may be its only remedy."""

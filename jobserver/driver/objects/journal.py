@@ -313,14 +313,15 @@ class Journal:
         if removed:
             log.info("removed %d unused checkpoint paths of context %s", len(removed), self.folder.context_id)
 
-    def purge(self, in_use: Callable[[], set[str]]) -> None:
-        """Like `sweep`, but also removes all older manifests and the data that only they reference."""
+    def purge(self, in_use: Callable[[], set[str]]) -> bool:
+        """Like `sweep`, but also removes all older manifests and their data. Returns False if a backup has prevented that."""
         removed = self._writer.purge(in_use)
         log.info(
             "removed %d checkpoint paths of context %s after a drop", len(removed), self.folder.context_id
         )
         with contextlib.suppress(CheckpointError):  # the servers report a store that is still full
             reserve.refill(self.folder.files)
+        return bool(removed)
 
     def _hold(self, epoch: int, seen: int) -> None:
         log.warning(

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from checkpoint import history
+from checkpoint import history, holds
 from checkpoint.appends import StreamBatch, segment_of
 from checkpoint.base import Base
 from checkpoint.catalog import verify
@@ -21,6 +21,7 @@ from jobserver.driver.objects.appends import AppendRefused
 from jobserver.driver.objects.former_columns import current_names
 from jobserver.driver.objects.tables import Alteration, IfExists
 from jobserver.driver.objects.undo import Undo
+from jobserver.model import AttemptRef
 from jobserver.model.history_statements import HistoryStatement, Verb, is_about_history, parse
 from tests.fakes.files import MemoryFiles
 from tests.fakes.segments import CONTEXT, SECRET, Frame, Table, schema_of
@@ -209,3 +210,33 @@ def test_a_stream_fills_a_renamed_column_again_when_its_drop_is_undone(table):
     alter({}, n="long")
     table.restore_last()
     assert current_names(table.record, ["at", "n"]) == ["time", "n"]
+
+
+def test_a_repeated_vacuum_still_reports_a_reader_of_files_under_a_former_name(table):
+    reader = AttemptRef("reader", 1)
+    table.registry.hold(table.record.version, reader)
+    table.registry.tables.rename("events", "other", "default")
+    table.name = "other"
+    table.append([2], replace=True)
+    for _ in range(2):
+        assert (len(table.undo.vacuum("other")), table.folders()) == (1, 1)
+    table.registry.released_by(reader)
+    assert (table.undo.vacuum("other"), table.folders()) == ([], 0)
+
+
+class BackupThatEndsOnceSeen(MemoryFiles):
+    def names(self, folder):
+        found = super().names(folder)
+        if folder == holds.FOLDER:
+            self.remove(folder)
+        return found
+
+
+def test_a_vacuum_reports_a_backup_that_ends_just_after_preventing_the_deletion():
+    table = Undoable(BackupThatEndsOnceSeen())
+    table.update([1])
+    table.append([2], replace=True)
+    table.files.write_new(f"{holds.FOLDER}/{10**15}-backup", b"")
+    assert (table.undo.vacuum("events"), table.folders()) == (["a backup is running"], 2)
+    table.registry.cleanup.catch_up()
+    assert table.folders() == 1
