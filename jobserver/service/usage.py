@@ -64,7 +64,8 @@ async def check_table_drop(service: Service, caller: Caller, context: str, sql: 
     name = (
         dropped_table(sql) if caller.team is not None and _DROP_PERMISSION not in caller.permissions else None
     )
-    if name and name in [each.name.lower() for each in await service.objects.list(context)]:
+    found = await service.objects.list(context) if name else []
+    if any(each.name.lower() == name and not each.details.get("is_table") for each in found):
         raise Forbidden(f"Dropping the named DataFrame {name} requires the permission {_DROP_PERMISSION}.")
 
 

@@ -184,6 +184,10 @@ SCHEMAS: dict[str, Schema] = {
             "description": "When the object's data last changed. It is unknown for versions that 0.2.0 or earlier wrote.",
         },
         age_seconds={**NUMBER, "description": "Time since `changed_at`, if that is known."},
+        is_table={
+            "type": "boolean",
+            "description": "True if SQL has created the table or moved it to a schema.",
+        },
         table_schema={
             **TEXT,
             "description": "A table's schema. Outside `default`, the name is `SCHEMA.TABLE`.",

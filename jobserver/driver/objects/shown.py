@@ -30,6 +30,7 @@ def shown_record(record: NamedObject) -> dict[str, Any]:
         "rebuilt": origin.rebuilt,
         "changed_at": _instant(origin.changed_at),
         **({"table_schema": record.table.schema} if record.table else {}),
+        **({"is_table": True} if record.is_table else {}),
         **({"segments": len(record.segments)} if record.segments else {}),
         **({"streams": len(record.batches)} if record.batches else {}),
         **(
