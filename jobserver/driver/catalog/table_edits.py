@@ -86,6 +86,7 @@ class TableEdits:
     ) -> None:
         """Implements `RegistryHooks.copy_to_file_table`."""
         self.catalog.use()
+        self.catalog.await_fence()  # a later driver may already have a file table in the folder that this overwrites
         session, described = handles.java_session(self.spark.root), entry(record, None)
         copy = java_classes.new(
             self.spark.context, "FileTableCopy", session, record.name, described, record.schema

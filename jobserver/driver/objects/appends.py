@@ -154,7 +154,8 @@ class Appends:
         except BaseException:
             self._journal.release(segment_id)
             raise
-        return PendingSegment(name, segment_id, url, schema)
+        record = self._versions.stored.get(name)
+        return PendingSegment(name, segment_id, url, schema, record is not None and record.is_table)
 
     def abort(self, pending: PendingSegment) -> None:
         """Lets checkpoint cleanup remove the segment's files. Has no effect on a segment that was committed."""
@@ -182,6 +183,8 @@ class Appends:
             written = self._storage.segments.seal(pending)
             with self.locked(pending.name, timeout) as record:
                 refuse_view(record)
+                if pending.for_table:
+                    require_table(record)
                 if columns.difference(record.schema or "", pending.schema):
                     self._check_columns(pending.name, record.schema or "", pending.schema)
                     written = _revised(written)
@@ -489,6 +492,14 @@ def refuse_view(record: NamedObject | None) -> None:
             f"{record.name} is a materialized view and cannot be changed directly; "
             + (f"write to its sources ({sources}), or " if sources else "refresh it, or ")
             + "use CREATE OR REPLACE MATERIALIZED VIEW"
+        )
+
+
+def require_table(record: NamedObject) -> None:
+    """Raises AppendRefused if a job's DataFrame has taken the name of the table that a write began on (`name_conflicts.py`)."""
+    if not record.is_table:
+        raise AppendRefused(
+            f"a named DataFrame took the name of the table {record.name} during this write; nothing was changed"
         )
 
 

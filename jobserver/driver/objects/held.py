@@ -53,6 +53,8 @@ class PendingSegment:
     id: str
     url: str
     schema: str
+    for_table: bool = False
+    """The name was that of a table when the folder was reserved."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,6 +24,7 @@ from jobserver.driver.objects.appends import (
     changed_now,
     new_revision,
     refuse_view,
+    require_table,
 )
 from jobserver.driver.objects.derived import DerivedFrames
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, WrittenSegment
@@ -148,9 +149,12 @@ class Tables:
     ) -> None:
         """Replaces the files that `compute` chooses from the current version. `once_for` is as in `Appends.commit`."""
         self._appends.check(name)
+        was_table = self.is_table(name)
         with self._turns.take(name):
             for _ in range(MAX_TRIES):
                 held, read = self._appends.current(name)
+                if was_table:
+                    require_table(read)
                 new = compute(held)
                 with (
                     self._written(name, new.frame, read.schema or "") as written,
