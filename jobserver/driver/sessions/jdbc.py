@@ -38,6 +38,7 @@ from jobserver.model.jdbc import first_line, within_limit
 from jobserver.model.operations import Operation
 from jobserver.model.session_state import MAX_STATE_SIZE, loss_report
 from jobserver.model.sql_effects import Effect
+from jobserver.model.sql_names import schema_in
 from jobserver.pyspark_compat import executions, handles
 from jobserver.results.frames import Columns, rows_of
 
@@ -157,7 +158,7 @@ class JdbcEndpoint:
                 scope = session.shape_scope(text, details["user"], operation.tables)
                 if scope is None or session.state["version"] != details["state"]["version"]:
                     return None
-                shaped = self._queries.session_shape(attempt, text, scope)
+                shaped = self._queries.session_shape(attempt, text, scope, schema_in(session.state))
                 query = JdbcQuery(
                     session, text, lambda: self._enter(attempt, session), is_alone, operation.tables
                 )
