@@ -7,6 +7,7 @@ package jobserver;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.regex.Pattern;
 import org.apache.spark.sql.catalyst.analysis.UnresolvedAttribute;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.Project;
@@ -23,13 +24,14 @@ import scala.Option;
 
 final class TableFiles {
     private static final String METADATA = "_metadata";
+    private static final Pattern METADATA_NAME = Pattern.compile("(?i)(.*\\.)?_metadata(\\..*)?");
 
     /** For the analyzer. If a node names `_metadata`, the tables below it get that hidden column. */
     static LogicalPlan resolveMetadata(LogicalPlan node) {
         if (!node.resolved()) {
             for (Object leaf : expressionLeaves(node)) {
                 if (leaf instanceof UnresolvedAttribute
-                        && ((UnresolvedAttribute) leaf).name().matches("(?i)(.*\\.)?_metadata(\\..*)?")) {
+                        && METADATA_NAME.matcher(((UnresolvedAttribute) leaf).name()).matches()) {
                     return exposeMetadata(node);
                 }
             }

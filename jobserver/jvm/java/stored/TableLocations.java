@@ -71,7 +71,9 @@ final class TableLocations extends scala.runtime.AbstractFunction1 {
             }
         }
         for (Object child : SessionParts.list(((TreeNode) plan).children())) {
-            this.apply(child);
+            if (!((LogicalPlan) child).analyzed()) { // otherwise each step of a DataFrame would check all earlier ones
+                this.apply(child);
+            }
         }
         return scala.runtime.BoxedUnit.UNIT;
     }
