@@ -102,7 +102,10 @@ def changed(contents: Contents, changes: Changes) -> Contents:
     for job, attempt in changes.begun.items():
         progress[job] = replace(progress.get(job, Progress(attempt)), attempt=attempt)
     for job, saved in changes.progress.items():
-        progress[job] = replace(saved, appended=progress.get(job, saved).appended)
+        # As with a file table, a retry that resumes from here is trusted not to repeat the earlier writes to a table.
+        earlier = progress.get(job, saved).appended
+        appended = tuple(one for one in earlier if not (one.name in objects and objects[one.name].is_table))
+        progress[job] = replace(saved, appended=appended)
     for job, total in changes.appended.items():
         saved = progress.get(job, Progress(total.attempt))
         others = (each for each in saved.appended if each.name != total.name)

@@ -39,4 +39,7 @@ class ViewDetails:
 
     def stored_in(self, view: Definition) -> Definition:
         """The definition with these details. It keeps the keys that later releases have added."""
-        return replace(view, details={**view.details, **asdict(self)})
+        details = {**view.details, **asdict(self)}
+        if self.follows is None:
+            del details["follows"]
+        return replace(view, details=details)

@@ -228,7 +228,8 @@ class JdbcEndpoint:
         self._enter(attempt, session)
         lost = session.restore(self._names.relocated(state))
         # A kill may have interrupted the restore. Do not cache such a session, so that the next statement restores it again.
-        if not attempt.killing:
+        # The client never sees a replica's error, so its next query would run with the wrong schema or settings.
+        if not attempt.killing and not (lost and attempt.query.on_replica):
             self._sessions.keep(operation.session, session)
         if lost:
             text = loss_report(lost) if state["version"] else f"Could not apply {', '.join(lost)}."

@@ -72,7 +72,7 @@ def driver(tmp_path, priority):
     spark.executors = Executors()
     config = DriverConfig("d", "s", tmp_path, "test", "secret")
     made = Driver(config, spark, Lifetime(60, 5, 0, 0), priority, lambda reason: None, pool_size=0)
-    made.runtime.names.java = SimpleNamespace(tableAccess=lambda: None)
+    made.runtime.names.java = SimpleNamespace(tableAccess=lambda: None, activate=lambda: None)
     return made
 
 

@@ -74,11 +74,13 @@ public final class CatalogRequests {
     }
 
     String getOffset(String name, String start) {
-        return (String) this.sendForStream(request(Type.GetOffset).put("name", name).put("start", start));
+        return (String)
+                this.sendForStream(request(Type.GetOffset).put("name", name).put("start", start));
     }
 
     LogicalPlan getBatch(String name, String start, String end) {
-        return (LogicalPlan) this.sendForStream(request(Type.GetBatch).put("name", name).put("start", start).put("end", end));
+        return (LogicalPlan) this.sendForStream(
+                request(Type.GetBatch).put("name", name).put("start", start).put("end", end));
     }
 
     boolean isUpdating(String caller, String name) {
@@ -94,7 +96,8 @@ public final class CatalogRequests {
     }
 
     boolean beforeStatement(String caller, boolean isStored) {
-        return Boolean.TRUE.equals(this.send(caller, request(Type.BeforeStatement).put("is_stored", isStored)));
+        return Boolean.TRUE.equals(
+                this.send(caller, request(Type.BeforeStatement).put("is_stored", isStored)));
     }
 
     void write(String caller, String key) {
@@ -144,7 +147,8 @@ public final class CatalogRequests {
         try {
             return this.send("", request);
         } catch (IllegalStateException error) {
-            throw NamedRelation.rethrow(error.getCause() instanceof InterruptedException ? error.getCause() : (Throwable) error);
+            throw NamedRelation.rethrow(
+                    error.getCause() instanceof InterruptedException ? error.getCause() : (Throwable) error);
         }
     }
 

@@ -31,7 +31,10 @@ public final class DerivedCommand extends ExternalCommandExecutor {
         List rows = new ArrayList();
         for (String row : this.runner().executeCommand(this.command(), null)) {
             try {
-                rows.add(RowFactory.create((Object[]) NamedTables.JSON.readerFor(Object[].class).with(DeserializationFeature.USE_LONG_FOR_INTS).readValue(row)));
+                rows.add(RowFactory.create((Object[]) NamedTables.JSON
+                        .readerFor(Object[].class)
+                        .with(DeserializationFeature.USE_LONG_FOR_INTS)
+                        .readValue(row)));
             } catch (java.io.IOException error) {
                 throw new IllegalStateException(error);
             }

@@ -28,7 +28,8 @@ import scala.collection.mutable.Buffer;
 
 public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
     /** The driver is not asked about a statement without these words. A comment or a variable may follow the first. */
-    static final Pattern KEYWORDS = Pattern.compile("(?iU)(materialized|streaming)\\s*(view|table|/\\*|--|\\$\\{)" + "|\\b(undrop|restore|vacuum)\\b|(desc|describe|\\*/|\\n)\\s*history\\b");
+    static final Pattern KEYWORDS = Pattern.compile("(?iU)(materialized|streaming)\\s*(view|table|/\\*|--|\\$\\{)"
+            + "|\\b(undrop|restore|vacuum)\\b|(desc|describe|\\*/|\\n)\\s*history\\b");
 
     private final NamedTables names;
 
@@ -114,11 +115,14 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
             if (parts == 0 || !catalog.equalsIgnoreCase(NamedTables.CATALOG)) {
                 return true;
             }
-            NamedTables.Lookup lookup = this.names.lookupOf(Plans.stateOf(this.session).catalog());
+            NamedTables.Lookup lookup =
+                    this.names.lookupOf(Plans.stateOf(this.session).catalog());
             String schema = parts > 1 ? parsed[parts] : lookup.catalog.getCurrentDatabase();
             String table = parsed[parts + 1];
-            return table.contains("/") || lookup.find(schema, table) == null && lookup.catalog.databaseExists(schema)
-                && lookup.catalog.tableExists(new TableIdentifier(table, Option.apply(schema)));
+            return table.contains("/")
+                    || lookup.find(schema, table) == null
+                            && lookup.catalog.databaseExists(schema)
+                            && lookup.catalog.tableExists(new TableIdentifier(table, Option.apply(schema)));
         }
 
         /** `parsed` is either a syntax error, or the verb, the DataFrame's name and the columns of the result. */

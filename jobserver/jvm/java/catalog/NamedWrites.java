@@ -106,7 +106,11 @@ public final class NamedWrites extends Rule {
             replacesRows |= insert.overwrite()
                     && !target.description.partitions().isEmpty()
                     && (!insert.partitionSpec().isEmpty()
-                            || this.state.conf().partitionOverwriteMode().toString().equals("DYNAMIC"));
+                            || this.state
+                                    .conf()
+                                    .partitionOverwriteMode()
+                                    .toString()
+                                    .equals("DYNAMIC"));
             fields[0] = replacesRows ? new StoredTable(target, true).plan() : target.plan();
             return (LogicalPlan) CaseClasses.create(InsertIntoStatement.class, fields);
         }
@@ -171,8 +175,10 @@ public final class NamedWrites extends Rule {
         if (target == null) {
             return plan;
         }
-        if (plan instanceof OverwritePartitionsDynamic && !target.description.partitions().isEmpty() || plan instanceof OverwriteByExpression
-                && !Literal.TrueLiteral().equals(((OverwriteByExpression) plan).deleteExpr())) {
+        if (plan instanceof OverwritePartitionsDynamic
+                        && !target.description.partitions().isEmpty()
+                || plan instanceof OverwriteByExpression
+                        && !Literal.TrueLiteral().equals(((OverwriteByExpression) plan).deleteExpr())) {
             return (LogicalPlan) CaseClasses.with(plan, "table", new StoredTable(target, true).plan());
         }
         return target.insert(write.query(), !(plan instanceof AppendData), write.isByName());
@@ -188,7 +194,9 @@ public final class NamedWrites extends Rule {
         TableDescription found =
                 this.lookup.find(schema == null ? this.lookup.catalog.getCurrentDatabase() : schema, name);
         NamedRelation target =
-                found != null && query != null && !"append".equals(TableCreation.leftOver(this.lookup, found)) ? NamedRelation.find(this.lookup, this.session, found.key) : null;
+                found != null && query != null && !"append".equals(TableCreation.leftOver(this.lookup, found))
+                        ? NamedRelation.find(this.lookup, this.session, found.key)
+                        : null;
         if (target == null) {
             return write;
         }
@@ -217,7 +225,10 @@ public final class NamedWrites extends Rule {
 
     /** Spark lets INSERT write through a temporary view that was made of a whole table. */
     private NamedRelation behindTemporaryView(Object table) {
-        Object view = table instanceof UnresolvedRelation ? SessionParts.orNull(this.lookup.catalog.getRawLocalOrGlobalTempView(((UnresolvedRelation) table).multipartIdentifier())) : null;
+        Object view = table instanceof UnresolvedRelation
+                ? SessionParts.orNull(this.lookup.catalog.getRawLocalOrGlobalTempView(
+                        ((UnresolvedRelation) table).multipartIdentifier()))
+                : null;
         Object plan = view == null ? null : SessionParts.orNull(((TemporaryViewRelation) view).plan());
         plan = plan == null ? null : TableFiles.withoutAliases((LogicalPlan) plan);
         boolean isTable = TableReads.isTable(plan) && !this.lookup.exists(TableReads.keyOf(plan));

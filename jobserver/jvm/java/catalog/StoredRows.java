@@ -286,7 +286,8 @@ public final class StoredRows {
             for (Object segment : this.segments) {
                 StoredRows.tableOf(segment).track(reader);
             }
-            List roots = this.segments.isEmpty() ? SessionParts.list(this.index().rootPaths()) : Collections.EMPTY_LIST;
+            List roots =
+                    this.segments.isEmpty() ? SessionParts.list(this.index().rootPaths()) : Collections.EMPTY_LIST;
             boolean isRevised = roots.size() == 1 && this.revision.matches("\\w+"); // see `DataSegment.key`
             for (Object root : roots) {
                 References.track(root + (isRevised ? "#" + this.revision : ""), reader);

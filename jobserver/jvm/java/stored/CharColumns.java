@@ -34,11 +34,13 @@ public final class CharColumns extends Rule {
                 if (node instanceof DeleteFromTable) {
                     return CharColumns.withStrings((DeleteFromTable) node);
                 }
-                InsertIntoDataSourceCommand insert = node instanceof InsertIntoDataSourceCommand ? (InsertIntoDataSourceCommand) node : null;
+                InsertIntoDataSourceCommand insert =
+                        node instanceof InsertIntoDataSourceCommand ? (InsertIntoDataSourceCommand) node : null;
                 if (insert == null || !(insert.logicalRelation().relation() instanceof NamedRelation)) {
                     return node;
                 }
-                return (LogicalPlan) CaseClasses.with(insert, "query", insert.query().transformExpressions(new AsString()));
+                return (LogicalPlan)
+                        CaseClasses.with(insert, "query", insert.query().transformExpressions(new AsString()));
             }
         });
     }
@@ -52,19 +54,22 @@ public final class CharColumns extends Rule {
         for (Object column : SessionParts.list(target.output())) {
             columns.add(CharVarcharUtils.cleanAttrMetadata((AttributeReference) column));
         }
-        return (LogicalPlan) CaseClasses.with(delete, "table", CaseClasses.with(target, "output", NamedTables.seq(columns)));
+        return (LogicalPlan)
+                CaseClasses.with(delete, "table", CaseClasses.with(target, "output", NamedTables.seq(columns)));
     }
 
     static final class AsString extends AbstractPartialFunction {
         public boolean isDefinedAt(Object value) {
-            return (value instanceof Literal || value instanceof Cast) && CharVarcharUtils.hasCharVarchar(((Expression) value).dataType());
+            return (value instanceof Literal || value instanceof Cast)
+                    && CharVarcharUtils.hasCharVarchar(((Expression) value).dataType());
         }
 
         public Object applyOrElse(Object value, scala.Function1 otherwise) {
             if (!this.isDefinedAt(value)) {
                 return otherwise.apply(value);
             }
-            return CaseClasses.with(value, "dataType", CharVarcharUtils.replaceCharVarcharWithString(((Expression) value).dataType()));
+            return CaseClasses.with(
+                    value, "dataType", CharVarcharUtils.replaceCharVarcharWithString(((Expression) value).dataType()));
         }
     }
 }

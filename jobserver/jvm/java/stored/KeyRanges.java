@@ -35,7 +35,8 @@ final class KeyRanges {
         if (keys.isEmpty()) {
             return target;
         }
-        Object query = Plans.frame(session, new Project(NamedTables.seq(bounds), source)).queryExecution();
+        Object query = Plans.frame(session, new Project(NamedTables.seq(bounds), source))
+                .queryExecution();
         InternalRow found = ((QueryExecution) query).executedPlan().executeCollect()[0];
         for (int i = 0; i < keys.size(); i++) {
             Expression key = (Expression) keys.get(i);

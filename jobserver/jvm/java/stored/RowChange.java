@@ -216,8 +216,9 @@ public final class RowChange extends TableEdit {
             return withSimpleFilters(withSimpleFilters(scan, ((And) condition).left()), ((And) condition).right());
         }
         // Python functions read ahead, so the rows that pass them could get the name of a later file.
-        boolean simple = !condition.containsPattern(TreePattern.PYTHON_UDF()) &&
-                condition.references().subsetOf(scan.outputSet()) && !SubqueryExpression.hasSubquery(condition);
+        boolean simple = !condition.containsPattern(TreePattern.PYTHON_UDF())
+                && condition.references().subsetOf(scan.outputSet())
+                && !SubqueryExpression.hasSubquery(condition);
         return simple ? (LogicalPlan) new Filter(condition, scan) : scan;
     }
 
@@ -254,11 +255,13 @@ public final class RowChange extends TableEdit {
         if (rows == null) {
             return ViewSources.empty(columns);
         }
-        LogicalPlan files = StoredRows.relationOf(rows, DataTypeUtils.toAttributes(rows.schema().asNullable()));
+        LogicalPlan files = StoredRows.relationOf(
+                rows, DataTypeUtils.toAttributes(rows.schema().asNullable()));
         files.setAnalyzed();
         List stored = SessionParts.list(files.output()), padded = new ArrayList();
         for (Object wanted : SessionParts.list(columns)) {
-            padded.add(ViewSources.alias(CharVarcharUtils.addPaddingForScan((Attribute) stored.get(padded.size())), wanted));
+            padded.add(ViewSources.alias(
+                    CharVarcharUtils.addPaddingForScan((Attribute) stored.get(padded.size())), wanted));
         }
         return new Project(NamedTables.seq(padded), files);
     }

@@ -31,7 +31,8 @@ import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
 import org.apache.spark.sql.types.StructType;
 import org.apache.spark.sql.util.CaseInsensitiveStringMap;
 
-public final class StoredTable implements V2TableWithV1Fallback, SupportsRead, SupportsWrite, SupportsRowLevelOperations {
+public final class StoredTable
+        implements V2TableWithV1Fallback, SupportsRead, SupportsWrite, SupportsRowLevelOperations {
     final NamedRelation relation;
     /** Whether a statement changes its rows. Such a table is bound to a version only when the statement has its turn. */
     final boolean isTarget;
@@ -78,7 +79,8 @@ public final class StoredTable implements V2TableWithV1Fallback, SupportsRead, S
 
     /** Only overwrites use the partition columns. The files are not partitioned. */
     public Transform[] partitioning() {
-        Transform[] columns = new Transform[this.isTarget ? this.relation.description.partitions().size() : 0];
+        Transform[] columns = new Transform
+                [this.isTarget ? this.relation.description.partitions().size() : 0];
         for (int i = 0; i < columns.length; i++) {
             String name = (String) this.relation.description.partitions().get(i);
             columns[i] = Expressions.identity("`" + name.replace("`", "``") + "`");

@@ -65,7 +65,8 @@ public final class TableAlteration extends TableEdit {
                 continue;
             }
             if (change instanceof UpdateColumnType && !old.sameType(this.target.schema())) {
-                throw NamedRelation.refuse("The columns of " + this.target.name + " have changed while the statement waited. Try again.");
+                throw NamedRelation.refuse(
+                        "The columns of " + this.target.name + " have changed while the statement waited. Try again.");
             }
             String[] path = ((ColumnChange) change).fieldNames();
             StructType next = this.changed(schema, (ColumnChange) change);

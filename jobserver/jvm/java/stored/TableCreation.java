@@ -128,7 +128,9 @@ public final class TableCreation extends TableEdit {
 
     /** The argument `if_exists` with which an earlier attempt of the calling job has created a table, or null. */
     static String leftOver(NamedTables.Lookup lookup, TableDescription table) {
-        return table == null || !table.isTable || lookup.names.context.getLocalProperty("sql.streaming.queryId") != null ? null : lookup.names.requests.getLeftOver(lookup.asker(), table.key);
+        return table == null || !table.isTable || lookup.names.context.getLocalProperty("sql.streaming.queryId") != null
+                ? null
+                : lookup.names.requests.getLeftOver(lookup.asker(), table.key);
     }
 
     /** Whether `saveAsTable` must not find the table, so that a retried job gets as far as `run`. */
@@ -278,7 +280,8 @@ public final class TableCreation extends TableEdit {
         StructType columns = new StructType();
         for (StructField field : this.rows.schema().fields()) {
             MetadataBuilder metadata = new MetadataBuilder().withMetadata(field.metadata());
-            for (Object key : SessionParts.list(org.apache.spark.sql.catalyst.util.package$.MODULE$.INTERNAL_METADATA_KEYS())) {
+            for (Object key :
+                    SessionParts.list(org.apache.spark.sql.catalyst.util.package$.MODULE$.INTERNAL_METADATA_KEYS())) {
                 metadata.remove((String) key);
             }
             columns = columns.add((StructField) CaseClasses.with(field, "metadata", metadata.build()));

@@ -31,7 +31,9 @@ final class TableFiles {
         if (!node.resolved()) {
             for (Object leaf : expressionLeaves(node)) {
                 if (leaf instanceof UnresolvedAttribute
-                        && METADATA_NAME.matcher(((UnresolvedAttribute) leaf).name()).matches()) {
+                        && METADATA_NAME
+                                .matcher(((UnresolvedAttribute) leaf).name())
+                                .matches()) {
                     return exposeMetadata(node);
                 }
             }

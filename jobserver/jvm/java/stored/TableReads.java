@@ -76,7 +76,8 @@ public final class TableReads extends Rule {
      * If the table is gone or has other columns, the result fails when it is scanned, because Spark also normalizes a plan to
      * uncache it. A standby warms up with recorded plans, which stay as they are.
      */
-    static LogicalPlan current(LogicalPlan view, String key, Map versions, NamedTables.Lookup lookup, SparkSession session) {
+    static LogicalPlan current(
+            LogicalPlan view, String key, Map versions, NamedTables.Lookup lookup, SparkSession session) {
         if (!versions.containsKey(key)) {
             versions.put(key, isTable(view) && lookup.exists(key) ? null : lookup.version(key));
         }
@@ -89,7 +90,10 @@ public final class TableReads extends Rule {
             version = ((QueryExecution) session.table(name.quotedString()).queryExecution()).analyzed();
         }
         LogicalPlan rows = version == null ? null : withColumnsOf(view, version);
-        return (LogicalPlan) CaseClasses.with(view, "child", rows == null ? StoredRows.relationOf(new Outdated(key, view.schema()), view.output()) : rows);
+        return (LogicalPlan) CaseClasses.with(
+                view,
+                "child",
+                rows == null ? StoredRows.relationOf(new Outdated(key, view.schema()), view.output()) : rows);
     }
 
     static boolean readsSameRows(LogicalPlan one, LogicalPlan other) {
@@ -187,7 +191,8 @@ public final class TableReads extends Rule {
         }
 
         public ScanBuilder newScanBuilder(CaseInsensitiveStringMap options) {
-            throw NamedRelation.refuse("The table " + this.name + " was dropped, renamed or given other columns after this query, DataFrame"
+            throw NamedRelation.refuse("The table " + this.name
+                    + " was dropped, renamed or given other columns after this query, DataFrame"
                     + " or temporary view was created. Create that again.");
         }
     }

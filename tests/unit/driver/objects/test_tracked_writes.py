@@ -151,6 +151,14 @@ def test_a_retry_is_warned_that_its_table_may_be_incomplete(table):
     assert "the table t." in warning
 
 
+def test_saved_progress_lets_a_job_resume_after_its_appends_to_a_table(table):
+    create(table, 1)
+    for name in ("t", table.name):
+        table.appends.append(name, Frame([3]), once_for=AttemptRef("loader", 1))
+    table.journal.commit(Changes(progress={"loader": Progress(1, b"saved")}))
+    assert [each.name for each in table.journal.appended_by("loader")] == [table.name]
+
+
 def test_the_stored_records_stay_readable():
     data = (FOLDER / "manifest_retries_1.json").read_bytes()
     stored = manifest.decode(data, SECRET, layout.manifest_name(1, 0))

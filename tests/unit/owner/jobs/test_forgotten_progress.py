@@ -58,7 +58,7 @@ def jobs_on(store: Store, told: list[Told]) -> ContextJobs:
         tell_soon=told.append,
     )
     return ContextJobs(
-        SimpleNamespace(id="c", name="ctx", settings={}),  # type: ignore[arg-type]
+        SimpleNamespace(id="c", name="ctx", settings={}, driver=None),  # type: ignore[arg-type]
         FencedWrites(store, FENCE, lambda why: None),  # type: ignore[arg-type]
         link,  # type: ignore[arg-type]
         store,  # type: ignore[arg-type]

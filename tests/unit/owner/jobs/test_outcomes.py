@@ -98,7 +98,7 @@ class Link:
 
 def jobs_on(store: Store, link: Link, waiters: JobWaiters, max_jobs: int = 2) -> ContextJobs:
     return ContextJobs(
-        SimpleNamespace(id="c", name="ctx", settings={}),  # type: ignore[arg-type]
+        SimpleNamespace(id="c", name="ctx", settings={}, driver=None),  # type: ignore[arg-type]
         FencedWrites(store, FENCE, lambda why: None),  # type: ignore[arg-type]
         link,  # type: ignore[arg-type]
         store,  # type: ignore[arg-type]
