@@ -62,6 +62,8 @@ public final class SparkInternals {
             ".sql.connector.catalog.DefaultCatalogManager|.sql.connector.catalog.CatalogManager",
             "defaultSessionCatalog");
     public static final Name FUNCTION_LOOKUP = field(".sql.catalyst.analysis.Analyzer", "LookupFunctions$module");
+    public static final Name INLINE_FUNCTIONS =
+            type(".sql.catalyst.optimizer.EliminateSQLFunctionNode$").since("4.0");
     public static final Name TEMP_VIEWS = field(".sql.catalyst.catalog.SessionCatalog", "tempViews");
     public static final Name SETTING_CONVERTER = field(".internal.config.ConfigEntry", "valueConverter");
     public static final Name RELATION_CACHE = field(".sql.catalyst.catalog.SessionCatalog", "tableRelationCache");

@@ -55,7 +55,7 @@ final class TableFiles {
             return plan;
         }
         LogicalPlan wider = asFiles(plan, true);
-        LogicalPlan result = new Project(plan.output(), wider);
+        LogicalPlan result = new Project(NamedTables.seq(SessionParts.list(plan.output())), wider);
         result.setTagValue(
                 Project.hiddenOutputTag(), NamedTables.seq(Collections.singleton(Plans.column(wider, METADATA))));
         return result;

@@ -156,7 +156,7 @@ public final class SqlDefinitions implements ExternalCatalogEventListener {
     /** Replaces the SQL functions, and the views whose keys are in `used`, with their bodies. */
     static LogicalPlan inline(LogicalPlan plan, final Map used) throws Exception {
         if (used.keySet().toString().contains(FUNCTION)) { // Spark 3.5 has neither SQL functions nor this rule
-            Class rule = Class.forName("org.apache.spark.sql.catalyst.optimizer.EliminateSQLFunctionNode$");
+            Class rule = SparkInternals.INLINE_FUNCTIONS.load();
             plan = (LogicalPlan) ((Rule) rule.getField("MODULE$").get(null)).apply((TreeNode) plan);
         }
         return (LogicalPlan) plan.transformUpWithSubqueries(new Plans.Rewrite() {
