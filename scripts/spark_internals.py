@@ -127,7 +127,10 @@ def supported_releases() -> dict[str, Classes]:
     releases = installed_release()
     for release in RELEASES.keys() - releases.keys():
         scala = "2.12" if release == "3.5" else "2.13"
-        jars = [_jar(f"spark-{part}_{scala}", RELEASES[release]) for part in ("common-utils", "core", "catalyst", "sql")]
+        jars = [
+            _jar(f"spark-{part}_{scala}", RELEASES[release])
+            for part in ("common-utils", "core", "catalyst", "sql")
+        ]
         releases[release] = Classes(jars, ONLY_INSTALLED)
     return dict(sorted(releases.items()))
 

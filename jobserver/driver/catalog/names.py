@@ -233,8 +233,9 @@ class Names:
                 return None if caller == requests.DRIVER else self._note_use(request, attempts)
             case requests.BeforeTableRead() | requests.BeforeTableWrite():
                 return self._before_access(request, attempts)
-            case requests.AwaitFence():
-                return self._catalog.await_fence()
+            case requests.AwaitFence() | requests.SaveCatalog():
+                saves = isinstance(request, requests.SaveCatalog)
+                return self._catalog.save() if saves else self._catalog.await_fence()
             case _:
                 assert_never(request)
 

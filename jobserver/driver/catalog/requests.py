@@ -171,6 +171,11 @@ class BeforeTableWrite:
 
 
 @dataclass(frozen=True, slots=True)
+class SaveCatalog:
+    """Saves the catalog now, instead of at the end of the job."""
+
+
+@dataclass(frozen=True, slots=True)
 class AwaitFence:
     """Waits until the checkpoint store shows that no later epoch has superseded this driver."""
 
@@ -193,6 +198,7 @@ Request = (
     | Write
     | CatalogUse
     | TableAccess
+    | SaveCatalog
     | AwaitFence
 )
 TYPES: dict[str, type[Request]] = {each.__name__: each for each in get_args(Request)}

@@ -97,23 +97,28 @@ def after_loss(job: JobRecord) -> Rerun | Fail:
     return Rerun(restart_policy.after_crash(job), died=False, error=error)
 
 
+def _advice(job: JobRecord) -> str:
+    """Tokenizes the job's SQL, which can be long, so call it only for a job that fails."""
+    if (
+        job.spec.on_failover is OnFailover.FAIL
+        and job.spec.sql
+        and effect_of(job.spec.sql.text) is Effect.WRITE
+    ):
+        return ". The statement may have written data; check its target before you submit it again"
+    return ""
+
+
 def _after_death(job: JobRecord, why: str, death: Death) -> Rerun | Fail:
     def error(message: str) -> ErrorInfo:
         return ErrorInfo(message + death.explanation(job), ERROR_CLASS)
 
-    is_write = job.spec.sql is not None and effect_of(job.spec.sql.text) is Effect.WRITE
-    advice = (
-        ". The statement may have written data; check its target before you submit it again"
-        if is_write
-        else ""
-    )
     # If the dead driver has tracked the write, the next one can tell from the manifest whether to run it.
     if job.spec.on_failover is OnFailover.FAIL and job.spec.tracked_by != death.driver:
         message = (
             f"The driver of context {job.context_name} died while the job was "
             f"running{why}; the job is not retried because on_failover is fail"
         )
-        return Fail(job, error(message + advice))
+        return Fail(job, error(message + _advice(job)))
     crashes = death.stream_crashes.get(job.id, 0)
     if job.spec.unlimited and restart_policy.crashes_too_often(crashes, server_lost=death.server_lost):
         names = (
@@ -134,7 +139,7 @@ def _after_death(job: JobRecord, why: str, death: Death) -> Rerun | Fail:
             job,
             error(
                 f"The driver of context {job.context_name} died in {each} of the {job.attempt} attempts of this job{why}; "
-                f"max_attempts is {job.spec.max_attempts}{advice}"
+                f"max_attempts is {job.spec.max_attempts}{_advice(job)}"
             ),
         )
     return Rerun(restart_policy.after_crash(job), died=True, error=error(f"{DIED} {job.attempt}{why}"))

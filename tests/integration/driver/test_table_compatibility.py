@@ -212,7 +212,8 @@ def test_the_old_rows_survive_a_driver_that_dies_during_save_as_table(context, t
     for schema, new in formats.items():
         run(context, schema, "=save('select 1 id', format='parquet')")
         step = f"""=save("select gate('{tmp_path / schema}') id", format='{new}')"""
-        context.driver.start(JOB + STEPS, "job:steps", schema=schema, steps=[step])
+        steps = ["=save('select 1 id', format='orc')", step] if new == "json" else [step]
+        context.driver.start(JOB + STEPS, "job:steps", schema=schema, steps=steps)
         assert eventually((tmp_path / f"{schema}.reached").exists, LIMIT)
     context.fail_over()
     for schema, new in formats.items():

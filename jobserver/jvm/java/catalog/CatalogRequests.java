@@ -32,6 +32,7 @@ public final class CatalogRequests {
         AfterCreate,
         BeforeTableRead,
         BeforeTableWrite,
+        SaveCatalog,
         AwaitFence
     }
 
@@ -122,6 +123,10 @@ public final class CatalogRequests {
 
     void beforeTableWrite(String caller, String name, boolean deletes) {
         this.send(caller, request(Type.BeforeTableWrite).put("name", name).put("deletes", deletes));
+    }
+
+    void saveCatalog(String caller) {
+        this.send(caller, request(Type.SaveCatalog));
     }
 
     void awaitFence(String caller) {

@@ -125,6 +125,7 @@ final class FileTableReplacement extends TableEdit {
             try {
                 Object second = CaseClasses.with(this.table, "identifier", staged);
                 Plans.frame(this.target.session, (LogicalPlan) CaseClasses.with(this.create, "table", second));
+                this.target.lookup.names.requests.saveCatalog(""); // the new rows must outlast the old ones
                 this.target.lookup.names.requests.awaitFence(""); // a replaced driver must not delete the old files
                 this.catalog.dropTable(name, true, false);
             } catch (Exception error) {
@@ -134,6 +135,7 @@ final class FileTableReplacement extends TableEdit {
                 throw NamedRelation.rethrow(error);
             }
             this.catalog.renameTable(staged, name);
+            this.target.lookup.names.requests.saveCatalog("");
             this.catalog.refreshTable(staged);
             this.target.session.catalog().refreshByPath(new Path(this.catalog.defaultTablePath(name)).toString());
         } finally {
