@@ -237,7 +237,8 @@ def test_each_row_is_stored_once_through_a_driver_kill_and_every_kind_of_restart
     site.streams([])
     site.sql(site.create("format => 'json'"))
     site.becomes(counts, [[60, 60]])
-    assert len(list(site.live.cluster.layout.root.glob("**/streaming/streaming*table*"))) == 1
+    offsets = f"checkpoints/*/{site.live.seen(site.context)['id']}/streaming/streaming*table*"
+    assert len(list(site.live.cluster.layout.root.glob(offsets))) == 1
 
 
 def test_an_invalid_definition_creates_nothing(site):
