@@ -134,7 +134,10 @@ def gone(entries: Sequence[Operation], living: Mapping[str, ServerInfo]) -> list
 
 
 def _latest(entries: Sequence[Operation]) -> dict[str, Operation]:
+    """A stop is final. If a server stops right after its start, the leader can record JOINED with a later time."""
     latest: dict[str, Operation] = {}
     for entry in entries:
-        latest.setdefault(entry.target, entry)
+        newest = latest.setdefault(entry.target, entry)
+        if entry.action == Kind.STOPPED and entry.detail == newest.detail:
+            latest[entry.target] = entry
     return latest
