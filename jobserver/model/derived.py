@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from jobserver.model.stream_problems import Problems
+
 STREAM_JOB = "streaming table"
 """The main class of the job that fills a streaming table. Its configuration is `{"table": name, "stream": token}`."""
 UPKEEP = "upkeep."
@@ -68,6 +70,7 @@ class Description:
     schedule: ScheduleClause | None = None
     stream: str | None = None
     last_refresh: str | None = None
+    problems: Problems | None = None
 
     def shown(self) -> dict[str, Any]:
         """The value of the key `derived` in the description of a named object."""

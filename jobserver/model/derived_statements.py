@@ -29,7 +29,7 @@ _FORMS = {
     "[TBLPROPERTIES ('key' = 'value', ...)] AS query",
     "alter materialized view": "CREATE OR REPLACE MATERIALIZED VIEW name AS query",
     "alter streaming table": "ALTER STREAMING TABLE name SET TBLPROPERTIES ('key' = 'value', ...) "
-    "| UNSET TBLPROPERTIES ('key', ...). To change columns or the name, use ALTER TABLE",
+    "| UNSET TBLPROPERTIES ('key', ...) | CLEAR PROBLEMS. To change columns or the name, use ALTER TABLE",
     "refresh": "REFRESH {} name [FULL]",
     "drop": "DROP {} [IF EXISTS] name",
     "show": "SHOW {}S [LIKE 'pattern']",
@@ -65,11 +65,12 @@ class Refresh:
 
 @dataclass(frozen=True, slots=True)
 class Alter:
-    """Sets table properties, and removes those whose value is None."""
+    """Sets table properties, and removes those whose value is None. Or clears the problems of the stream."""
 
     kind: DerivedKind
     name: str
     properties: Mapping[str, str | None]
+    clears_problems: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +173,8 @@ def _other(text: Reader, verb: str, kind: DerivedKind) -> Statement:
         case "describe":
             return Describe(kind, text.name())
     name = text.name()
+    if kind is DerivedKind.TABLE and text.accept("clear", "problems"):
+        return Alter(kind, name, {}, clears_problems=True)
     if kind is DerivedKind.TABLE and text.accept("set", "tblproperties"):
         return Alter(kind, name, _properties(text, with_values=True))
     if kind is DerivedKind.TABLE and text.accept("unset", "tblproperties"):

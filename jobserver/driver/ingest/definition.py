@@ -12,6 +12,7 @@ from checkpoint.records import Definition, Retention
 from jobserver.driver.ingest.source import ABSOLUTE
 from jobserver.driver.objects.retention import TIME_TYPES, parse_retention, resolved
 from jobserver.model.derived import DerivedKind, StatementRefused
+from jobserver.model.stream_problems import Problems
 from jobserver.model.units import duration_text
 
 RETENTION, RETENTION_COLUMN, SKIP = "retention", "retention.column", "skip."
@@ -28,7 +29,7 @@ class StreamingTable:
 
     * `id` changes when the table starts from scratch, and `stream` whenever its job must start again (`Description.stream`).
     * `schema` (JSON) and `partitions` describe its files. `skipped` maps each property `skip.…` to a path.
-    * `malformed` counts the malformed records, and `malformed_in` is the latest file that had one.
+    * The fields of `problems` are stored beside the other details.
     * `error` is why the stream last failed, until it completes a batch.
     """
 
@@ -41,8 +42,7 @@ class StreamingTable:
     schema: str | None = None
     partitions: Sequence[str] = ()
     skipped: Mapping[str, str] = field(default_factory=dict)
-    malformed: int = 0
-    malformed_in: str | None = None
+    problems: Problems = field(default_factory=Problems)
     error: str | None = None
 
     @classmethod
@@ -53,10 +53,11 @@ class StreamingTable:
         known = {
             one.name: definition.details[one.name] for one in fields(cls) if one.name in definition.details
         }
-        return cls(definition.query, definition.settings, **known)
+        return cls(definition.query, definition.settings, **known, problems=Problems.of(definition.details))
 
     def stored(self) -> Definition:
-        details = asdict(self)
+        details = asdict(self) | self.problems.plain()
+        del details["problems"]
         return Definition(DerivedKind.TABLE.value, details.pop("query"), details.pop("settings"), details)
 
     def properties(self, retention: Retention | None) -> dict[str, str]:

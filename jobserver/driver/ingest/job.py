@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -21,6 +21,7 @@ from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.job_process.loading import error_info
 from jobserver.model import ErrorInfo
 from jobserver.model.causes import cause_first
+from jobserver.model.stream_problems import NoticeKind, RecordKind
 from jobserver.model.streams import UNREADABLE_FILE
 from jobserver.pyspark_compat import handles
 
@@ -54,6 +55,7 @@ class StreamJob:
         table = self._tables.find(self._name)
         if table is not None and table.stream == self._token:
             self._attempt.leaving.append(self._clean_up)
+            self._attempt.streams.table_id = table.id
             with self._tables.filling(self._token):
                 self._stream(TableQuery(self._tables.spark, table, self._attempt))
         return json.dumps({"table": self._name})
@@ -90,28 +92,35 @@ class StreamJob:
     def _record_batches(self, query: Any, table: StreamingTable) -> None:
         if (last := query.lastProgress()) is None or last.timestamp() == self._seen:
             return
-        recent, counts = query.recentProgress(), []
+        recent, counts = query.recentProgress(), list[tuple[RecordKind, int, str]]()
         for index in reversed(range(len(recent))):
             if (progress := recent[index]).timestamp() == self._seen:
                 break
             row = progress.observedMetrics().get(MALFORMED)
-            if row is not None and row.getLong(0) and progress.numInputRows():
-                counts.append((row.getLong(0), row.getString(1)))
+            if row is not None and progress.numInputRows():
+                counts[:0] = _counts(row)
         self._seen = recent[-1].timestamp()
-        total = sum(count for count, _ in counts)
-        if counts:
-            self._attempt.write(
-                f"warning: {total} malformed records, for example in {counts[0][1]}\n".encode()
-            )
-        self._change(
-            table,
-            lambda now: replace(
-                now,
-                error=None,
-                malformed=now.malformed + total,
-                malformed_in=counts[0][1] if counts else now.malformed_in,
-            ),
-        )
+        for kind, count, example in counts:
+            self._attempt.write(f"warning: {count} {kind} records, for example in {example}\n".encode())
+
+        def counted(now: StreamingTable) -> StreamingTable:
+            for found in counts:
+                now = replace(now, problems=now.problems.with_records(*found))
+            return replace(now, error=None)
+
+        self._change(table, counted)
+
+    def _report(self, table: StreamingTable, notices: Sequence[tuple[NoticeKind, str]]) -> None:
+        """Commits notices of loss or ambiguity. The table keeps the latest ones, and the job's output gets all of them."""
+
+        def noted(now: StreamingTable) -> StreamingTable:
+            for kind, message in notices:
+                now = replace(now, problems=now.problems.with_notice(kind, message))
+            return now
+
+        for kind, message in notices:
+            self._attempt.write(f"warning: {kind}: {message}\n".encode(errors="replace"))
+        self._change(table, noted)
 
     def _change(self, table: StreamingTable, change: Callable[[StreamingTable], StreamingTable]) -> None:
         now = self._tables.find(self._name)
@@ -140,3 +149,12 @@ class StreamJob:
     def _clean_up(self) -> None:
         if self._tables.find(self._name) is None:
             self._tables.remove_unused_offsets()
+
+
+def _counts(metric: Any) -> Iterator[tuple[RecordKind, int, str]]:
+    """The counts in a row of the metric MALFORMED, each with a file and with a cause or the names of fields."""
+    columns: dict[RecordKind, tuple[int, int]] = {"malformed": (0, 5), "rescued": (2, 4)}
+    for kind, (at, detail_at) in columns.items():
+        if at < metric.size() and (count := metric.getLong(at)):
+            detail = detail_at < metric.size() and metric.getString(detail_at)
+            yield kind, count, metric.getString(at + 1) + (f" ({detail[:MAX_CAUSE]})" if detail else "")

@@ -26,6 +26,7 @@ from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.spark.root import Spark
 from jobserver.model.derived import DerivedKind, Description, StatementRefused
 from jobserver.model.derived_statements import Alter, Create, Refresh
+from jobserver.model.stream_problems import Problems
 from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
@@ -45,6 +46,7 @@ class StreamingTables:
         self._renaming = threading.Lock()
         self._queries: dict[str, Any] = {}
         self._running_tokens: list[str] = []
+        self._observed: dict[str, tuple[int | None, str | None]] = {}
         self._start_deadlines: dict[str, float] = {}
         self._fully_refreshed_by: dict[str, object] = {}
 
@@ -57,15 +59,29 @@ class StreamingTables:
             return None
         read = source.parse(table.query)
         reason = f"It reads {read}."
-        if table.malformed:
-            reason += f" Malformed records: {table.malformed:,}, most recently in {table.malformed_in}."
+        problems = self._problems(table)
+        if problems.malformed:
+            reason += f" Malformed records: {problems.malformed:,}, most recently in {problems.malformed_in}."
         error, is_starting = table.error, time.monotonic() < self._start_deadlines.get(name, 0)
         if error is None and not is_starting and table.stream not in self._running_tokens:
             error = f"The stream is not running. Unless its job is about to start, run REFRESH STREAMING TABLE `{name}`."
         return Description(
             DerivedKind.TABLE, read.masked, table.created_by, table.comment, mode="streaming", reason=reason,
-            error=error, properties=table.properties(record.retention), stream=table.stream,
+            error=error, properties=table.properties(record.retention), stream=table.stream, problems=problems,
         )  # fmt: skip
+
+    def problems(self) -> dict[str, Problems]:
+        """The problems of every streaming table, by its ID. Never waits."""
+        found = map(StreamingTable.of, self._registry.derived.definitions().values())
+        return {table.id: self._problems(table) for table in found if table is not None}
+
+    def observe(self, token: str, unread_bytes: int | None, warning: str | None) -> None:
+        """Sets the current state of the source, until the attempt for `token` ends. Does no I/O."""
+        self._observed[token] = unread_bytes, warning
+
+    def _problems(self, table: StreamingTable) -> Problems:
+        unread_bytes, warning = self._observed.get(table.stream, (None, None))
+        return replace(table.problems, unread_bytes=unread_bytes, warning=warning)
 
     def create(self, statement: Create, origin: Origin) -> None:
         """An existing table keeps its rows, offsets, inferred schema and skipped files."""
@@ -97,7 +113,7 @@ class StreamingTables:
             self._start_from_scratch(name, table, empty, retention)
             return
         self._set_retention(name, retention)
-        self.update(name, table.id, lambda _: table)
+        self.update(name, table.id, lambda now: replace(table, problems=now.problems))
 
     def refresh(self, statement: Refresh, origin: Origin) -> None:
         name = statement.name
@@ -111,7 +127,7 @@ class StreamingTables:
         self._fully_refreshed_by[name] = attempt
         if table.id.startswith(prefix) and not is_repeated:
             return
-        table = replace(_restarted(table), id=prefix + _new_id()[:8], malformed=0, malformed_in=None)
+        table = replace(_restarted(table), id=prefix + _new_id()[:8], problems=Problems())
         empty = TableQuery(self.spark, table, origin.attempt).checked_empty_frame(
             self._registry.appends.check(name)
         )
@@ -120,6 +136,9 @@ class StreamingTables:
     def alter(self, statement: Alter, origin: Origin) -> None:
         name = statement.name
         table, retention = self._existing(name)
+        if statement.clears_problems:
+            self.update(name, table.id, lambda now: replace(now, problems=Problems()))
+            return
         schema = self._registry.appends.check(name)
         retention, skipped = definition.apply(table.properties(retention), statement.properties, schema)
         self._set_retention(name, retention)
@@ -144,6 +163,7 @@ class StreamingTables:
             yield
         finally:
             self._running_tokens.remove(token)
+            self._observed.pop(token, None)
 
     def start(self, name: str, token: str, start: Callable[[], Any]) -> Any:
         """Returns the StreamingQuery that `start` has started, or None if `token` is outdated."""

@@ -79,6 +79,8 @@ class StreamUse:
     """It has started a StreamingContext. Unlike `has_queries`, this does not affect how the job is retried."""
     has_written: bool = False
     """One of its queries has written to a stored table. This can be known before `has_queries`."""
+    table_id: str | None = None
+    """The ID of the streaming table that it fills."""
 
     def record_write(self) -> None:
         self.has_written = True

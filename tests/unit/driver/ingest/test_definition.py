@@ -29,7 +29,7 @@ def test_a_definition_from_a_later_release_is_read_without_its_new_details():
 def test_a_stored_definition_keeps_its_meaning():
     stored = Definition(**json.loads((Path(frozen.__file__).parent / "streaming_table_1.json").read_text()))
     table = StreamingTable.of(stored)
-    assert (table.skipped, table.partitions, table.malformed) == ({"skip.1": "/in/a.gz"}, ["day"], 2)
+    assert (table.skipped, table.partitions, table.problems.malformed) == ({"skip.1": "/in/a.gz"}, ["day"], 2)
     assert source.parse(table.query).identity == ("json", "/in", None, None, None)
     assert layout.streaming_path(OFFSETS + table.id) == "streaming/streaming~20table~3a0f3a"
     assert table.stored() == stored
