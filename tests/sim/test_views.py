@@ -68,7 +68,7 @@ STEPS: list[Step] = [
     TableWithViews.sweep,
     batch(8, 41),  # the filter drops it
     read("outer"),
-    lambda table: table.appends.set_retention(table.name, Retention("at", 30), 10),
+    lambda table: table.registry.rewrites.set_retention(table.name, Retention("at", 30), 10),
     lambda table: table.maintenance.expire(table.name, 50),
     *map(read, ("total", "outer")),
     batch(9, 60, 61, complete=True),

@@ -222,7 +222,7 @@ class Names:
                 return any(self._registry.is_updated_by(name, attempt) for attempt in attempts)
             case requests.GetLeftOver(name):
                 job = next((one.ref for one in attempts if one.records_tables), None)
-                return job and self._registry.appends.left_over(name, job)
+                return job and self._registry.appends.job_records.left_over(name, job)
             case requests.ParseStatement(text):
                 return outline(text)
             case requests.BeforeStatement(is_stored):

@@ -114,7 +114,7 @@ class IsUpdating:
 
 @dataclass(frozen=True, slots=True)
 class GetLeftOver:
-    """Returns `Appends.left_over` for the caller."""
+    """Returns `JobRecords.left_over` for the caller."""
 
     name: str
 

@@ -18,7 +18,7 @@ from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.catalog.statements import Statements
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects import columns
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.tables import Alteration, IfExists, NewRows

@@ -36,7 +36,7 @@ def respond(spark: Spark, registry: Registry, request: GetOffset | GetBatch) -> 
 
 def _batch(spark: Spark, registry: Registry, request: GetBatch) -> Any:
     """Omits rows that an overwrite has replaced since the offsets were chosen."""
-    registry.appends.record_stream_read(request.name)
+    registry.appends.job_records.record_stream_read(request.name)
     held = registry.find_frame(request.name)
     table = _existing(request.name, held.record if held else None)
     assert held is not None

@@ -18,7 +18,7 @@ from jobserver.driver.catalog.statements import Statements
 from jobserver.driver.catalog.table_edits import TableEdits
 from jobserver.driver.jobs.streaming import StreamingJobs
 from jobserver.driver.jvm import java_classes
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.former_columns import current_names
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.objects.named_objects import Registry
@@ -101,7 +101,7 @@ class NamedWrites:
                 name, edit, lambda: self._once_for(job, name) if job else None, forget_lookups
             )
             return
-        self._registry.appends.check(name)
+        self._registry.commits.check(name)
         if sink is not None:
             if sink.queryId() is None:
                 self._for_table(name, sink, rows)  # checks the columns
@@ -118,11 +118,11 @@ class NamedWrites:
         """Writes the batch again if ALTER TABLE commits first."""
         appends, batch = self._registry.appends, StreamBatch(sink.key(), sink.queryId(), sink.batch())
         while True:
-            schema = appends.check(name)
+            schema = self._registry.commits.check(name)
             try:
                 appends.append(name, self._for_table(name, sink, rows), replace=replace, batch=batch)
             except AppendRefused:
-                if appends.check(name) == schema:
+                if self._registry.commits.check(name) == schema:
                     raise
             else:
                 return
@@ -130,7 +130,7 @@ class NamedWrites:
     def _for_table(self, name: str, sink: Any, rows: Any) -> DataFrame:
         """A stream's rows with the current columns of its table."""
         record, given = self._registry.record(name), json.loads(rows.schema().json())["fields"]
-        names, schema = [field["name"] for field in given], self._registry.appends.check(name)
+        names, schema = [field["name"] for field in given], self._registry.commits.check(name)
         if record is not None and record.table is not None:
             names, schema = current_names(record, names), record.schema or schema
         return DataFrame(sink.cast(rows, json.dumps(names), schema), self._spark.root)

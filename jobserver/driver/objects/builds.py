@@ -13,7 +13,7 @@ from typing import Any
 
 from checkpoint.manifest import NamedObject, Progress
 from checkpoint.replicated import is_replicated
-from jobserver.driver.objects.appends import AppendRefused, refuse_view
+from jobserver.driver.objects.commits import AppendRefused, refuse_view
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, VersionRequest
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.options import ObjectOptions

@@ -17,7 +17,7 @@ from checkpoint.records import VIEW, Definition, Position, Retention
 from checkpoint.replicated import followed_by, is_at, live_sources
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
-from jobserver.driver.objects.appends import AppendRefused, Appends, refuse_view
+from jobserver.driver.objects.commits import AppendRefused, Commits, refuse_view
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, PendingSegment
 from jobserver.driver.objects.hooks import RegistryHooks
 from jobserver.driver.objects.journal import Journal
@@ -42,14 +42,14 @@ class DerivedFrames:
         versions: Versions,
         storage: ObjectStorage,
         journal: Journal | None,
-        appends: Appends,
+        commits: Commits,
         admit: Callable[[list[str]], None],
         hooks: RegistryHooks,
     ) -> None:
         self._versions = versions
         self._storage = storage
         self._journal = journal
-        self._appends = appends
+        self._commits = commits
         self._admit = admit
         self._dependencies = threading.Lock()
         self.rollbacks = 0
@@ -130,22 +130,22 @@ class DerivedFrames:
 
     def amend(self, name: str, change: Callable[[Definition], Definition]) -> None:
         """Commits a changed definition without changing the rows. Raises AppendRefused if the name has no definition."""
-        with self._appends.lock(name):
+        with self._commits.lock(name):
             record = self._versions.stored.get(name)
             if record is None or record.definition is None:
                 raise AppendRefused(f"there is no materialized view or streaming table {name!r}")
-            self._appends.store(replace(record, definition=change(record.definition)), None, extends=True)
+            self._commits.store(replace(record, definition=change(record.definition)), None, extends=True)
 
     @contextmanager
     def segment(self, name: str, schema: str) -> Iterator[PendingSegment]:
         """Reserves a folder for rows with this JSON schema. Its files are removed unless the `with` block commits them."""
         if self._journal is None:
             raise AppendRefused(f"{name!r} cannot be created, because this context has no checkpoint store")
-        pending = self._appends.reserve(name, columns.as_nullable(schema))
+        pending = self._commits.reserve(name, columns.as_nullable(schema))
         try:
             yield pending
         finally:
-            self._appends.abort(pending)
+            self._commits.abort(pending)
 
     def create(
         self,
@@ -160,7 +160,7 @@ class DerivedFrames:
         `rollbacks` is the value of `self.rollbacks` from before the sources were read.
         """
         name, written = pending.name, self._storage.segments.seal(pending)
-        with self._appends.lock(name), self._dependencies:
+        with self._commits.lock(name), self._dependencies:
             if rollbacks not in (None, self.rollbacks):  # `rolling_back` did not know of this reader
                 definition = replace(definition, positions=dict.fromkeys(definition.positions, Position("")))
             record = NamedObject(
@@ -171,7 +171,7 @@ class DerivedFrames:
             self.check_sources(name, definition)
             old = self._versions.stored.get(name, record)
             record = replace(record, version=old.version, used=old.used, table=old.table)
-            self._appends.store(record, written, extends=False)
+            self._commits.store(record, written, extends=False)
 
     def renew(self, pending: PendingSegment, before: Definition, after: Definition, *, extends: bool) -> None:
         """Commits a refresh of a view: written rows that extend or replace its rows, and its new positions.
@@ -179,12 +179,12 @@ class DerivedFrames:
         Changes nothing if the view's definition is no longer `before`.
         """
         written = self._storage.segments.seal(pending)
-        with self._appends.lock(pending.name), self._dependencies:
+        with self._commits.lock(pending.name), self._dependencies:
             if self.definition(pending.name) != before:
                 return
             self.check_sources(pending.name, after)
             record = replace(self._versions.stored[pending.name], schema=pending.schema, definition=after)
-            self._appends.store(record, written, extends=extends)
+            self._commits.store(record, written, extends=extends)
 
     def check_sources(self, name: str, definition: Definition) -> None:
         """Raises AppendRefused if a source is missing, or if `name` would depend on itself."""

@@ -16,9 +16,10 @@ from checkpoint.appends import segments_of
 from checkpoint.compaction import next_merge
 from checkpoint.manifest import NamedObject
 from checkpoint.records import Retention
-from jobserver.driver.objects.appends import Appends
+from jobserver.driver.objects.commits import Commits
 from jobserver.driver.objects.held import LiveSegment, LiveVersion, ObjectStorage, WrittenSegment
 from jobserver.driver.objects.retention import check_interval, expired_segments
+from jobserver.driver.objects.rewrites import Rewrites
 from jobserver.driver.objects.turns import Turns
 from jobserver.driver.objects.versions import Versions
 
@@ -40,13 +41,15 @@ class Maintenance:
         self,
         versions: Versions,
         storage: ObjectStorage,
-        appends: Appends,
+        commits: Commits,
+        rewrites: Rewrites,
         turns: Turns,
         fill_cache: Callable[[LiveVersion], bool],
     ) -> None:
         self._versions = versions
         self._storage = storage
-        self._appends = appends
+        self._commits = commits
+        self._rewrites = rewrites
         self._turns = turns
         self._fill_cache = fill_cache
         self._lock = threading.Lock()
@@ -76,7 +79,7 @@ class Maintenance:
         stored = self._versions.stored.get(name)
         if stored is None or next_merge(stored.segments) is None:
             return False
-        held, record = self._appends.current(name)
+        held, record = self._commits.current(name)
         run = next_merge(record.segments)
         if run is None:
             return False
@@ -85,11 +88,11 @@ class Maintenance:
             if merged.segment.rows != sum(each.rows for each in record.segments[run]):
                 raise RuntimeError(f"the merged segment {merged.segment.id} has the wrong number of rows")
             ids = tuple(each.id for each in record.segments[run])
-            return self._appends.swap(record, {ids: merged}, same_rows=True)
+            return self._rewrites.swap(record, {ids: merged}, same_rows=True)
 
     def expire(self, name: str, now: float) -> bool:
         """Removes the rows that have expired by the Unix time `now`, if a removal is due. Returns whether any were removed."""
-        held, record = self._appends.current(name)
+        held, record = self._commits.current(name)
         if (retention := record.retention) is None:
             return False
         earliest = [self._earliest(segment, retention.column) for segment in held.segments]
@@ -99,7 +102,7 @@ class Maintenance:
                 (stored[at].id,): self._rewrite(name, [held.segments[at]], keep_from, cleanup)
                 for at in expired_segments(earliest, retention, now)
             }
-            return bool(rewritten) and self._appends.swap(record, rewritten, same_rows=False)
+            return bool(rewritten) and self._rewrites.swap(record, rewritten, same_rows=False)
 
     def _rewrite(
         self,
@@ -108,8 +111,8 @@ class Maintenance:
         keep_from: tuple[str, float] | None,
         cleanup: ExitStack,
     ) -> WrittenSegment:
-        pending = self._appends.begin(name)
-        cleanup.callback(self._appends.abort, pending)
+        pending = self._commits.begin(name)
+        cleanup.callback(self._commits.abort, pending)
         self._storage.segments.rewrite(pending, segments, keep_from)
         return self._storage.segments.seal(pending)
 

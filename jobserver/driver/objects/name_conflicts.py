@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from checkpoint.contents import Keep
 from checkpoint.records import NamedObject
-from jobserver.driver.objects.appends import AppendRefused, Appends
+from jobserver.driver.objects.commits import AppendRefused, Commits
 from jobserver.driver.objects.derived import DerivedFrames
 from jobserver.driver.objects.hooks import RegistryHooks
 from jobserver.driver.objects.seals import Seals
@@ -24,7 +24,7 @@ class NameConflicts:
     """Thread-safe."""
 
     versions: Versions
-    appends: Appends
+    commits: Commits
     derived: DerivedFrames
     seals: Seals
     hooks: RegistryHooks
@@ -32,7 +32,7 @@ class NameConflicts:
     def vacated(self, name: str) -> str:
         """Returns `name`, after turning a table of that name into a file table. Raises the errors of `Appends.commit`."""
         if self._table(lower_name := name.lower()):
-            with self.appends.lock(lower_name):
+            with self.commits.lock(lower_name):
                 if record := self._table(lower_name):
                     self._convert(record)
         return name
@@ -51,7 +51,7 @@ class NameConflicts:
             )
         with self.derived.removing(name, _VERB):
             pass  # refuses before the copy, during which no lock may hold up the refreshes of views
-        self.hooks.copy_to_file_table(self.appends.loaded(record), record)
+        self.hooks.copy_to_file_table(self.commits.loaded(record), record)
         with self.derived.removing(name, _VERB):
             self.seals.seal_removal(name, True, Keep.TABLES)
         _warn(

@@ -23,10 +23,12 @@ from jobserver.driver.objects.appends import Appends
 from jobserver.driver.objects.builds import Builds
 from jobserver.driver.objects.change_times import change_times
 from jobserver.driver.objects.cleanup import Cleanup, Scheduler, start_timer
+from jobserver.driver.objects.commits import Commits
 from jobserver.driver.objects.derived import DerivedFrames
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage
 from jobserver.driver.objects.hooks import CommitHooks, RegistryHooks
 from jobserver.driver.objects.integrity import Integrity
+from jobserver.driver.objects.job_records import JobRecords
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.late_writes import AsyncLimits, Lag
 from jobserver.driver.objects.lookup import Lookup
@@ -36,6 +38,7 @@ from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.origins import Recipe
 from jobserver.driver.objects.references import References
 from jobserver.driver.objects.restoration import Restoration
+from jobserver.driver.objects.rewrites import Rewrites
 from jobserver.driver.objects.seals import Seals
 from jobserver.driver.objects.shown import shown_held, shown_record, shown_schema
 from jobserver.driver.objects.tables import Tables
@@ -102,20 +105,24 @@ class Registry:
             self._versions, storage, self._pace, fill_caches, self.integrity, renew_source
         )
         self._lookup = Lookup(self._versions, self._restoration, partial(rebuild, self) if rebuild else None)
+        self.commits = Commits(
+            self._versions, storage, journal, self._seals, self._restoration, background, self._maintain
+        )
+        self.rewrites = Rewrites(self._versions, self.commits, self.integrity)
         self.appends: Appends = Appends(
-            self._versions, storage, journal, self._seals, self._restoration, background,
-            self._maintain, lambda name, frame: self.derived.read_through_views(name, frame),
+            self._versions, storage, self.commits, self.rewrites, JobRecords(self.commits, journal),
+            lambda name, frame: self.derived.read_through_views(name, frame),
         )  # fmt: skip
         self.derived = DerivedFrames(
-            self._versions, storage, journal, self.appends, self._builds.admit, hooks
+            self._versions, storage, journal, self.commits, self._builds.admit, hooks
         )
         self.turns = Turns()
         self.tables = Tables(
-            self._versions, storage, self.appends, self.derived, self.turns, self._builds.admit
+            self._versions, storage, self.commits, self.appends, self.derived, self.turns, self._builds.admit
         )
-        self.conflicts = NameConflicts(self._versions, self.appends, self.derived, self._seals, hooks)
+        self.conflicts = NameConflicts(self._versions, self.commits, self.derived, self._seals, hooks)
         self.maintenance = Maintenance(
-            self._versions, storage, self.appends, self.turns, self._restoration.warm_now
+            self._versions, storage, self.commits, self.rewrites, self.turns, self._restoration.warm_now
         )
         self.cleanup: Cleanup | None = None
         if journal:

@@ -9,7 +9,7 @@ from typing import Any
 from checkpoint.contents import Keep
 from checkpoint.errors import CheckpointError
 from checkpoint.manifest import NamedObject
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.derived import view_id
 from jobserver.driver.objects.held import LiveVersion, SourceChanged
 from jobserver.driver.objects.named_objects import Registry
@@ -67,7 +67,7 @@ def carry_out(registry: Registry, order: ObjectRequest, older: OlderVersions) ->
 
 def _discard_damaged(registry: Registry, order: ObjectRequest) -> int:
     try:
-        return registry.appends.discard_damaged(order.name, order.seconds)
+        return registry.rewrites.discard_damaged(order.name, order.seconds)
     except (ValueError, CheckpointError, TimeoutError) as error:
         text = f"failed to discard the damaged segments of named object {order.name!r}: {error}"
         raise ObjectOrderRefused(Refused.CANNOT, text) from error
@@ -179,7 +179,7 @@ def _revert(registry: Registry, order: ObjectRequest, older: OlderVersions) -> d
 def _retain(registry: Registry, order: ObjectRequest) -> dict[str, Any] | None:
     try:
         wanted = parse_retention(order.retention or "", order.column)
-        registry.appends.set_retention(order.name, wanted, order.seconds)
+        registry.rewrites.set_retention(order.name, wanted, order.seconds)
     except (ValueError, ObjectDamaged, CheckpointError, TimeoutError) as error:
         text = f"failed to set the retention period of named object {order.name!r}: {error}"
         raise ObjectOrderRefused(Refused.CANNOT, text) from error

@@ -17,10 +17,11 @@ from checkpoint.contents import Changes, Operation
 from checkpoint.manifest import Created
 from checkpoint.records import VIEW, Kind, NamedObject, Retention, TableDetails
 from jobserver.driver.objects import columns, former_columns, retention
-from jobserver.driver.objects.appends import (
+from jobserver.driver.objects.appends import Appends
+from jobserver.driver.objects.commits import (
     LOCK_TIMEOUT,
     AppendRefused,
-    Appends,
+    Commits,
     changed_now,
     new_revision,
     refuse_view,
@@ -73,6 +74,7 @@ class Tables:
         self,
         versions: Versions,
         storage: ObjectStorage,
+        commits: Commits,
         appends: Appends,
         derived: DerivedFrames,
         turns: Turns,
@@ -81,6 +83,7 @@ class Tables:
         self._versions = versions
         self._storage = storage
         self._appends = appends
+        self._commits = commits
         self._derived = derived
         self._turns = turns
         self._admit = admit
@@ -100,7 +103,7 @@ class Tables:
         with _refusing():
             self._admit([name])
         read = self._appends.versions_read(name, frame)
-        with self._written(name, frame, schema) as written, self._appends.lock(name):
+        with self._written(name, frame, schema) as written, self._commits.lock(name):
             if "." in name and not self.is_table(name):
                 self._claim(record)  # a job's DataFrame of this name is in the schema `default`
             created, if_exists = self._creation(name, if_exists, written.segment.rows, replaceable=not read)
@@ -108,16 +111,16 @@ class Tables:
                 return
             if (old := self._versions.stored.get(name)) is None or if_exists is not IfExists.REPLACE:
                 self._claim(record)
-                self._appends.overwrite(record, written, Operation.CREATE, created)
+                self._commits.overwrite(record, written, Operation.CREATE, created)
                 return
-            self._appends.check(name)
+            self._commits.check(name)
             if old.definition is not None:
                 raise AppendRefused(
                     f"{name} is a {old.definition.kind} and cannot be replaced; drop it first"
                 )
-            self._appends.check_unchanged(old, read)
+            self._commits.check_unchanged(old, read)
             record = replace(record, version=old.version, used=old.used, batches=old.batches)
-            self._appends.overwrite(record, written, Operation.REPLACE, created)
+            self._commits.overwrite(record, written, Operation.REPLACE, created)
 
     def _creation(
         self, name: str, if_exists: IfExists, rows: int, *, replaceable: bool
@@ -125,7 +128,7 @@ class Tables:
         """What to record for a retry of the calling job, and what to do if the table exists. Requires the build lock."""
         if (attempt := current()) is None or not attempt.records_tables:
             return None, if_exists
-        earlier, number = self._appends.created_by(attempt.ref, name), attempt.ref.attempt
+        earlier, number = self._appends.job_records.created_by(attempt.ref, name), attempt.ref.attempt
         if earlier is not None and earlier.attempt == number:
             return None, if_exists  # a retry repeats the first creation first
         created = Created(name, number, if_exists.value, rows, replaceable)
@@ -137,7 +140,7 @@ class Tables:
         attempt.warn(
             f"This attempt has kept the rows of the table {name}, which an earlier attempt had created."
         )
-        self._appends.record_creation(replace(earlier, attempt=number))
+        self._appends.job_records.record_creation(replace(earlier, attempt=number))
         return None, IfExists.KEEP
 
     def change_rows(
@@ -148,24 +151,26 @@ class Tables:
         once_for: AttemptRef | None,
     ) -> None:
         """Replaces the files that `compute` chooses from the current version. `once_for` is as in `Appends.commit`."""
-        self._appends.check(name)
+        self._commits.check(name)
         was_table = self.is_table(name)
         with self._turns.take(name):
             for _ in range(MAX_TRIES):
-                held, read = self._appends.current(name)
+                held, read = self._commits.current(name)
                 if was_table:
                     require_table(read)
                 new = compute(held)
                 with (
                     self._written(name, new.frame, read.schema or "") as written,
-                    self._appends.locked(name, LOCK_TIMEOUT) as now,
+                    self._commits.locked(name, LOCK_TIMEOUT) as now,
                 ):
                     now, before = (
-                        self._appends.counted(now),
+                        self._commits.counted(now),
                         [each for each in segments_of(read) if each.rows],
                     )
                     if now.lineage_id == read.lineage_id and list(segments_of(now)[: len(before)]) == before:
-                        changes = self._appends.changes(operation, once_for, name, written.segment.rows)
+                        changes = self._appends.job_records.changes(
+                            operation, once_for, name, written.segment.rows
+                        )
                         self._replace_files(now, new, written, changes)
                         return
         raise AppendRefused(
@@ -182,54 +187,54 @@ class Tables:
                 f"{record.name}; nothing was changed. Use MERGE, which reads its source once"
             )
         if not (new.files or written.segment.rows):
-            self._appends.amend(record, changes.operation)  # the acknowledgement must still pass the fence
+            self._commits.amend(record, changes.operation)  # the acknowledgement must still pass the fence
             return
         segments = with_files_replaced(segments_of(record), new.files, written.segment, new_revision())
-        self._appends.publish(
+        self._commits.publish(
             changed_now(record), segments, [written], extends=not new.files, changes=changes
         )
 
     def truncate(self, name: str, no_rows: Any) -> None:
         """Removes all rows without reading any. `no_rows` is an empty DataFrame."""
-        with self._appends.locked(name, LOCK_TIMEOUT) as record:
+        with self._commits.locked(name, LOCK_TIMEOUT) as record:
             refuse_view(record)
             with self._written(name, no_rows, record.schema or "") as written:
-                self._appends.overwrite(record, written, Operation.TRUNCATE)
+                self._commits.overwrite(record, written, Operation.TRUNCATE)
 
     def alter(self, name: str, compute: Callable[[LiveVersion, NamedObject], Alteration]) -> None:
         """Changes the columns or the details. Appends wait while files are rewritten, because they have the old columns."""
-        self._appends.check(name)
-        self._appends.current(name)  # makes an async version read its files
-        with self._turns.take(name), self._appends.locked(name, LOCK_TIMEOUT) as old:
+        self._commits.check(name)
+        self._commits.current(name)  # makes an async version read its files
+        with self._turns.take(name), self._commits.locked(name, LOCK_TIMEOUT) as old:
             refuse_view(old)
-            new, old = compute(self._in_files(old), old), self._appends.counted(old)
+            new, old = compute(self._in_files(old), old), self._commits.counted(old)
             if columns.as_nullable(new.schema) == columns.as_nullable(old.schema or "") and new.frame is None:
-                self._appends.amend(replace(old, table=new.table), Operation.ALTER)
+                self._commits.amend(replace(old, table=new.table), Operation.ALTER)
                 return
             record = replace(old, schema=new.schema, table=new.table, retention=_retention_after(old, new))
             with _refusing():
                 record = former_columns.noted(old, record, new.renamed)
             if new.frame is not None:
                 with self._written(name, new.frame, new.schema) as written:
-                    self._appends.overwrite(record, written, Operation.CHANGE_COLUMNS)
+                    self._commits.overwrite(record, written, Operation.CHANGE_COLUMNS)
                 return
             segments, same = segments_of(old), columns.difference(old.schema or "", new.schema) is None
             if not same:
                 segments = tuple(replace(each, revision=new_revision()) for each in segments)
-            self._appends.publish(
+            self._commits.publish(
                 changed_now(record), segments, (), extends=same, changes=Changes(operation=Operation.ALTER)
             )
 
     def rename(self, name: str, new_name: str, schema: str) -> None:
         """Gives a table the name `new_name`, which is in `schema`. No file moves."""
-        self._appends.check(name)
-        self._appends.current(name)  # commits an async version
+        self._commits.check(name)
+        self._commits.current(name)  # commits an async version
         if name == new_name:
             raise AppendRefused(f"the named object {name} already exists; rename it in two steps")
         first, second = sorted((name, new_name))  # all callers take build locks in this order
-        with self._turns.take(name), self._appends.lock(first), self._appends.lock(second):
-            self._appends.check(name)
-            old = self._appends.counted(self._versions.stored[name])
+        with self._turns.take(name), self._commits.lock(first), self._commits.lock(second):
+            self._commits.check(name)
+            old = self._commits.counted(self._versions.stored[name])
             if old.definition is not None and old.definition.kind == VIEW:
                 raise AppendRefused(f"{name} is a {VIEW} and cannot be renamed")
             self._in_files(old)
@@ -239,7 +244,7 @@ class Tables:
             segments = [replace(each, home=each.home or name) for each in segments_of(old)]
             with self._derived.removing(name, "renamed"):
                 changes = Changes(remove=[name], operation=Operation.RENAME)
-                self._appends.publish(record, segments, (), extends=False, changes=changes)
+                self._commits.publish(record, segments, (), extends=False, changes=changes)
 
     def admit(self, record: NamedObject) -> None:
         """Raises AppendRefused unless the record can be added as a new object. Requires its build lock."""
@@ -248,7 +253,7 @@ class Tables:
         self._claim(record)
 
     def _in_files(self, record: NamedObject) -> LiveVersion:
-        if not (held := self._appends.loaded(record)).segments:
+        if not (held := self._commits.loaded(record)).segments:
             raise AppendRefused(
                 f"{record.name} was updated during this statement, which has changed nothing; try again"
             )

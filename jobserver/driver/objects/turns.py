@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from jobserver.driver.objects.appends import KILL_CHECK_INTERVAL
+from jobserver.driver.objects.commits import KILL_CHECK_INTERVAL
 from jobserver.driver.objects.seals import refuse_if_killed
 
 RESERVATION = 2.0

@@ -18,7 +18,7 @@ from checkpoint.history import PastVersion, number_of
 from checkpoint.records import NamedObject
 from checkpoint.replicated import live_sources
 from jobserver.driver.objects import columns
-from jobserver.driver.objects.appends import LOCK_TIMEOUT, AppendRefused, changed_now
+from jobserver.driver.objects.commits import LOCK_TIMEOUT, AppendRefused, changed_now
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.retention import inherit
@@ -37,11 +37,11 @@ class Undo:
 
     def restore(self, name: str, number: int) -> None:
         """Gives a table the rows, columns and description of an earlier version. Its streams continue after their last batch."""
-        appends = self.registry.appends
-        appends.check(name)
-        with self.registry.turns.take(name), appends.locked(name, LOCK_TIMEOUT) as now:
+        commits = self.registry.commits
+        commits.check(name)
+        with self.registry.turns.take(name), commits.locked(name, LOCK_TIMEOUT) as now:
             if number == number_of(now.version):
-                appends.amend(now, Operation.RESTORE)
+                commits.amend(now, Operation.RESTORE)
                 return
             past = next((each for each in self.history(name) if number_of(each.version) == number), None)
             if past is None:
@@ -54,7 +54,7 @@ class Undo:
         if past is None:
             raise AppendRefused(f"the history has no dropped table {name}")
         record = replace(past.record, definition=None)
-        with self.registry.appends.lock(record.name):
+        with self.registry.commits.lock(record.name):
             self.registry.tables.admit(record)
             self._publish(past, record, Changes(discard=[past.version], operation=Operation.UNDROP))
 
@@ -90,7 +90,7 @@ class Undo:
         return {path.rpartition("/")[0] for path in paths}
 
     def _publish(self, past: PastVersion, record: NamedObject, changes: Changes) -> None:
-        old, folder, appends = past.record, self.journal.folder, self.registry.appends
+        old, folder, commits = past.record, self.journal.folder, self.registry.commits
         refusal = f"version {number_of(past.version)} of {record.name} cannot be restored"
         with ExitStack() as holds:
             for path in old.paths:
@@ -103,8 +103,8 @@ class Undo:
             except Damaged as damage:
                 raise AppendRefused(f"{refusal}: {damage.why}") from damage
             home = "" if old.name == record.name else old.name
-            segments = [replace(each, home=each.home or home) for each in segments_of(appends.counted(old))]
-            appends.publish(changed_now(record), segments, (), extends=False, changes=changes)
+            segments = [replace(each, home=each.home or home) for each in segments_of(commits.counted(old))]
+            commits.publish(changed_now(record), segments, (), extends=False, changes=changes)
 
 
 def _restored(old: NamedObject, now: NamedObject) -> NamedObject:

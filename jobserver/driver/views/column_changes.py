@@ -9,7 +9,7 @@ from pyspark.errors import AnalysisException
 from checkpoint.records import VIEW, Definition
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.derived import DerivedFrames
 from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.driver.views.threads import detail

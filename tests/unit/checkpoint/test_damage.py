@@ -21,7 +21,7 @@ from jobserver.cli import checkpoint as tool
 from jobserver.cli import repair as command
 from jobserver.cli.db import upgrade_url
 from jobserver.driver.catalog.state_store import StateStore
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.job_process.livy.saved import Loss, Saved
 from jobserver.model import ContextRecord, ContextState
 from sparkjobserver.api import ObjectDamaged
@@ -86,7 +86,7 @@ def test_discarding_keeps_intact_segments_and_stream_positions_whatever_a_report
     harm(folder / table.record.paths[1] / FILE)
     table.registry.integrity.synchronize(table.record.paths[1])
     second = Table(table.files, 2)
-    assert [second.appends.discard_damaged("events", 1) for _ in range(2)] == [2, 0]
+    assert [second.registry.rewrites.discard_damaged("events", 1) for _ in range(2)] == [2, 0]
     second.append([4], batch=StreamBatch("stream", "query", 1))
     assert (Table(table.files, 3).rows(), damage.reports(table.files)) == ([0, 3, 4], [])
 
@@ -95,7 +95,7 @@ def test_an_object_without_intact_segments_is_never_emptied_but_can_be_replaced(
     shutil.rmtree(folder / "objects")
     assert len(faults(table)) == 3
     with pytest.raises(AppendRefused, match="no intact segment"):
-        table.appends.discard_damaged("events", 1)
+        table.registry.rewrites.discard_damaged("events", 1)
     table.update([7])
     assert table.registry.damaged() == {}
     table.registry.integrity.synchronize()

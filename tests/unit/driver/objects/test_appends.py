@@ -22,7 +22,7 @@ from checkpoint.records import DataSegment, Retention
 from checkpoint.stores.local import LocalFiles
 from checkpoint.transplant import Source, transplant
 from jobserver.driver.objects import columns, maintenance
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.orders import ObjectOrderRefused, carry_out
 from jobserver.driver.standby.following import Standby
@@ -84,7 +84,7 @@ def test_concurrent_appends_all_arrive_in_order_beside_updates_and_compaction(ta
 
 
 def test_an_append_that_began_before_an_update_extends_its_result(table: Table) -> None:
-    pending = table.appends.begin(table.name)
+    pending = table.registry.commits.begin(table.name)
     table.storage.write(pending, Frame([1]))
     table.update([5])
     table.appends.commit(pending)
@@ -101,7 +101,7 @@ def test_an_append_that_began_before_an_update_extends_its_result(table: Table) 
     ],
 )
 def test_an_append_is_refused_if_its_table_has_changed_meanwhile(table: Table, change, message: str) -> None:
-    pending = table.appends.begin(table.name)
+    pending = table.registry.commits.begin(table.name)
     table.storage.write(pending, Frame([1]))
     change(table)
     before = table.rows()
@@ -250,7 +250,7 @@ def test_an_overwrite_does_not_undo_a_rollback_that_a_compaction_has_followed(ta
 def test_an_overwrite_from_its_own_rows_is_accepted_after_compaction_and_retention(table: Table) -> None:
     append_each(table, range(1, 8))
     read = (table.record.version,)
-    table.appends.set_retention(table.name, Retention("at", 1), LIMIT)
+    table.registry.rewrites.set_retention(table.name, Retention("at", 1), LIMIT)
     assert table.compact()
     assert table.maintenance.expire(table.name, 5)
     table.appends.append(table.name, Frame([7], read=(*read, table.record.version)), replace=True)
@@ -270,7 +270,7 @@ def test_expired_rows_are_removed_although_every_compaction_fails(monkeypatch: p
     table.storage.rewrite = fail_to_merge
     table.update([0], retention="1d", retention_column="at")
     append_each(table, [future] * 8)
-    table.appends._changed = lambda name: expired.set()
+    table.registry.commits._changed = lambda name: expired.set()
     maintenance.Maintenance.request(table.maintenance, table.name)
     assert expired.wait(LIMIT)
     assert table.rows() == [future] * 8
@@ -351,7 +351,7 @@ def test_retention_removes_exactly_the_expired_rows_once_one_is_overdue(table: T
     table.append([100, None, 20])
     table.append([30, 29])
     table.append([200])
-    table.appends.set_retention(table.name, Retention("AT", 100), LIMIT)
+    table.registry.rewrites.set_retention(table.name, Retention("AT", 100), LIMIT)
     last = table.record.segments[-1]
     assert not table.maintenance.expire(table.name, 125)
     assert table.maintenance.expire(table.name, 130)
@@ -361,7 +361,7 @@ def test_retention_removes_exactly_the_expired_rows_once_one_is_overdue(table: T
 
 
 def test_a_table_whose_rows_have_all_expired_is_empty_and_accepts_appends(table: Table) -> None:
-    table.appends.set_retention(table.name, Retention("at", 1), LIMIT)
+    table.registry.rewrites.set_retention(table.name, Retention("at", 1), LIMIT)
     assert table.maintenance.expire(table.name, 10)
     assert table.rows() == []
     table.append([11])
@@ -369,16 +369,16 @@ def test_a_table_whose_rows_have_all_expired_is_empty_and_accepts_appends(table:
 
 
 def test_no_rows_are_removed_under_a_retention_period_that_has_been_lifted(table: Table) -> None:
-    table.appends.set_retention(table.name, Retention("at", 1), LIMIT)
-    table.storage.during_rewrite = lambda: table.appends.set_retention(table.name, None, LIMIT)
+    table.registry.rewrites.set_retention(table.name, Retention("at", 1), LIMIT)
+    table.storage.during_rewrite = lambda: table.registry.rewrites.set_retention(table.name, None, LIMIT)
     assert not table.maintenance.expire(table.name, 10)
     assert table.rows() == [0]
 
 
 def test_retention_needs_a_time_column_and_outlasts_updates_that_keep_it(table: Table) -> None:
     with pytest.raises(ValueError, match="'id' is not a timestamp or date column; choose one of 'at'"):
-        table.appends.set_retention(table.name, Retention("id", 1), LIMIT)
-    table.appends.set_retention(table.name, Retention("at", 1), LIMIT)
+        table.registry.rewrites.set_retention(table.name, Retention("id", 1), LIMIT)
+    table.registry.rewrites.set_retention(table.name, Retention("at", 1), LIMIT)
     table.update([1])
     assert table.record.retention == Retention("at", 1)
     table.update(Frame([1], schema_of(at="long")))

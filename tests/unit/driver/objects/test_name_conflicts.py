@@ -6,7 +6,7 @@ import pytest
 
 from checkpoint.contents import Operation
 from checkpoint.records import TableDetails
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.tables import IfExists, NewRows
 from tests.fakes.files import MemoryFiles
 from tests.fakes.named_objects import NO_VIEWS
@@ -32,7 +32,7 @@ def take_name(table):
 
 
 def test_a_running_insert_does_not_go_to_the_dataframe(table):
-    pending = table.appends.begin(table.name)
+    pending = table.registry.commits.begin(table.name)
     table.storage.segments.write(pending, Frame([2]))
     take_name(table)
     with pytest.raises(AppendRefused, match="took the name"):

@@ -3,7 +3,7 @@
 import pytest
 
 from checkpoint.compaction import MIN_RUN
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from tests.fakes.files import MemoryFiles
 from tests.fakes.segments import Frame, Table
 

@@ -13,7 +13,7 @@ from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import Appended, Progress
 from jobserver.driver.catalog.names import Names
 from jobserver.driver.catalog.requests import Caller, Write
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.model import AttemptRef
 from jobserver.store.rows import _spec_text, spec_of

@@ -8,7 +8,7 @@ from checkpoint.appends import segment_of, segments_of, with_files_replaced
 from checkpoint.contents import Operation
 from checkpoint.records import FileEntry, TableDetails
 from jobserver.driver.objects import turns
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.tables import MAX_TRIES, IfExists, NewRows
 from tests.fakes.files import MemoryFiles
 from tests.fakes.named_objects import LIMIT, in_thread
@@ -24,7 +24,7 @@ def table():
 
 def replace_first_file(table, rows, operation=Operation.MERGE, meanwhile=lambda: None):
     def compute(held):
-        first = segments_of(table.appends.counted(held.record))[0]
+        first = segments_of(table.registry.commits.counted(held.record))[0]
         meanwhile()
         return NewRows(Frame(rows), {first.id: {FILE: first.rows}})
 

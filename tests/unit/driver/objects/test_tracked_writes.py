@@ -137,9 +137,9 @@ def create(table, number):
 
 def test_a_stream_does_not_read_a_table_again_when_the_job_that_created_it_is_retried(table):
     offset = end_of(create(table, 1))
-    table.appends.record_stream_read("t")
+    table.appends.job_records.record_stream_read("t")
     last = table.journal.last_commit
-    table.appends.record_stream_read("t")
+    table.appends.job_records.record_stream_read("t")
     assert table.journal.last_commit == last
     assert position_of(offset, create(Table(table.files, 2), 2)) == 2
 

@@ -17,7 +17,7 @@ from checkpoint.sweep_rules import partly_used
 from checkpoint.transplant import Source, transplant
 from jobserver.backup.context_files import ContextFiles
 from jobserver.driver.objects import cleanup
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.former_columns import current_names
 from jobserver.driver.objects.tables import Alteration, IfExists
 from jobserver.driver.objects.undo import Undo
@@ -74,7 +74,7 @@ def test_a_restore_starts_a_lineage_keeps_batch_numbers_and_can_be_undone(table)
     table.restore_last()
     assert table.record.lineage_id not in (old.lineage_id, read.lineage_id)
     with pytest.raises(AppendRefused, match="would be lost"):
-        table.appends.check_unchanged(table.record, [read.version])
+        table.registry.commits.check_unchanged(table.record, [read.version])
     table.append([4], batch=StreamBatch("s", "q", 1))
     assert (table.rows(), table.causes()) == ([1, 4], ["RESTORE", "OVERWRITE"])
     assert not list(table.journal.manifests())[-1].history
@@ -182,7 +182,7 @@ def test_backups_omit_a_replaced_file_and_a_regular_cleanup_deletes_it():
     record, folder = table.record, f"{CONTEXT}/{table.record.path}"
     table.files.write_new(f"{folder}/part-1", b"deleted rows")
     segment = replace(segment_of(record.version, record.files, 1), revision="new")
-    table.appends.publish(record, [segment], (), extends=False)
+    table.registry.commits.publish(record, [segment], (), extends=False)
     copied = ContextFiles(table.files, CONTEXT).data(Base(None, table.journal.objects()))
     assert list(copied) == [f"{record.path}/part-0"]
     table.sweep()

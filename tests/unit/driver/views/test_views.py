@@ -14,7 +14,7 @@ from checkpoint.epoch import list_manifests
 from checkpoint.manifest import decode, encode
 from checkpoint.records import Position, Retention
 from checkpoint.transplant import Source, transplant
-from jobserver.driver.objects.appends import AppendRefused
+from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.orders import ObjectOrderRefused, carry_out
 from jobserver.model import ObjectAction, ObjectRequest
@@ -84,7 +84,7 @@ def test_a_view_that_is_compacted_stays_incremental(table):
 
 
 def expire(table):
-    table.appends.set_retention("events", Retention("at", 10), 10)
+    table.registry.rewrites.set_retention("events", Retention("at", 10), 10)
     assert table.maintenance.expire("events", 17.5)
 
 
@@ -224,7 +224,7 @@ def test_a_failover_or_a_copy_neither_recomputes_a_view_nor_counts_a_row_twice(t
     [
         lambda table: table.appends.append("even", Frame([1])),
         lambda table: table.appends.append("even", Frame([1]), replace=True),
-        lambda table: table.appends.set_retention("even", Retention("at", 1), 10),
+        lambda table: table.registry.rewrites.set_retention("even", Retention("at", 1), 10),
         lambda table: table.put("even", [1]),
         lambda table: table.registry.update_together({"even": lambda: Frame([1])}, {}),
         lambda table: table.registry.put_back(table.registry.record("even")),
