@@ -259,6 +259,15 @@ class Column:
         remarks = self._typed_remarks(self._chosen) if self._chosen else self._text_remarks(conventions)
         notes.extend(f"Column {quoted(self.name)}{remark}." for remark in remarks)
 
+    def rules(self) -> dict[str, Any]:
+        """What `decide` has learned about further values: their decimal mark or date order, unit and words for null."""
+        chosen, is_known = self._chosen, len(self._possible) == 1 or self._ambiguous
+        return {
+            "notation": option_value(chosen) if chosen and is_known else "",
+            "unit": "".join(chosen.units) if isinstance(chosen, Numbers) else "",
+            "nulls": [] if chosen else list(self.nulls),
+        }
+
     def _note_mixed_formats(self, chosen: Interpretation, conventions: Conventions, notes: list[str]) -> None:
         """Warns if values of one format, such as 01/25/2026, have decided the meaning of another, such as 03.04.2026."""
         if isinstance(chosen, Dates):

@@ -28,21 +28,21 @@ _MONTH_NAMES = (
     "november nov novembre noviembre",
     "december dec dezember dez décembre déc diciembre dic",
 )
-_MONTHS = {name: number for number, names in enumerate(_MONTH_NAMES, 1) for name in names.split()}
-_TIME = re.compile(
+MONTHS = {name: number for number, names in enumerate(_MONTH_NAMES, 1) for name in names.split()}
+TIME = re.compile(
     r"(?:t|,?\s+(?:at |- )?|(?<=\d{4}):|(?<=-\d\d)-(?=\d\d\.))(\d\d?)(?::|\.(?=\d\d\.\d\d(?!\d)))(\d\d)"
     r"(?:[:.](\d\d)(?:[.,](\d+)|:(\d{3}))?)?\s?([ap](?:m|\.m\.))?\s?(?:(z|utc|gmt)|(?:utc|gmt)?([-+]\d\d(?::?\d\d)?)(?: utc)?)?$"
 )
 """The time after a date. Oracle and Db2 separate its parts with dots, and web server logs attach it with a colon."""
-_WEEKDAY = re.compile(r"^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,? ")
-_YEAR_FIRST = re.compile(r"(\d{4})([-/.])(\d\d?|[a-z]{3})\2(\d\d?)|(\d{4})(年)(\d\d?)月(\d\d?)日")
-_NUMERIC = re.compile(r"(\d\d?)([-/]|\. ?)(\d\d?)\2(\d{4}|\d\d)")
-_DAY_NAME = re.compile(r"(\d\d?)(?:st|nd|rd|th|\.)?[- /]?([^\W\d]+)\.?,?[- /]?(\d{4}|\d\d)")
-_NAME_DAY = re.compile(r"([^\W\d]+)\.?[- ](\d\d?)(?:st|nd|rd|th)?,?[- ](\d{4})")
+WEEKDAY = re.compile(r"^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,? ")
+YEAR_FIRST = re.compile(r"(\d{4})([-/.])(\d\d?|[a-z]{3})\2(\d\d?)|(\d{4})(年)(\d\d?)月(\d\d?)日")
+NUMERIC = re.compile(r"(\d\d?)([-/]|\. ?)(\d\d?)\2(\d{4}|\d\d)")
+DAY_NAME = re.compile(r"(\d\d?)(?:st|nd|rd|th|\.)?[- /]?([^\W\d]+)\.?,?[- /]?(\d{4}|\d\d)")
+NAME_DAY = re.compile(r"([^\W\d]+)\.?[- ](\d\d?)(?:st|nd|rd|th)?,?[- ](\d{4})")
 _DATE, _LOCAL, _INSTANT = pa.date32(), pa.timestamp("us"), pa.timestamp("us", "UTC")
 _ISO = re.compile(r"1\d{3}-\d\d-\d\d(?:([T ]\d\d:\d\d)(?::\d\d(?:\.\d+)?(Z| UTC|[-+]\d\d(?::?\d\d)?)?)?)?")
 _BEYOND_MICROSECONDS = re.compile(r"[.,]\d{6}0*1")
-_TIME_RANGE = re.compile(r"\s\d\d?:\d\d(?:\s?[ap]m)?(?:-\d+|\s?-\d\d:\d\d)$")
+TIME_RANGE = re.compile(r"\s\d\d?:\d\d(?:\s?[ap]m)?(?:-\d+|\s?-\d\d:\d\d)$")
 """Matches a time range such as `10:00-11:00`. `-11:00` is rarely a UTC offset, because such timestamps have seconds or a `T`."""
 
 
@@ -144,7 +144,7 @@ def _split(cells: Cells) -> tuple[Any, Any]:
 def _time_start(text: str) -> int:
     """The position at which the time starts, or the length of the text if it has no time."""
     text = text.lower()
-    found = None if _TIME_RANGE.search(text) else _TIME.search(text, 6)
+    found = None if TIME_RANGE.search(text) else TIME.search(text, 6)
     return found.start() if found else len(text)
 
 
@@ -159,9 +159,9 @@ def _clock(text: str) -> tuple[int, Any] | None:
     """Returns the microseconds since midnight, in UTC if there is a time zone, and the Arrow type; or None."""
     if not text:
         return 0, _DATE
-    found = _TIME.search(
+    found = TIME.search(
         ("0000" if text[0] == ":" else "-00") + text.lower()
-    )  # `_TIME` looks at the end of the date
+    )  # `TIME` looks at the end of the date
     if found is None:
         return None
     hour, minute, second, fraction, milliseconds, half, utc, offset = found.groups("")
@@ -176,30 +176,30 @@ def _clock(text: str) -> tuple[int, Any] | None:
 
 @lru_cache(maxsize=2**14)
 def _date(text: str, order: str) -> dt.date | None:
-    parts = _year_month_day(_WEEKDAY.sub("", text), order)
+    parts = _year_month_day(WEEKDAY.sub("", text), order)
     if parts is None:
         return None
     year, month, day = parts
     century = 0 if len(year) == 4 else 1900 if int(year) >= 69 else 2000  # as in POSIX
     try:
-        return dt.date(century + int(year), _MONTHS.get(month) or int(month), int(day))
+        return dt.date(century + int(year), MONTHS.get(month) or int(month), int(day))
     except ValueError:
         return None
 
 
 def _year_month_day(text: str, order: str) -> tuple[str, str, str] | None:
-    if found := _YEAR_FIRST.fullmatch(text):
+    if found := YEAR_FIRST.fullmatch(text):
         year, _, month, day = filter(None, found.groups())
         return year, month, day
-    if found := _NUMERIC.fullmatch(text):
+    if found := NUMERIC.fullmatch(text):
         first, separator, second, third = found.groups()
         if separator == "." and len(text) < 8 and len(third) == 2:
             return None  # a version number, such as 1.2.10
         if order == "ymd":
             return (first, second, third) if len(first) == len(third) == 2 else None
         return (third, second, first) if order == "dmy" else (third, first, second)
-    if found := _DAY_NAME.fullmatch(text):
+    if found := DAY_NAME.fullmatch(text):
         return found[3], found[2], found[1]
-    if found := _NAME_DAY.fullmatch(text):
+    if found := NAME_DAY.fullmatch(text):
         return found[3], found[1], found[2]
     return None

@@ -46,6 +46,7 @@ class Dialect:
     separator: str
     quote: str = '"'
     escape: str = ""
+    is_padded: bool = False
 
     def reader(self, lines: Iterable[str], *, strict: bool = True) -> Any:
         """A `csv.reader` for this dialect. A backslash escapes only a quote or another backslash."""
@@ -104,6 +105,7 @@ def read_rows(
             f"\\{dialect.quote} was read as {dialect.quote} and \\\\ as \\. Other backslashes were kept."
         )
     if is_padded:
+        dialect = replace(dialect, is_padded=True)
         return dialect, _rows(_unpadded(chain(head, lines), dialect), skipped + 1, dialect, bad_rows)
     return dialect, _rows(lines, skipped + 1, dialect, bad_rows, head, text)
 

@@ -31,7 +31,7 @@ from jobserver.tabular.layout import (
 )
 
 _LONGEST_FOOTER = 10
-_RULE = re.compile(r"[-+=:| ]*---[-+=:| ]*")
+RULE = re.compile(r"[-+=:| ]*---[-+=:| ]*")
 """A horizontal line, as database clients and Markdown draw it."""
 _TOTALS = "Rows that may be totals were loaded as data"
 _SUBTOTAL = re.compile(
@@ -53,15 +53,19 @@ class Grid:
     ) -> None:
         self._notes, self._footer, self._bad_rows, self.ragged = notes, options.footer, bad_rows, ragged
         self._counts: dict[str, tuple[int, int]] = {}
-        head = list(_as_rows(islice(items, HEAD_ROWS + (options.header or 0))))
+        head = list(as_rows(islice(items, HEAD_ROWS + (options.header or 0))))
         while not any(filled(cells) for _, cells in head):
-            if not (head := list(_as_rows(islice(items, 1)))):
+            if not (head := list(as_rows(islice(items, 1)))):
                 raise EmptyFile("The file is empty.")
-            head += _as_rows(islice(items, HEAD_ROWS - 1))
+            head += as_rows(islice(items, HEAD_ROWS - 1))
         start, has_header = (
             chosen_start(head, options.header) if options.header is not None else detected_start(head)
         )
         self._header = head[start][1] if has_header else None
+        self.header_end = (
+            head[start][0] + len(re.findall(r"\r\n?|\n", " ".join(head[start][1]))) if has_header else 0
+        )
+        """The number of the header's last line, or 0."""
         width = max(len(cells) for _, cells in head[start:])
         self.names = [cell.strip() for cell in self._header] if self._header else [""] * width
         """The cells of the header. They may be empty or repeated."""
@@ -179,7 +183,7 @@ class Grid:
             elif is_table and (cells == self._header or (cells[0][:2] == "# " and len(cells) == 1)):
                 what = "Repeated headers" if cells == self._header else "Comments"
                 self._count(f"{what} were skipped", row[0])
-            elif is_table and "--" in (cells[0] or cells[1]) and _RULE.fullmatch("".join(cells)):
+            elif is_table and "--" in (cells[0] or cells[1]) and RULE.fullmatch("".join(cells)):
                 self._count("Horizontal lines were skipped", row[0])
             else:
                 if after_gap and adjacent > 1 and has_only_labels(cells):
@@ -206,7 +210,7 @@ class Grid:
             block = last.popleft()[0]
             yield block[: count - held]
             last.appendleft((block[count - held :], False))
-        last = deque((row, after_gap) for item, after_gap in last for row in _as_rows([item]))
+        last = deque((row, after_gap) for item, after_gap in last for row in as_rows([item]))
         tail = [row for row, _ in last]
         footer = footer_length(list(last), filled(self.names)) if self._footer is None else self._footer
         end = max(len(tail) - footer, 0)
@@ -235,5 +239,6 @@ def _length(item: Row | Block) -> int:
     return len(item.lines) if isinstance(item, Block) else 1
 
 
-def _as_rows(items: Iterable[Row | Block]) -> Iterator[Row]:
+def as_rows(items: Iterable[Row | Block]) -> Iterator[Row]:
+    """Splits the blocks into rows."""
     return chain.from_iterable(item.rows() if isinstance(item, Block) else (item,) for item in items)

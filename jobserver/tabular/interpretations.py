@@ -15,8 +15,8 @@ from jobserver.tabular.dates import Dates
 from jobserver.tabular.numbers import Numbers, spelling, untagged
 
 MARKS = {"point": ".", "comma": ","}
-_TRUE, _FALSE = ("true", "wahr", "vrai"), ("false", "falsch", "faux")
-_YES, _NO = ("1", "yes", "y", "t", "ja", "oui", "on"), ("0", "no", "n", "f", "nein", "non", "off")
+TRUE, FALSE = ("true", "wahr", "vrai"), ("false", "falsch", "faux")
+YES, NO = ("1", "yes", "y", "t", "ja", "oui", "on"), ("0", "no", "n", "f", "nein", "non", "off")
 _TYPES = {
     **{"string": pa.string(), "bigint": pa.int64(), "int": pa.int32(), "double": pa.float64()},
     **{"boolean": pa.bool_(), "date": pa.date32()},
@@ -34,15 +34,15 @@ class Booleans:
         """Returns whether all values are booleans."""
         if self.lenient:
             words = pc.utf8_lower(untagged(cells.values.drop_null()))
-            return not pc.is_in(words, pa.array(_TRUE + _FALSE + _YES + _NO)).false_count
-        return all(shape.lower() in _TRUE + _FALSE for shape in cells.shapes)
+            return not pc.is_in(words, pa.array(TRUE + FALSE + YES + NO)).false_count
+        return all(shape.lower() in TRUE + FALSE for shape in cells.shapes)
 
     def type(self) -> Any:
         return pa.bool_()
 
     def convert(self, values: Any, kind: Any) -> Any:
         return pc.if_else(
-            pc.is_valid(values), pc.is_in(pc.utf8_lower(untagged(values)), pa.array(_TRUE + _YES)), None
+            pc.is_valid(values), pc.is_in(pc.utf8_lower(untagged(values)), pa.array(TRUE + YES)), None
         )
 
 

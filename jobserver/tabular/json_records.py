@@ -26,14 +26,14 @@ _SPACE = re.compile(r"(?:[\s\ufeff\x1a\x1e]+|//[^\n]*\n|```\w*\s|```\Z)*")
 """Matches white space, and also comments and Markdown code fences, which occur in text copied from a web page."""
 
 
-class _DuplicateKey(Exception):
-    pass
+class DuplicateKey(Exception):
+    """`DECODER` has found a key twice in one object."""
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     members = dict(pairs)
     if len(members) < len(pairs):
-        raise _DuplicateKey(Counter(key for key, _ in pairs).most_common(1)[0][0])
+        raise DuplicateKey(Counter(key for key, _ in pairs).most_common(1)[0][0])
     return members
 
 
@@ -79,7 +79,7 @@ class _Scanner:
                 if not (is_cut and self._read_more()):
                     self._advance(error.pos)
                     self.fail(error.msg.removesuffix(" at").removesuffix(" starting"))
-            except _DuplicateKey as error:
+            except DuplicateKey as error:
                 raise UnreadableFile(
                     f"The record on line {self.line} has the key {quoted(error.args[0])} twice."
                 ) from None
@@ -221,7 +221,7 @@ def _valid_lines(text: TextIO, bad_rows: BadRows) -> Iterator[tuple[int, Any]]:
         try:
             if line.strip():
                 yield number, DECODER.decode(line)
-        except (ValueError, RecursionError, _DuplicateKey):
+        except (ValueError, RecursionError, DuplicateKey):
             bad_rows.add(f"Line {number} is not a valid JSON record.")
 
 

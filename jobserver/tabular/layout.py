@@ -16,7 +16,7 @@ Row = tuple[int, list[str]]
 HEAD_ROWS = 100
 """How many leading rows are searched for the header."""
 
-_VALUE = re.compile(r"[-+−(]?[$€£]?\d[\d\s.,:/'TZ+-]*(?:e[-+]\d+)?[)%$€£]?|true|false", re.IGNORECASE)
+VALUE = re.compile(r"[-+−(]?[$€£]?\d[\d\s.,:/'TZ+-]*(?:e[-+]\d+)?[)%$€£]?|true|false", re.IGNORECASE)
 _DIGIT = re.compile("[1-9]")
 _PERIOD = re.compile(r"(?:19|20)\d\d(?:[-/]\d\d?){0,2}|\d\d?[./]\d\d?[./]\d{2,4}")
 _UNIT = re.compile(r"\D{1,12}[23]?|[\[(].*[\])]")
@@ -27,7 +27,7 @@ _IDENTIFIER = re.compile(
 _COMMENT = re.compile(r"\s*+(?:#|%|//|$)")
 _END = re.compile(r"```|\\\.|\(\d+ rows?(?: affected)?\)")
 """The last line of a code fence, or of the output of a database client."""
-_TOTAL = re.compile(r"(?:grand )?totals?:?|sum:?|summe:?|gesamt(?:summe)?:?|totale?:?", re.IGNORECASE)
+TOTAL = re.compile(r"(?:grand )?totals?:?|sum:?|summe:?|gesamt(?:summe)?:?|totale?:?", re.IGNORECASE)
 
 
 class Spanned(str):
@@ -54,7 +54,7 @@ def _values(cells: list[str]) -> list[str]:
 
 def is_value(cell: str) -> bool:
     """Whether a cell looks like a number, date or boolean."""
-    if (found := _VALUE.fullmatch(cell)) or len(cell) > 60 or not _DIGIT.search(cell):
+    if (found := VALUE.fullmatch(cell)) or len(cell) > 60 or not _DIGIT.search(cell):
         return bool(found)
     shape = _DIGIT.sub("1", cell)
     return bool(spelling(shape, ".") or spelling(shape, ",") or is_date(cell))
@@ -258,7 +258,7 @@ def footer_length(tail: list[tuple[Row, bool]], width: int) -> int:
 def is_total(cells: list[str]) -> bool:
     """Whether a row consists of a label such as `Total`, and numbers."""
     label, *others = [cell.strip() for cell in cells if cell.strip()] or [""]
-    return bool(_TOTAL.fullmatch(label)) and all(map(is_value, others))
+    return bool(TOTAL.fullmatch(label)) and all(map(is_value, others))
 
 
 def grouped_names(groups: list[str], header: list[str]) -> list[str] | None:

@@ -24,7 +24,7 @@ _UNIT = re.compile(
     rf"(?<![\w.,])(?:{_SYMBOL}|{_CODE}(?=\s|.*[.,]))\s*(?!$)|\s*(?:{_SYMBOL}|{_CODE}|%)(?=\)?$)"
 )
 """A currency before or after a number, or a percent sign. `EUR100` does not match, because it may be an identifier."""
-_PHONE = re.compile(r"\+[\d ]{7,}")
+PHONE = re.compile(r"\+[\d ]{7,}")
 _OCTET = r"(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
 _ADDRESS = rf"^{_OCTET}(?:\.{_OCTET}){{3}}$"
 _LARGEST_DECIMAL = 38
@@ -60,7 +60,7 @@ def untagged(values: Any) -> Any:
 
 
 @lru_cache
-def _grammar(mark: str, lenient: bool) -> re.Pattern[str]:
+def grammar(mark: str, lenient: bool) -> re.Pattern[str]:
     """Unless `lenient` is true, leading zeros and codes such as `12E3` do not match, because they suggest identifiers."""
     group = "," if mark == "." else "."
     grouped = rf"1\d{{0,2}}(?:[{group}{_SPACES}]\d{{3}})+|1\d?(?:[{group}]\d\d)+[{group}]\d{{3}}[{mark}]\d+"
@@ -79,7 +79,7 @@ def spelling(shape: str, mark: str, lenient: bool = False) -> Spelling | None:
     if text == "-" and unit not in ("", "%"):  # zero in the accounting format
         return Spelling(1, 0, unit, frozenset(shape.replace(unit, "")), False, False, True)
     if not is_typed and (
-        not _grammar(mark, lenient).fullmatch(text) or (not lenient and _PHONE.fullmatch(text))
+        not grammar(mark, lenient).fullmatch(text) or (not lenient and PHONE.fullmatch(text))
     ):
         return None
     whole, _, fraction = text.partition("." if is_typed else mark)

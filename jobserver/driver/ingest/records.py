@@ -6,23 +6,96 @@ object of the fields that the schema lacks (`extra`).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import json
+from collections.abc import Mapping, Sequence
 from functools import partial, reduce
 from operator import or_
+from typing import Any
 
 from pyspark.sql import Column, DataFrame
 from pyspark.sql import functions as f
 from pyspark.sql.types import ArrayType, DataType, MapType, StringType, StructField, StructType
 
+from jobserver.driver.ingest.source import Source
+from jobserver.driver.objects.columns import as_nullable
 from jobserver.model import access_logs
 
-CORRUPT = "_corrupt_record"
+CORRUPT, RESCUED = "_corrupt_record", "_rescued_data"
+INFERRED = "jobserver.inferred"
+"""The key of `Column.rules` in the metadata of a field whose type the loader has inferred."""
+MALFORMED = "malformed"
+"""The name of the observed metric with a batch's problems: the number of malformed records and a file that has one, the same
+for records with rescued fields, the names of some such fields, and why one of the records is malformed."""
+_PROBLEM = StructType([StructField(name, StringType()) for name in ("file", "cause", "fields")])
 _NOT_TEXT = "[\\x00-\\x08\\x0b\\x0c\\x0e-\\x1f\\x7f\ufffd]"
 
 
 def quoted(name: str) -> str:
     """The name as an SQL identifier."""
     return "`" + name.replace("`", "``") + "`"
+
+
+def parser_spec(session: Any, source: Source, schema: StructType) -> str:
+    """The argument of `RecordParser`. `schema` lacks the partition columns."""
+    options = {
+        "timeZone": session.conf.get("spark.sql.session.timeZone"),
+        "allowUnquotedControlChars": "true",
+        **source.options,
+    }
+    whole = options.get("multiLine" if source.format == "json" else "wholeText", "")
+    spec: dict[str, Any] = {"format": "text", "options": options, "whole": whole.lower() == "true"}
+    fields = [StructField("value", StringType())]
+    if source.format in ("json", "csv"):
+        from jobserver.tabular import notations  # imports Arrow, which most drivers do not need
+
+        fields = [
+            StructField(
+                one.name,
+                one.dataType,
+                True,
+                {key: value for key, value in one.metadata.items() if key != INFERRED},
+            )
+            for one in schema
+        ]
+        spec |= notations.exported() | {
+            "format": source.format,
+            "inferred": {one.name: one.metadata[INFERRED] for one in schema if INFERRED in one.metadata},
+            "trims": not options.keys() & {"ignoreLeadingWhiteSpace", "ignoreTrailingWhiteSpace"},
+        }
+    columns = StructType([*fields, StructField(RESCUED, StringType()), StructField(CORRUPT, _PROBLEM)])
+    return json.dumps(spec | {"schema": as_nullable(columns.json())})
+
+
+def finished(frame: DataFrame, source: Source, added: Sequence[Column]) -> DataFrame:
+    """Turns the rows of `RecordParser`, with their `_metadata`, into the data columns, `added` and `_rescued_data`."""
+    if source.format == "text":
+        return frame.select("value", *added)
+    if source.format == "access_log":
+        frame = _with_problems(from_access_log(frame), source)
+    file, cause, fields = (f.col(CORRUPT)[name] for name in _PROBLEM.names)
+    counts = [
+        each for found in (cause, fields) for each in (f.count(found), f.max(f.when(found.isNotNull(), file)))
+    ]
+    # Count before the table's query, which may filter these records out.
+    counted = frame.observe(MALFORMED, *counts, f.max(fields), f.max(cause))
+    return counted.select(*map(quoted, frame.columns[: frame.columns.index(RESCUED)]), *added, RESCUED)
+
+
+def _with_problems(entries: DataFrame, source: Source) -> DataFrame:
+    """Gives the entries of an access log the columns that `Records.add` fills for the other formats."""
+    line, extra, file = (
+        f.col("malformed"),
+        f.get_json_object("extra", "$.extra"),
+        f.col("_metadata.file_path"),
+    )
+    if source.options.get("mode", "").upper() == "FAILFAST":
+        error = f.raise_error(f.concat(f.lit("Malformed record: "), f.substring(line, 1, 200)))
+        entries = entries.where(f.when(line.isNotNull(), error).isNull())
+    kept = f.struct(extra.alias("extra"), line.alias(CORRUPT), file.alias("_file_path"))
+    rescued = f.when(f.coalesce(extra, line).isNotNull(), f.to_json(kept, {"ignoreNullFields": "true"}))
+    cause = f.when(line.isNotNull(), "it is not in the common or combined log format")
+    problem = f.struct(file, cause, f.when(extra.isNotNull(), "extra")).cast(_PROBLEM)
+    return entries.select("row.*", rescued.alias(RESCUED), problem.alias(CORRUPT), "_metadata")
 
 
 def with_corrupt_column(schema: StructType) -> StructType:
