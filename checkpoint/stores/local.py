@@ -34,7 +34,7 @@ class LocalFiles:
 
     def __init__(self, root: Path) -> None:
         self._root = root.absolute()
-        self._synced: set[Path] = set()
+        self._synced: set[str] = set()
         # Temporary files that are being written. `discard_unfinished` must skip them.
         self._writing: set[Path] = set()
         self._lock = threading.Lock()
@@ -222,14 +222,14 @@ class LocalFiles:
         An existing folder is synced too, once per process, because another process may have created it without syncing it.
         """
         self._check_root()
-        if folder in self._synced and folder.is_dir():
+        if f"{folder}/" in self._synced and folder.is_dir():
             return
         folder.mkdir(parents=True, exist_ok=True)
         self._sync_upwards(folder)
         with self._lock:
             if len(self._synced) >= MAX_SYNCED_FOLDERS:
                 self._synced.clear()
-            self._synced.add(folder)
+            self._synced.add(f"{folder}/")
 
     def _sync_upwards(self, folder: Path) -> None:
         """Syncs all ancestors of the folder up to the root, so that its path is durable."""
@@ -238,10 +238,9 @@ class LocalFiles:
             _sync(folder)
 
     def _forget(self, target: Path) -> None:
+        prefix = f"{target}/"
         with self._lock:
-            self._synced = {
-                known for known in self._synced if known != target and target not in known.parents
-            }
+            self._synced -= {known for known in self._synced if known.startswith(prefix)}
 
 
 @contextmanager

@@ -27,11 +27,13 @@ REPLICA_START = 120.0
 BURST = 5.0
 """Appends come in bursts of this many seconds, so that replicas read the view both while it is stale and while it is current."""
 APPEND, TABLE_QUERY, VIEW_QUERY = "append", "table query", "view query"
+INSERT = "insert"
+"""An append by a SQL job, which takes effect once. Concurrent ones share commits."""
 _QUERIES = {
     TABLE_QUERY: "select id, 1 as n from drill_log where id > :after",
     VIEW_QUERY: "select id, n from drill_log_counts where id > :after",
 }
-_CLIENTS = (APPEND, APPEND, TABLE_QUERY, TABLE_QUERY, VIEW_QUERY, VIEW_QUERY)
+_CLIENTS = (APPEND, INSERT, INSERT, INSERT, TABLE_QUERY, TABLE_QUERY, VIEW_QUERY, VIEW_QUERY)
 
 
 class AppendLog:
@@ -62,13 +64,15 @@ class AppendLog:
                 return replace(
                     self._context.task(APPEND), expected=lambda number: {"number": number}, burst=BURST
                 )
+            if kind == INSERT:
+                return Task(kind, query, _insert, lambda _: {}, burst=BURST)
             return Task(kind, query, lambda _: {"sql": _QUERIES[kind], "args": args}, lambda _: {})
 
         return [task(kind) for kind in _CLIENTS]
 
     def check(self, history: Sequence[Operation]) -> list[Check]:
         """Checks the history of one drill, and a final read of the whole table on the active driver."""
-        requests = [one for one in history if one.kind == APPEND]
+        requests = [one for one in history if one.kind in (APPEND, INSERT)]
         appends = {row: append for one in requests for row, append in _appends_of(one).items()}
         self._appends |= appends
         began, job = time.monotonic(), self._context.run("read_log")
@@ -102,9 +106,15 @@ def replicas(history: Sequence[Operation]) -> Check:
     return judged("replicas", good, [] if kinds else [f"no replica answered any of {len(queries)} queries"])
 
 
+def _insert(number: int) -> dict[str, str]:
+    return {"sql": f"insert into drill_log values ({log_row(number, 1)})"}
+
+
 def _appends_of(request: Operation) -> dict[Hashable, Append]:
-    """Each attempt of the request's job appends its own row. Only the last attempt's row is acknowledged."""
-    last = request.result["attempt"] if request.acknowledged else LOG_ATTEMPTS
+    """Each attempt of a Python job appends its own row. Only the last attempt's row is acknowledged."""
+    last = (
+        1 if request.kind == INSERT else request.result["attempt"] if request.acknowledged else LOG_ATTEMPTS
+    )
     return {
         log_row(request.number, attempt): Append(request.begun, request.ended)
         if request.acknowledged and attempt == last

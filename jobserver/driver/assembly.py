@@ -28,6 +28,7 @@ from jobserver.driver.objects.late_writes import AsyncLimits
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.undo import Undo
 from jobserver.driver.queries.inputs import ActiveInputs
+from jobserver.driver.queries.planned_inserts import PlannedInserts
 from jobserver.driver.queries.sql_jobs import result_cache_memory
 from jobserver.driver.runtime import Runtime
 from jobserver.driver.sessions.livy import Sessions
@@ -112,6 +113,7 @@ def assemble_context(
         runtime.names.forget_tables()
     # In a shared session, other jobs could change what a query means, so no result is cached.
     runtime.queries.serve(inputs, folder, result_cache_memory(settings) if shared is None else 0)
+    runtime.queries.inserts = PlannedInserts(spark, registry) if shared is None else None
     registry.start()
     return context
 

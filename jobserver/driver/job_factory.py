@@ -44,6 +44,8 @@ class JobFactory:
     def job(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob:
         """Load the requested job, or start it in its process. Raises LoadRefused."""
         runtime = self._runtime
+        if (inserted := runtime.queries.planned_insert(attempt, order)) is not None:
+            return inserted
         runtime.queries.admit(attempt, order)
         if attempt.query.on_replica:
             if order.sql is None:

@@ -15,12 +15,14 @@ from tempfile import TemporaryFile
 from typing import Any
 
 import pyarrow.parquet as pq
+from pyspark.sql import DataFrame
 from pyspark.sql.pandas.types import from_arrow_type
 
 from jobserver.job_process.channel import Message
 from jobserver.job_process.driver_client import Driver
 from jobserver.job_process.load_append import aligned, identifier, text_columns
 from jobserver.model.loads import CONVERTED_FILE, Load, load_options
+from jobserver.pyspark_compat import handles
 from jobserver.results.frames import is_frame
 from jobserver.tabular.errors import UnreadableFile
 from jobserver.tabular.inference import ZONED
@@ -30,6 +32,8 @@ from sparkjobserver.api import JobEnvironment
 _READ, _CONVERTED = 0.6, 0.8
 """The progress fraction after the read step and after the conversion step."""
 _PREVIEW_ROWS = 20
+_SMALL_ROWS, _SMALL_BYTES = 10_000, 2**20
+"""Up to this size, the driver reads the rows of an append itself, and can then store them without a Spark job."""
 
 
 class LoadJob:
@@ -70,11 +74,16 @@ class LoadJob:
             result = {"name": name, "rowCount": table.rows, "action": action, "notes": table.notes}
             if self._options.preview:
                 return json.dumps({**result, **_preview(table)})
+            size = 0
             with pq.ParquetWriter(folder / CONVERTED_FILE, table.schema, store_schema=False) as writer:
                 for batch in self._reported(table):
                     writer.write_batch(batch)
+                    size += batch.nbytes
         self._env.report(_CONVERTED, f"Storing {table.rows:,} rows")
-        rows = self._staged(table)
+        is_small = target is not None and table.rows <= _SMALL_ROWS and size <= _SMALL_BYTES
+        rows = self._in_memory(folder / CONVERTED_FILE) if is_small else self._staged()
+        for column in (each.name for each in table.schema if each.metadata == ZONED):
+            rows = rows.withColumn(column, rows[identifier(column)].cast("timestamp"))
         if not self._options.append:
             self._env.commit(text := _described(result, rows), {name: lambda: rows})
             return text
@@ -125,14 +134,15 @@ class LoadJob:
             )  # fmt: skip
             yield table, folder
 
-    def _staged(self, table: Table) -> Any:
+    def _in_memory(self, file: Path) -> Any:
+        reader = getattr(handles.jvm(self._session), "jobserver.SmallRows")
+        return DataFrame(reader.read(handles.java_session(self._session), str(file)), self._session)
+
+    def _staged(self) -> Any:
         """Moves the converted file to the checkpoint store, and returns its rows as a DataFrame."""
         url = self._driver.call("load_stage")["url"]
         # Without `select("*")`, the temporary Parquet file would be recorded as the source of the named DataFrame.
-        frame = self._session.read.option("datetimeRebaseMode", "CORRECTED").parquet(url).select("*")
-        for name in (each.name for each in table.schema if each.metadata == ZONED):
-            frame = frame.withColumn(name, frame[identifier(name)].cast("timestamp"))
-        return frame
+        return self._session.read.option("datetimeRebaseMode", "CORRECTED").parquet(url).select("*")
 
     def _report_read(self, fraction: float, rows: int) -> None:
         self._env.report(fraction * _READ, f"Read {rows:,} rows")

@@ -25,6 +25,10 @@ def thread_connection(context: Any) -> Any:
     return context._gateway._gateway_client.get_thread_connection()
 
 
+def object_id(java: Any) -> str:
+    return str(java._target_id)
+
+
 def java_context(context: Any) -> Any:
     return context._jsc
 

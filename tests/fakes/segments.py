@@ -12,7 +12,7 @@ from checkpoint.data import check_data, seal_data
 from checkpoint.epoch import begin_epoch
 from checkpoint.errors import Damaged
 from checkpoint.writer import FULL_EVERY, CheckpointWriter
-from jobserver.driver.objects.held import LiveSegment, LiveVersion, WrittenSegment
+from jobserver.driver.objects.held import LiveSegment, LiveVersion, SmallRows, WrittenSegment
 from jobserver.driver.objects.journal import ContextFolder, Journal
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.options import ObjectOptions
@@ -35,6 +35,7 @@ class Frame:
     rows: list
     schema: str = schema_of(at="timestamp")
     read: tuple | dict = ()
+    is_small: bool = False
 
 
 class Inline:
@@ -58,7 +59,7 @@ class JsonShelf(EmptyHeap):
         self.pool = SegmentPool()
         self.listed, self.freed = [], []
         self.rewritten_rows = 0
-        self.during_rewrite = lambda: None
+        self.during_rewrite = self.during_small_write = lambda: None
 
     def rows(self, held):
         """Reads the rows of a version from the store."""
@@ -122,6 +123,14 @@ class JsonShelf(EmptyHeap):
     def versions_read(self, name, frame):
         return frame.read.get(name, ()) if isinstance(frame.read, dict) else frame.read
 
+    def small_rows(self, frame):
+        return SmallRows(frame.rows, len(frame.rows), 0) if frame.is_small else None
+
+    def write_small(self, pending, parts):
+        self.write(pending, Frame([row for part in parts for row in part.value]))
+        self.during_small_write()
+        return self.seal(pending)
+
     def rewrite(self, pending, segments, keep_from=None):
         rows = [
             row for row in self._read(segments) if keep_from is None or row is None or row >= keep_from[1]
@@ -144,7 +153,8 @@ class JsonShelf(EmptyHeap):
     def open(self, record, written=()):
         held = held_of(record)
         self.listed += [path for path in record.paths if self.pool.get(path) is None]
-        self.pool.attach(held, [LiveSegment(path, None, 0) for path in record.paths])
+        fresh = {each.live.url: each.live for each in written}
+        self.pool.attach(held, [fresh.get(path) or LiveSegment(path, None, 0) for path in record.paths])
         return held
 
     def announce(self, held):

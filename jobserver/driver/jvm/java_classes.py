@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +30,18 @@ def named(context: Any, name: str) -> Any:
 def new(context: Any, name: str, *arguments: Any) -> Any:
     """Creates an object of a class in the driver's jar."""
     return named(context, name)(*arguments)
+
+
+def list_of(context: Any, objects: Sequence[Any]) -> Any:
+    """A Java list of Java objects. Unlike Py4J's conversion, it takes one call."""
+    return _list_builder(context)(
+        handles.gateway(context).java_gateway_server, " ".join(map(handles.object_id, objects))
+    )
+
+
+@cache
+def _list_builder(context: Any) -> Any:
+    return named(context, "ObjectLists").of
 
 
 def new_from_jar(context: Any, other_jar: Path, full_name: str, *arguments: Any) -> Any:

@@ -27,6 +27,7 @@ from jobserver.driver.objects.commits import (
 from jobserver.driver.objects.held import ObjectStorage, PendingSegment, WrittenSegment
 from jobserver.driver.objects.job_records import JobRecords
 from jobserver.driver.objects.rewrites import Rewrites
+from jobserver.driver.objects.small_appends import SmallAppends
 from jobserver.driver.objects.versions import Versions
 from jobserver.model import AttemptRef
 
@@ -41,12 +42,14 @@ class Appends:
         commits: Commits,
         rewrites: Rewrites,
         job_records: JobRecords,
+        small: SmallAppends,
         read_through_views: Callable[[str, Any], list[str]],
     ) -> None:
         self._versions = versions
         self._storage = storage
         self._commits = commits
         self.check, self.set_retention = commits.check, rewrites.set_retention
+        self._small = small
         self.job_records = job_records
         self._read_through_views = read_through_views
 
@@ -60,9 +63,11 @@ class Appends:
         timeout: float = LOCK_TIMEOUT,
         once_for: AttemptRef | None = None,
     ) -> int | None:
-        """Writes the rows of `frame` in the calling thread, then calls `commit`. The columns must match the named DataFrame's."""
+        """Computes the rows of `frame` in the calling thread, and commits them. The columns must match the named DataFrame's."""
         table, given = self._commits.check(name), self._storage.segments.schema_of(frame)
         self._check_columns(name, table, given)
+        if not replace and batch is None and (count := self._append_small(name, frame, given, once_for)):
+            return count
         pending = self._commits.reserve(
             name, columns.as_nullable(given) if columns.difference(table, given) else table
         )
@@ -75,6 +80,13 @@ class Appends:
         return self.commit(
             pending, replace=replace, batch=batch, timeout=timeout, read=read, once_for=once_for
         )
+
+    def _append_small(self, name: str, frame: Any, schema: str, once_for: AttemptRef | None) -> int:
+        """Returns the number of stored rows, or 0 if they need a Spark job."""
+        record = self._versions.stored.get(name)
+        if record is None or (rows := self._storage.segments.small_rows(frame)) is None:
+            return 0
+        return rows.count if self._small.append(replace(record, schema=schema), rows, once_for) else 0
 
     def versions_read(self, name: str, frame: Any) -> list[str]:
         """The IDs of the versions of `name` that a query reads, also through materialized views."""

@@ -1,7 +1,7 @@
 """Runs the checkpoint cleanups of a context, including those that no further commit would trigger. Does not depend on Spark.
 
-A timer runs while there is a history, while a dropped object still has files, or while a cleanup is postponed because of a backup
-or a store error.
+A timer runs while there is a history, while a dropped object still has files, or while a cleanup is postponed because of
+a backup, a store error or a burst of small appends.
 """
 
 from __future__ import annotations
@@ -62,6 +62,8 @@ class Cleanup:
         self._lock = threading.Lock()
         self._scheduled = False
         self._new_drops: list[dict[str, int]] = []
+        self._burst: set[str] = set()
+        self._earlier_burst: set[str] = set()  # what `_burst` was until the timer last ran
         # The following fields are guarded by `_running`.
         self._running = threading.RLock()
         self._postponed = False
@@ -80,6 +82,17 @@ class Cleanup:
                 self._new_drops.append(_folders(records or ()))
         self._schedule()
 
+    def note_burst(self, segments: Iterable[str]) -> None:
+        """Keeps these segments for at least `DELAY`. A burst makes them obsolete faster than a replica can read them."""
+        with self._lock:
+            self._burst.update(segments)
+        self._schedule()
+
+    def after_commits(self) -> None:
+        """Runs the regular cleanup that is due. During a burst, that is left to the timer."""
+        if not self._burst:
+            self.sweep()
+
     def sweep(self) -> None:
         """Runs a regular cleanup, which retains recent manifests and their data."""
         with self._running:
@@ -88,6 +101,8 @@ class Cleanup:
                     self._postponed = self._backup_runs()
                     if not self._postponed:
                         pinned = self._pinned()
+                        with self._lock:
+                            pinned |= self._burst | self._earlier_burst
                         self._journal.sweep(pinned | self._references.files_to_keep(pinned))
                         self._postponed = self._backup_runs()
             except CheckpointError as error:
@@ -231,6 +246,12 @@ class Cleanup:
     def _on_timer(self) -> None:
         with self._lock:
             self._scheduled = False
+            had_burst = bool(self._burst or self._earlier_burst)
+            self._earlier_burst, self._burst = self._burst, set()
+        if had_burst:
+            self._schedule()
+            with self._running:
+                self._postponed = True
         self.catch_up()
 
 

@@ -118,6 +118,7 @@ class Commits:
                     with_nullable_columns(record), segments_of(record), (), extends=True, same_data=True
                 )
                 record = self._versions.stored[name]
+            held.segments[-1].is_tail = False  # the caller may rewrite it
             return held, record
 
     @contextmanager

@@ -34,6 +34,7 @@ class LiveSegment:
     * `frame` reads only this segment, in stored order. `size` is in bytes. `rows` may be None before the first append.
     * `users`: the `serial` of each version that shares the segment. `cached`: the segment is known to have a cache.
     * `earliest`: the earliest time in each column that has been examined so far, in Unix seconds.
+    * `is_tail`: a small append may replace it (`small_appends.py`). Guarded by the name's build lock.
     """
 
     url: str
@@ -43,6 +44,16 @@ class LiveSegment:
     users: set[int] = field(default_factory=set)
     cached: bool = False
     earliest: dict[str, float | None] = field(default_factory=dict)
+    is_tail: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class SmallRows:
+    """`count` rows that take `size` bytes of the driver's memory. Only the `SegmentStorage` can read `value`."""
+
+    value: Any
+    count: int
+    size: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +151,12 @@ class SegmentStorage(Protocol):
 
     def write(self, pending: PendingSegment, frame: Any) -> None:
         """Write the rows of `frame` to the reserved folder, in the calling thread."""
+
+    def small_rows(self, frame: Any) -> SmallRows | None:
+        """The rows of `frame`, if they are few and computing them needs no Spark job."""
+
+    def write_small(self, pending: PendingSegment, parts: Sequence[SmallRows]) -> WrittenSegment | None:
+        """Like `write` and `seal`, without a Spark job. Returns None, and writes nothing, if a row cannot be encoded."""
 
     def rewrite(
         self,

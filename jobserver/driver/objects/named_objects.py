@@ -41,6 +41,7 @@ from jobserver.driver.objects.restoration import Restoration
 from jobserver.driver.objects.rewrites import Rewrites
 from jobserver.driver.objects.seals import Seals
 from jobserver.driver.objects.shown import shown_held, shown_record, shown_schema
+from jobserver.driver.objects.small_appends import SmallAppends
 from jobserver.driver.objects.tables import Tables
 from jobserver.driver.objects.turns import Turns
 from jobserver.driver.objects.versions import BuildLock, Versions, has_outgrown_record
@@ -109,8 +110,12 @@ class Registry:
             self._versions, storage, journal, self._seals, self._restoration, background, self._maintain
         )
         self.rewrites = Rewrites(self._versions, self.commits, self.integrity)
+        job_records = JobRecords(self.commits, journal)
+        self.small_appends: SmallAppends = SmallAppends(
+            storage, self.commits, job_records, lambda ids: cleanup.note_burst(ids)
+        )
         self.appends: Appends = Appends(
-            self._versions, storage, self.commits, self.rewrites, JobRecords(self.commits, journal),
+            self._versions, storage, self.commits, self.rewrites, job_records, self.small_appends,
             lambda name, frame: self.derived.read_through_views(name, frame),
         )  # fmt: skip
         self.derived = DerivedFrames(
@@ -129,7 +134,7 @@ class Registry:
             cleanup = self.cleanup = Cleanup(
                 journal, self._versions, self._references, later, hooks.forget_outdated_plans
             )
-            sweep = partial(background.submit, cleanup.sweep)
+            sweep = partial(background.submit, cleanup.after_commits)
             self.commit_hooks = CommitHooks(self._versions.begin_commit, sweep, cleanup.after_drop)
         self.commits_of, self.await_commits = self._versions.commits_of, self._versions.await_commits
 

@@ -5,25 +5,34 @@ Versions share segments. Each segment's files are listed and cached only once. A
 
 from __future__ import annotations
 
+import logging
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
+from uuid import uuid4
 
 from checkpoint import layout
 from checkpoint.appends import segment_of
 from checkpoint.data import seal_data
+from checkpoint.errors import StoreUnavailable
+from checkpoint.files import digest_of
 from checkpoint.manifest import NamedObject
-from checkpoint.records import DataSegment, checksums_of
+from checkpoint.records import DataSegment, FileEntry, checksums_of
+from checkpoint.sealing import seal
 from jobserver.driver.accelerator.accelerator import Accelerator
+from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects import caching
-from jobserver.driver.objects.held import LiveSegment, LiveVersion, PendingSegment, WrittenSegment
+from jobserver.driver.objects.held import LiveSegment, LiveVersion, PendingSegment, SmallRows, WrittenSegment
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.objects.records import SAMPLE, held_of
 from jobserver.driver.spark.root import Spark
+from jobserver.driver.spark.small_files import encode, java_schema
 from jobserver.driver.spark.stored_rows import concatenate, count_rows, read_rows, tables_read, write_rows
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.pyspark_compat import handles
+
+log = logging.getLogger(__name__)
 
 MAX_FOOTERS = 16
 """If a segment has more files than this, a Spark job counts its rows. Otherwise, the driver counts them."""
@@ -84,6 +93,29 @@ class SparkSegmentStorage:
             self.folder.note_failure(error)
             self.folder.check()  # if the store is unavailable, raise its error instead of Spark's
             raise
+
+    def small_rows(self, frame: Any) -> SmallRows | None:
+        return small_rows(java_classes.named(self.spark.context, "SmallRows").of(handles.java_frame(frame)))
+
+    def write_small(self, pending: PendingSegment, parts: Sequence[SmallRows]) -> WrittenSegment | None:
+        try:
+            data = encode(self.spark.root, pending.schema, [each.value for each in parts])
+        except (
+            Exception
+        ):  # Spark's errors have no common class; a job for each append finds the one with the bad row
+            log.exception("failed to encode small appends to %r, so Spark jobs write them", pending.name)
+            return None
+        folder, path = self.folder, layout.object_path(pending.name, pending.id)
+        files = (FileEntry(f"part-00000-{uuid4()}-c000.parquet", len(data), digest_of(data)),)
+        try:
+            if folder.spark_user is not None:
+                folder.files.share(folder.path(path), folder.spark_user)
+            seal(folder.files, folder.path(f"{path}/{files[0].name}"), data)
+        except StoreUnavailable as error:
+            folder.note_failure(error)
+            raise
+        live = self._read(path, self._java_schema(pending.schema), len(data), checksums_of(files))
+        return WrittenSegment(segment_of(pending.id, files, sum(each.count for each in parts)), files, live)
 
     def seal(self, pending: PendingSegment) -> WrittenSegment:
         path = layout.object_path(pending.name, pending.id)
@@ -198,12 +230,15 @@ class SparkSegmentStorage:
         return int(segment.frame.count())
 
     def _java_schema(self, schema: str | None) -> Any:
-        return getattr(handles.jvm(self.spark.context), "org.apache.spark.sql.types.DataType").fromJson(
-            schema
-        )
+        return java_schema(self.spark.root, schema)
 
     def _in_background(self) -> None:
         self.spark.java.scala_context.setLocalProperty("spark.scheduler.pool", "background")
+
+
+def small_rows(java: Any) -> SmallRows | None:
+    """Wraps the JVM's `SmallRows`, which may be None."""
+    return None if java is None else SmallRows(java, *map(int, java.sizes().split()))
 
 
 def _microseconds(column: str) -> str:

@@ -5,6 +5,7 @@ A query takes the first of its protocol's routes that applies:
 * A SQL job: the result cache before the job is recorded (`cached_result`). Then, as a job (`sql_job`), the result cache, a
   planned shape and Spark's planner. On a replica, it has only the routes of a job.
 * JDBC, also on a replica, and Spark Connect: a planned shape (`session_shape`) and Spark's planner.
+* `INSERT … VALUES` as a SQL job (`planned_insert`) or over JDBC: the plan of an earlier one, and Spark's planner.
 * Livy statements and the code of jobs: only Spark's planner.
 
 Spark's planner looks up names through `catalog/names.py`, and may pass all or part of its plan to the accelerator.
@@ -21,6 +22,7 @@ from jobserver.driver.accelerator.shapes import ShapedQuery, Shapes
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.orders import RunnableJob, RunOrder
 from jobserver.driver.queries.inputs import ActiveInputs, InputSource, ReplicaInputs
+from jobserver.driver.queries.planned_inserts import Insert, InsertedJob, PlannedInserts
 from jobserver.driver.queries.sql_jobs import CachedSqlJob, ResultCaching, SqlJob
 from jobserver.driver.result_cache.eligibility import EligibilityCheck
 from jobserver.driver.result_cache.entries import CacheKey, ResultCache
@@ -40,6 +42,8 @@ class QueryRouter:
         result_limit: int,
     ) -> None:
         self.hit_counts = HitCounts()
+        self.inserts: PlannedInserts | None = None
+        """Set on the active driver, unless its jobs share a session, in which they could change what a statement means."""
         self._shapes = shapes
         self._eligibility = eligibility
         self._open_session = open_session
@@ -72,6 +76,11 @@ class QueryRouter:
             self.hit_counts.reused(query)
         return rows
 
+    def planned_insert(self, attempt: RunningAttempt, order: RunOrder) -> RunnableJob | None:
+        """Executes a SQL job with the plan of an earlier INSERT, if there is one. It reads nothing, so it needs no `admit`."""
+        is_stored = self.inserts and (insert := _insert_in(order)) and self.inserts.run(attempt, insert)
+        return InsertedJob() if is_stored else None
+
     def admit(self, attempt: RunningAttempt, order: RunOrder) -> None:
         """Waits until a job of any kind may read. Raises TimeoutError or JobFailed."""
         self._source(on_replica=order.manifest is not None).admit(attempt, order)
@@ -88,6 +97,9 @@ class QueryRouter:
             shaped = self._shapes.find(attempt, query.text, args, scope, inputs.serials)
         session = partial(self._open_session, attempt)
         job = SqlJob(session, query, form, self._result_limit, shaped, attempt.query.replica_tables)
+        if self.inserts and (insert := _insert_in(order)):
+            job.on_analyzed = partial(self.inserts.learn, insert)
+            return job
         if caching is None or not inputs.allows_result_cache or (shaped and shaped.reads_clock):
             return job
         key = CacheKey(query, form, inputs.serials)
@@ -118,3 +130,13 @@ class QueryRouter:
         source = self._replica if on_replica else self._active
         assert source is not None
         return source
+
+
+def _insert_in(order: RunOrder) -> Insert | None:
+    if order.sql is None or order.sql.tables is not None or order.manifest is not None:
+        return None
+    return (
+        Insert.parse(order.sql.text, order.sql.args)
+        if order.accelerate and order.result_format is ResultFormat.JSON
+        else None
+    )

@@ -49,6 +49,8 @@ class SqlJob:
         self.is_planned = shaped is not None and shaped.is_valid
         """Whether the query's shape has a plan. The query is then valid, and cacheable unless it reads the clock."""
         self.row_limit = -1 if query.limit == ALL_ROWS else query.limit + 1
+        self.on_analyzed: Callable[[Any], None] = lambda frame: None
+        """Gets the statement's Java DataFrame. A command has run by then."""
         self._session = session
         self._query = query
         self._form = form
@@ -92,6 +94,7 @@ class SqlJob:
             execute = partial(self._sql, session, self._query.text, json.loads(self._query.args))
             tracked = attempt.tracked if attempt else None
             self._frame = tracked.run(execute, lambda: session.range(0).select()) if tracked else execute()
+            self.on_analyzed(handles.java_frame(self._frame))
         return self._frame
 
     def _sql(self, session: Any, text: str, args: Args) -> Any:

@@ -101,7 +101,7 @@ class Endpoints:
                 yield from self._jdbc().run(attempt, operation, accelerate=order.accelerate)
             else:
                 yield self._forward(attempt, order, operation)
-        if operation.details.get("effect") == Effect.WRITE:
+        if operation.details.get("effect") == Effect.WRITE and not attempt.query.planned_insert:
             names.save_tables()
 
     def _forward(self, attempt: RunningAttempt, order: RunOrder, operation: Operation) -> str:

@@ -22,6 +22,7 @@ from jobserver.driver.accelerator.literals import Args
 from jobserver.driver.catalog.names import Names
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.orders import JobFailed
+from jobserver.driver.queries.planned_inserts import Insert
 from jobserver.driver.queries.query_check import check_session
 from jobserver.driver.queries.router import QueryRouter
 from jobserver.driver.sessions.jdbc_metadata import catalog_listing, listing
@@ -133,11 +134,26 @@ class JdbcEndpoint:
                     yield from text_of(*result, self._result_limit)
                     return
                 session = self._session(attempt, operation, uses)
-                uses.enter_context(session.running())
+                is_alone = uses.enter_context(session.running())
+                inserts, insert = (
+                    self._queries.inserts,
+                    _insert_in(session, operation) if accelerate else None,
+                )
+                if inserts and insert and inserts.run(attempt, insert):
+                    head = {"schema": [], **self._news(session, operation)}
+                    yield from text_of(first_line(head), [], self._result_limit)
+                    return
+
+                def learn(frame: Any) -> None:
+                    if inserts and insert and is_alone():  # another statement may change the settings
+                        inserts.learn(insert, frame)
+
                 uses.callback(self._user.remove)
                 self._user.set(operation.details["user"])
                 yield from (
-                    self._listing if "patterns" in operation.details else partial(self._statement, attempt)
+                    self._listing
+                    if "patterns" in operation.details
+                    else partial(self._statement, attempt, learn)
                 )(session, operation)
         except SPARK_ERRORS as error:
             info = error_info(error)
@@ -175,7 +191,11 @@ class JdbcEndpoint:
         return within_limit(first_line(head), (f",\n{json.dumps(row)}" for row in rows), self._result_limit)
 
     def _statement(
-        self, attempt: RunningAttempt, session: JdbcSession, operation: Operation
+        self,
+        attempt: RunningAttempt,
+        executed: Callable[[Any], None],
+        session: JdbcSession,
+        operation: Operation,
     ) -> Iterator[Any]:
         settings, rest = operation.details["settings"], operation.details.get("rest")
         with session.using(settings):
@@ -186,6 +206,7 @@ class JdbcEndpoint:
                 attempt.tracked.run(execute, session.java.emptyDataFrame) if attempt.tracked else execute()
             )
         if operation.details["effect"] != Effect.QUERY:
+            executed(frame)
             session.note(operation.text)
         elif rest:
             yield from self._rest_rows(DataFrame(frame, session.python), rest)
@@ -249,6 +270,14 @@ class JdbcEndpoint:
         prepare_thread(self._spark, attempt, threading.get_ident(), session.java, None)
         set_entered(attempt)
         session_upkeep.refresh(self._spark, session.java)
+
+
+def _insert_in(session: JdbcSession, operation: Operation) -> Insert | None:
+    details = operation.details
+    if details.get("effect") != Effect.WRITE or details["settings"] or operation.tables is not None:
+        return None
+    args = rest["args"] if (rest := details.get("rest")) else "null"
+    return Insert.parse(operation.text, args, lambda head: session.shape_scope(head, details["user"], None))
 
 
 def text_of(head: str, rows: Sequence[Sequence[Any]], limit: int) -> Iterator[str]:

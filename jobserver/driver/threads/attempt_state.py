@@ -29,6 +29,8 @@ class QueryState:
     """Its result came from the result cache."""
     shaped: bool = False
     """Its query ran with the plan of a repeated shape (`accelerator/shapes.py`), so Spark has no record of it."""
+    planned_insert: bool = False
+    """Its statement ran with the plan of an earlier INSERT (`queries/planned_inserts.py`)."""
     engine: EngineUse | None = None
     """Its use of the accelerator, which is stored in the job's record."""
 
@@ -60,6 +62,9 @@ class QueryState:
 
     def record_shape(self) -> None:
         self.engine, self.shaped = EngineUse(1, 0), True
+
+    def record_planned_insert(self) -> None:
+        self.planned_insert = True
 
     def record_engine(self, engine: EngineUse) -> None:
         self.engine = engine

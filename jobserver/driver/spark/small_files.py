@@ -1,0 +1,31 @@
+"""Encodes the rows of small appends as a Parquet file, without a Spark job (`SmallFiles.java`)."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Any
+
+from jobserver.driver.jvm import java_classes
+from jobserver.driver.spark.stored_rows import LOSSLESS_TIMES
+from jobserver.pyspark_compat import handles
+
+
+def encode(root: Any, schema: str, parts: Sequence[Any]) -> bytes:
+    """The file with the JVM's `SmallRows` in `parts`, which have this JSON schema. Spark's errors propagate."""
+    return b64decode(_encoder(root, schema).encode(java_classes.list_of(root.sparkContext, parts)))
+
+
+@lru_cache(maxsize=64)
+def java_schema(root: Any, schema: str | None) -> Any:
+    """The JVM's object for a JSON schema."""
+    return getattr(handles.jvm(root.sparkContext), "org.apache.spark.sql.types.DataType").fromJson(schema)
+
+
+@lru_cache(maxsize=32)
+def _encoder(root: Any, schema: str) -> Any:
+    settings = "\n".join(f"{key}={values[0]}" for key, values in LOSSLESS_TIMES.items())
+    return java_classes.new(
+        root.sparkContext, "SmallFiles", handles.java_session(root), java_schema(root, schema), settings
+    )

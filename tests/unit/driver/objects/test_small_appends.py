@@ -1,0 +1,132 @@
+"""Small appends that share commits, with the real registry and checkpoint but without Spark."""
+
+from concurrent.futures import ThreadPoolExecutor, wait
+
+import pytest
+
+from checkpoint.compaction import MIN_RUN
+from checkpoint.errors import StaleAttempt, StoreUnavailable
+from jobserver.driver.objects import small_appends
+from jobserver.driver.objects.commits import AppendRefused
+from jobserver.driver.objects.held import SmallRows
+from jobserver.driver.objects.tracked_writes import COMMITTED, Target, TrackedWrite
+from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
+from jobserver.model import AttemptRef
+from tests.fakes.files import Fault, FaultyFiles
+from tests.fakes.segments import Fenced, Frame, Table, schema_of
+
+
+@pytest.fixture
+def table(monkeypatch):
+    monkeypatch.setattr(small_appends, "BURST_GAP", 60)  # a slow machine must not end a burst
+    table = Table(FaultyFiles())
+    table.update([])
+    return table
+
+
+def statement(table, job, attempt=1):
+    ref = AttemptRef(job, attempt)
+    tracked = TrackedWrite(ref, table.journal, False, lambda _: None, Target.STORED)
+    return RunningAttempt(ref, job, "interactive", tracked=tracked)
+
+
+def insert(table, row, attempt=None):
+    work_for(attempt)
+    once_for = attempt.ref if attempt and not attempt.tracked else None
+    return table.appends.append(table.name, Frame([row], is_small=True), once_for=once_for)
+
+
+def together(table, attempts, meanwhile=lambda: None):
+    """Each attempt inserts its position, while the table is locked. Returns the types of their errors."""
+    queues, futures = table.registry.small_appends._queues, []
+    with ThreadPoolExecutor(len(attempts)) as pool, table.registry.commits.lock(table.name):
+        for row, attempt in enumerate(attempts):
+            futures.append(pool.submit(insert, table, row, attempt))
+            while not futures[-1].done() and not (queues and len(queues[table.name].waiting) > row):
+                wait(futures[-1:], 0.001)
+        meanwhile()
+    return [each.exception() and type(each.exception()) for each in futures]
+
+
+def committed(table):
+    journal = table.journal
+    return {job for job in journal.progress_keys() if journal.appended_by(job)[0].name == COMMITTED}
+
+
+def test_waiting_inserts_share_one_commit_that_records_each_job(table):
+    assert together(table, [statement(table, job) for job in "abc"]) == [None] * 3
+    second = Table(table.files, 2)
+    assert (second.rows(), committed(second), len(second.record.ancestors)) == ([0, 1, 2], set("abc"), 1)
+
+
+@pytest.mark.parametrize("while_writing", [False, True])
+def test_a_killed_insert_leaves_its_group_alone(table, while_writing):
+    attempts = [statement(table, job) for job in "abc"]
+    table.storage.during_small_write = kill = lambda: attempts[0].claim("killer")
+    assert together(table, attempts, lambda: while_writing or kill()) == [RuntimeError, None, None]
+    assert (table.rows(), committed(table)) == ([1, 2], set("bc"))
+
+
+def test_only_one_of_two_waiting_attempts_of_a_statement_commits(table):
+    attempts = [statement(table, "a"), statement(table, "a", 2), statement(table, "b")]
+    assert together(table, attempts) == [None, StaleAttempt, None]
+    assert table.rows() == [0, 2]
+
+
+def test_the_appends_of_a_job_are_counted_and_its_retry_is_refused(table):
+    first, retry = (RunningAttempt(AttemptRef("a", number), "a", "interactive") for number in (1, 2))
+    assert together(table, [first, first, retry, None]) == [None, None, AppendRefused, None]
+    assert [each.rows for each in table.journal.appended_by("a")] == [2]
+
+
+def test_a_replaced_driver_acknowledges_no_insert_of_a_group(table):
+    second = Table(table.files, 2)
+    assert together(table, [statement(table, job) for job in "ab"]) == [Fenced] * 2
+    assert second.rows() == []
+
+
+def test_rows_with_outdated_columns_are_not_stored(table):
+    old = table.record
+    table.update(Frame([], schema_of(other="string")))
+    assert not table.registry.small_appends.append(old, SmallRows([1], 1, 0))
+    assert table.rows() == []
+
+
+def burst(table, rows=20):
+    for row in range(rows):
+        insert(table, row)
+    return list(range(rows))
+
+
+def test_a_burst_extends_its_last_segment_without_the_rows_of_a_failed_commit(table):
+    rows = burst(table)
+    table.files.inject(Fault.DOWN, "write_new", "manifest", times=100)
+    with pytest.raises(StoreUnavailable):
+        insert(table, -1)
+    table.files.heal()
+    insert(table, 20)
+    assert (Table(table.files, 2).rows(), len(table.record.segments)) == ([*rows, 20], MIN_RUN + 1)
+
+
+def test_a_burst_does_not_bring_back_overwritten_rows(table):
+    burst(table)
+    table.append([-1], replace=True)
+    insert(table, -2)
+    assert table.rows() == [-1, -2]
+
+
+def test_a_burst_does_not_replace_a_segment_that_is_being_merged(table):
+    rows = burst(table, 12)
+    table.storage.during_rewrite = lambda: insert(table, 12)
+    assert table.compact()
+    assert (table.rows(), len(table.record.segments)) == ([*rows, 12], 2)
+
+
+def test_the_replaced_segments_of_a_burst_stay_until_the_second_cleanup(table):
+    burst(table)
+    folder = table.journal.folder.path(table.record.paths[-1])
+    burst(table, 80)
+    table.registry.cleanup._on_timer()
+    assert table.files.names(folder)
+    table.registry.cleanup._on_timer()
+    assert not table.files.names(folder)
