@@ -149,15 +149,36 @@ class Catalog:
         self.lost = [*saved.lost, *saved.unsaved, *failed]
         for one in self.lost:
             log.warning("%s", one.sentence)
-        self._move_warehouse(java)
+        replaced = False
         if self._journal is not None and self.moved:
             store = tables.TableFiles(self._journal.folder.files, self._journal.folder.context_id)
             records = [parts[one] for one in tables.referenced(self.store.saved.reads) if one in parts]
             self.checksums = TableChecksums(store, self._table_access, records)
+            warehouse = self._journal.folder.url_to_write(layout.TABLES)
+            if self._spark.root.conf.get("spark.sql.catalogImplementation") == "in-memory":
+                java.moveDefault(warehouse)
+                replaced = self._complete_replacements(session, self.checksums)
+            self._move_strays(java, self._journal, warehouse)
             self._table_access.start(session.sharedState().externalCatalog(), self.moved[1])
         self._names.definitions().follow(session, session.sharedState().externalCatalog())
         self._registry.derived.saved_sql_definitions = self._registry.derived.sql_definitions
         self._definitions = definitions
+        if replaced:
+            self._save()
+
+    def _complete_replacements(self, session: Any, checksums: TableChecksums) -> bool:
+        """Ends each `saveAsTable` that lost its driver while it swapped two tables. Returns whether there was one."""
+        catalog = session.sharedState().externalCatalog()
+        staged = java_classes.new(self._spark.context, "StagedTables", catalog, session.sparkContext())
+        names = list(staged.interrupted())
+        for name in names:
+            self.await_fence()
+            if (stored := self._registry.record(name.removeprefix("default."))) and stored.is_table:
+                staged.discard(*name.split("."))
+            else:
+                checksums.before_write(name, deletes=True)
+                staged.complete(*name.split("."))
+        return bool(names)
 
     def _recover_writes(self, session: Any) -> None:
         """No table may appear in the catalog while its files can be those of an interrupted commit."""
@@ -201,17 +222,13 @@ class Catalog:
             hadoop.set("hive.metastore.warehouse.dir", warehouse)
         return own, warehouse
 
-    def _move_warehouse(self, java: Any) -> None:
-        if self._journal is None or self.moved is None:
-            return
-        warehouse = self._journal.folder.url_to_write(layout.TABLES)
+    @staticmethod
+    def _move_strays(java: Any, journal: Journal, warehouse: str) -> None:
         strays, aside = list(java.strays(warehouse)), f"{warehouse}-left-{uuid.uuid4().hex[:8]}"
         # Check for a newer epoch after listing the files. If there is one, they may be the new driver's tables, so leave them.
-        for path in strays if self._journal.check() is None else ():
+        for path in strays if journal.check() is None else ():
             log.warning("%s does not belong to any saved table; moving it to %s", path, aside)
             java.move(f"{warehouse}/{path}", f"{aside}/{path}")
-        if self._spark.root.conf.get("spark.sql.catalogImplementation") == "in-memory":
-            java.moveDefault(warehouse)
 
     def _save(self) -> None:
         if self._definitions is not None:

@@ -219,3 +219,33 @@ def test_the_old_rows_survive_a_driver_that_dies_during_save_as_table(context, t
     for schema, new in formats.items():
         found = run(context, schema, "table t", f"=save('select 2 id', format='{new}')", "table t")
         assert found == ["[[1]]", "None", "[[2]]"]
+
+
+HALT_AT = """
+    source = '''
+        public void onEvent(org.apache.spark.sql.catalyst.catalog.ExternalCatalogEvent event) {
+            if (event.toString().startsWith("%s")) {
+                new java.io.File("%s").mkdir();
+                Runtime.getRuntime().halt(1);
+            }
+        }''' % (config["event"], config["reached"])
+    jvm = spark._jvm
+    compiler = jvm.org.codehaus.janino.SimpleCompiler()
+    compiler.cook("public class Halt implements org.apache.spark.sql.catalyst.catalog.ExternalCatalogEventListener {%s}" % source)
+    listener = compiler.getClassLoader().loadClass("Halt").newInstance()
+    spark._jsparkSession.sharedState().externalCatalog().addListener(listener)
+"""
+
+
+@pytest.mark.extended("test_file_tables.py")
+@pytest.mark.parametrize("event", ["DropTablePreEvent({},t)", "DropTableEvent({},t)", "RenameTableEvent({},"])
+def test_the_next_driver_completes_an_interrupted_swap_of_tables(context, tmp_path, event):
+    schema, reached = event.partition("(")[0].lower(), tmp_path / "reached"
+    run(context, schema, "=save('select 1 id', format='parquet')")
+    context.python(HALT_AT, event=event.format(schema), reached=str(reached))
+    step = """=save("select 2 n, 'a b' p", format='orc', partitionBy='p')"""
+    context.driver.start(JOB + STEPS, "job:steps", schema=schema, steps=[step])
+    assert eventually(reached.exists, LIMIT)
+    context.fail_over()
+    found = run(context, schema, "table t", "show tables", "show tblproperties t")
+    assert found == ["[[2, 'a b']]", str([[schema, "t", False]]), "[]"]

@@ -135,7 +135,9 @@ public final class Definitions {
     private void restoreTable(CatalogTable table, Object partitions) throws Exception {
         if (table.tableType().name().equals("MANAGED")) {
             Path path = new Path(table.location());
-            if (!this.files(path).exists(path)) {
+            if (StagedTables.isMarked(table)) {
+                this.files(path).mkdirs(path); // its files may already have moved
+            } else if (!this.files(path).exists(path)) {
                 throw new IOException("its files no longer exist; it may have been dropped or renamed");
             }
         }

@@ -1,7 +1,7 @@
 /*
  * Executes a `saveAsTable` that overwrites a table with a file table. Spark would drop the old table before it runs the query,
  * but NamedTables.java skips that. With an unchanged layout, this is an atomic INSERT OVERWRITE. Otherwise the rows go to a
- * second table, which then takes the name.
+ * second table, which then takes the name (see also StagedTables.java).
  */
 package jobserver;
 
@@ -23,11 +23,12 @@ import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.execution.CommandExecutionMode;
 import org.apache.spark.sql.execution.command.CreateDataSourceTableAsSelectCommand;
 import org.apache.spark.sql.execution.datasources.InsertIntoHadoopFsRelationCommand;
+import org.apache.spark.sql.internal.SQLConf;
+import org.apache.spark.sql.internal.SharedState;
 import org.apache.spark.sql.types.StructType;
 import scala.Option;
 
 final class FileTableReplacement extends TableEdit {
-    private static final String SUFFIX = "__jobserver_staged";
     /** The second tables that are being written. Any other was left by an earlier driver. */
     private static final Set STAGED = ConcurrentHashMap.newKeySet();
 
@@ -116,7 +117,15 @@ final class FileTableReplacement extends TableEdit {
 
     private void replace() {
         TableIdentifier name = this.table.identifier();
-        TableIdentifier staged = new TableIdentifier(name.table() + SUFFIX, name.database(), name.catalog());
+        TableIdentifier staged =
+                new TableIdentifier(name.table() + StagedTables.SUFFIX, name.database(), name.catalog());
+        String schema = this.current().database(),
+                shortName =
+                        SQLConf.get().caseSensitiveAnalysis()
+                                ? name.table()
+                                : name.table().toLowerCase(Locale.ROOT);
+        StagedTables marks = new StagedTables(
+                ((SharedState) this.target.session.sharedState()).externalCatalog(), this.target.lookup.names.context);
         if (!STAGED.add(staged)) {
             throw NamedRelation.refuse("Another saveAsTable is replacing " + this.target.name + ". Try again.");
         }
@@ -125,6 +134,7 @@ final class FileTableReplacement extends TableEdit {
             try {
                 Object second = CaseClasses.with(this.table, "identifier", staged);
                 Plans.frame(this.target.session, (LogicalPlan) CaseClasses.with(this.create, "table", second));
+                marks.mark(schema, shortName);
                 this.target.lookup.names.requests.saveCatalog(""); // the new rows must outlast the old ones
                 this.target.lookup.names.requests.awaitFence(""); // a replaced driver must not delete the old files
                 this.catalog.dropTable(name, true, false);
@@ -135,6 +145,7 @@ final class FileTableReplacement extends TableEdit {
                 throw NamedRelation.rethrow(error);
             }
             this.catalog.renameTable(staged, name);
+            marks.unmark(schema, shortName);
             this.target.lookup.names.requests.saveCatalog("");
             this.catalog.refreshTable(staged);
             this.target.session.catalog().refreshByPath(new Path(this.catalog.defaultTablePath(name)).toString());
