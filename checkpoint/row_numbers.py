@@ -32,8 +32,25 @@ class Offset:
 
 
 def end_of(table: NamedObject) -> Offset:
+    return offset_at(table.rows or 0, table)
+
+
+def batch_end(table: NamedObject, start: int, max_files: int, max_size: int) -> int:
+    """The position at which a batch from `start` ends. It has whole segments, and exceeds the limits only for the first."""
+    end = files = size = 0
+    for segment in table.segments:
+        if end + segment.rows > start:
+            files, size = files + segment.files, size + segment.size
+            if end > start and (files > max_files or size > max_size):
+                return end
+        end += segment.rows
+    return table.rows or 0
+
+
+def offset_at(position: int, table: NamedObject) -> Offset:
+    """The first valid offset at or after a position. Rows that a DELETE has rewritten have no offsets between them."""
     numbers = _numbers_of(table)
-    return Offset(numbers.generation, numbers.sequence, numbers.removed + (table.rows or 0))
+    return Offset(numbers.generation, numbers.sequence, max(numbers.removed + position, numbers.first))
 
 
 def position_of(offset: Offset | None, table: NamedObject) -> int:

@@ -90,10 +90,16 @@ class GetColumns:
 
 @dataclass(frozen=True, slots=True)
 class GetOffset:
-    """Returns the offset after the last row of a table, or `start` if no row follows. `start` is empty for a new stream."""
+    """Returns the end of a stream's next batch, or `start` if no row follows. `start` is empty for a new stream.
+
+    The batch ends at the offset `last`, if there is one, and is limited to `files` files and `size` bytes.
+    """
 
     name: str
     start: str
+    last: str
+    files: int
+    size: int
 
 
 @dataclass(frozen=True, slots=True)

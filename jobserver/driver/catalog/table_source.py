@@ -12,7 +12,7 @@ from typing import Any
 from pyspark.sql import DataFrame, functions
 
 from checkpoint.records import NamedObject
-from checkpoint.row_numbers import Offset, PositionLost, end_of, position_of
+from checkpoint.row_numbers import Offset, PositionLost, batch_end, offset_at, position_of
 from jobserver.driver.catalog.requests import GetBatch, GetOffset
 from jobserver.driver.objects.held import LiveSegment, LiveVersion
 from jobserver.driver.objects.named_objects import Registry
@@ -30,8 +30,11 @@ def respond(spark: Spark, registry: Registry, request: GetOffset | GetBatch) -> 
     if isinstance(request, GetBatch):
         return _batch(spark, registry, request)
     table = _existing(request.name, registry.record(request.name))
-    has_new_rows = _position(request.start, table) < (table.rows or 0)
-    return json.dumps(asdict(end_of(table)), separators=(",", ":")) if has_new_rows else request.start
+    start = _position(request.start, table)
+    end = batch_end(table, start, request.files, request.size)
+    if request.last:
+        end = min(end, _position(request.last, table))
+    return json.dumps(asdict(offset_at(end, table)), separators=(",", ":")) if start < end else request.start
 
 
 def _batch(spark: Spark, registry: Registry, request: GetBatch) -> Any:

@@ -5,6 +5,7 @@ import pytest
 from tests.integration.harness.table_context import Context
 
 pytestmark = pytest.mark.spark35
+SLOWER = pytest.mark.extended("test_a_stream_creates_its_table_and_follows_changes_of_columns_and_name")
 
 PRELUDE = """
     import os, time
@@ -46,7 +47,7 @@ def run(context, tmp_path):
     return lambda body, **config: context.python(PRELUDE + body, folder=str(tmp_path), **config)
 
 
-@pytest.mark.extended
+@SLOWER
 def test_a_running_stream_gets_the_same_rows_as_from_a_parquet_table(run):
     body = """
     t, batches = config["table"], []
@@ -69,7 +70,7 @@ def test_a_running_stream_gets_the_same_rows_as_from_a_parquet_table(run):
     assert run(body, table="stored", using="") == run(body, table="files", using="using parquet")
 
 
-@pytest.mark.extended
+@SLOWER
 def test_an_unfinished_batch_has_the_same_rows_after_compaction_and_a_failover(context, run):
     assert run("""
     sql("create table log as select id from range(3)")
@@ -88,7 +89,7 @@ def test_an_unfinished_batch_has_the_same_rows_after_compaction_and_a_failover(c
     assert run('\n    return read("log"), read("log")') == [list(range(3, 20)), []]
 
 
-@pytest.mark.extended
+@SLOWER
 def test_a_reader_continues_after_a_delete_of_read_rows_and_stops_after_an_update(run):
     *rows, updated, repeated, location = run("""
     found = []
@@ -133,7 +134,7 @@ def test_a_stream_creates_its_table_and_follows_changes_of_columns_and_name(run)
     """) == [[1, 10, 7], [2, 20, 7], [3, 30, 7]]
 
 
-@pytest.mark.extended
+@SLOWER
 def test_a_batch_that_overlaps_a_rename_is_stored_once_also_after_a_failover(context, run):
     assert run("""
     from pyspark.sql.functions import udf
@@ -160,7 +161,7 @@ def test_a_batch_that_overlaps_a_rename_is_stored_once_also_after_a_failover(con
     """) == [[1], [2]]
 
 
-@pytest.mark.extended
+@SLOWER
 def test_foreach_batch_can_merge(run):
     assert run("""
     def merge(rows, _):
@@ -172,3 +173,15 @@ def test_foreach_batch_can_merge(run):
     writer(spark.readStream.table("news"), "news").foreachBatch(merge).trigger(availableNow=True).start().awaitTermination()
     return sql("table latest")
     """) == [[1, 1], [2, 2]]
+
+
+@SLOWER
+def test_a_limit_on_files_gives_the_same_batches_as_on_a_parquet_table(run):
+    body = """
+    t = config["table"]
+    sql(f"create table {t} (id long) {config['using']}", *(f"insert into {t} values ({n})" for n in range(3)))
+    limited = writer(spark.readStream.option("maxFilesPerTrigger", 1).table(t), t).trigger(availableNow=True)
+    limited.foreachBatch(lambda rows, _: seen.append([row.id for row in rows.collect()])).start().awaitTermination()
+    return seen
+    """
+    assert run(body, table="limited", using="") == run(body, table="limited_files", using="using parquet")

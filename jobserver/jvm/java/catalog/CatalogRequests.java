@@ -74,9 +74,13 @@ public final class CatalogRequests {
         return Boolean.TRUE.equals(this.send(caller, request(Type.HasObject).put("name", name)));
     }
 
-    String getOffset(String name, String start) {
-        return (String)
-                this.sendForStream(request(Type.GetOffset).put("name", name).put("start", start));
+    String getOffset(String name, String start, String last, long files, long size) {
+        return (String) this.sendForStream(request(Type.GetOffset)
+                .put("name", name)
+                .put("start", start)
+                .put("last", last)
+                .put("files", files)
+                .put("size", size));
     }
 
     LogicalPlan getBatch(String name, String start, String end) {

@@ -53,7 +53,17 @@ public final class TableSource implements StreamSourceProvider {
         SparkSession session = context.sparkSession();
         Object lookup = Reflection.get(Plans.stateOf(session).catalog().tempViews(), "lookup");
         return new Reader(
-                new NamedRelation((NamedTables.Lookup) lookup, session, keyIn(options), (StructType) schema.get()));
+                new NamedRelation((NamedTables.Lookup) lookup, session, keyIn(options), (StructType) schema.get()),
+                limit(options, "maxFilesPerTrigger"),
+                limit(options, "maxBytesPerTrigger"));
+    }
+
+    private static long limit(Map options, String name) {
+        String value = (String) SessionParts.orNull(((scala.collection.Map) options).get(name));
+        if (value != null && !value.matches("0*[1-9]\\d*")) {
+            throw NamedRelation.refuse("The option " + name + " must be a positive integer, not '" + value + "'.");
+        }
+        return value == null ? Long.MAX_VALUE : Long.parseLong(value);
     }
 
     private static String keyIn(Map options) {
@@ -75,26 +85,32 @@ public final class TableSource implements StreamSourceProvider {
     /** Only the stream's thread uses it. */
     static final class Reader implements Source, SupportsTriggerAvailableNow {
         private final NamedRelation table;
-        private long pollsLeft = Long.MAX_VALUE;
+        private final long maxFiles;
+        private final long maxBytes;
+        /** With the trigger `availableNow`, the offset at which the stream ends. It is empty if the table had no rows. */
+        private String last;
 
-        Reader(NamedRelation table) {
+        Reader(NamedRelation table, long maxFiles, long maxBytes) {
             this.table = table;
+            this.maxFiles = maxFiles;
+            this.maxBytes = maxBytes;
         }
 
         public StructType schema() {
             return this.table.schema();
         }
 
-        /** A batch has all available rows. */
         public void prepareForTriggerAvailableNow() {
-            this.pollsLeft = 1;
+            this.last =
+                    this.table.lookup.names.requests.getOffset(this.table.name, "", "", Long.MAX_VALUE, Long.MAX_VALUE);
         }
 
         public Offset latestOffset(Offset start, ReadLimit limit) {
-            if (this.pollsLeft-- <= 0) {
+            if ("".equals(this.last)) {
                 return start;
             }
-            String end = this.table.lookup.names.requests.getOffset(this.table.name, jsonOf(start));
+            String end = this.table.lookup.names.requests.getOffset(
+                    this.table.name, jsonOf(start), this.last == null ? "" : this.last, this.maxFiles, this.maxBytes);
             return end.isEmpty() ? null : new Position(end);
         }
 

@@ -12,7 +12,7 @@ def test_each_request_has_the_same_fields_and_types_in_java():
     source, found = (SOURCES / "java/catalog/CatalogRequests.java").read_text(), {}
     for parameters, kind, rest in re.findall(r"\(([^()]*)\) \{[^;{]*request\(Type\.(\w+)\)([^;]*);", source):
         types = {
-            name: {"String": "str", "boolean": "bool"}[java]
+            name: {"String": "str", "boolean": "bool", "long": "int"}[java]
             for java, name in map(str.split, parameters.split(","))
         }
         found[kind] = {key: types[value] for key, value in re.findall(r'put\("(\w+)", (\w+)\)', rest)}
