@@ -115,6 +115,7 @@ COMPARISONS ?= 20000
 accelerator: setup
 	$(BIN)/python -m tests.accelerator --seed $(SEED) --queries $(COMPARISONS)
 	$(BIN)/python -m tests.accelerator --seed $(SEED) --first $(COMPARISONS) --queries $$(($(COMPARISONS) / 10)) --spill
+	$(BIN)/python -m tests.accelerator --seed $(SEED) --queries $$(($(COMPARISONS) / 5)) --stored
 	$(BIN)/python -m tests.accelerator.shapes --seed $(SEED) --shapes $$(($(COMPARISONS) / 10))
 
 # Compares generated materialized views with plain Spark after writes, retention and driver kills. One seed: SEED=7 SEQUENCES=1

@@ -76,6 +76,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "appends_dashboard": ("appends_dashboard", {}),
     "appends_history": ("appends_history", {}),
     "table_dashboard": ("tables", {"run": "run_dashboard"}),
+    "stored_queries": ("stored_queries", {}),
     "table_changes": ("tables", {"run": "run_changes"}),
     "table_changes_delta": ("tables", {"run": "run_changes", "lake": "delta"}),
     "table_failover": ("tables", {"run": "run_failover"}),

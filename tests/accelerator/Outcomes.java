@@ -34,11 +34,38 @@ public class Outcomes {
             outcome.put("error", errorClass(error));
             outcome.put("message", error.toString());
         }
-        // ASCII only, because Py4J cannot transfer unpaired surrogates
-        return this.json
-                .writer()
-                .with(com.fasterxml.jackson.core.JsonGenerator.Feature.ESCAPE_NON_ASCII)
-                .writeValueAsString(outcome);
+        return this.toJson(outcome);
+    }
+
+    /** Like `run`, but the accelerator stores the rows at `url`, and Spark's ordinary Parquet source reads them. */
+    public String store(SparkSession session, String settings, String text, String url, String options) throws Exception {
+        configure(session, settings);
+        SparkSession.setActiveSession(session);
+        Map outcome = new HashMap();
+        try {
+            Dataset frame = session.sql(text);
+            String[] names = new String[frame.columns().length];
+            for (int at = 0; at < names.length; at++) names[at] = "Column." + at;
+            outcome.put("schema", frame.schema().json());
+            frame = frame.toDF(names);
+            Dataset rest = (Dataset) jobserver.AcceleratedWrites.store(frame, url, "overwrite", options);
+            if (rest == null) {
+                rest = session.read().option("parquet.page.verify-checksum.enabled", "true").parquet(url);
+                if (!rest.schema().equals(frame.schema().asNullable())) outcome.put("schema", rest.schema().json());
+            } else {
+                outcome.put("steps", Boolean.TRUE);
+            }
+            if (rest != frame) outcome.put("rows", rows(rest));
+        } catch (Throwable error) {
+            outcome.put("error", errorClass(error));
+            outcome.put("message", error.toString());
+        }
+        return this.toJson(outcome);
+    }
+
+    /** ASCII only, because Py4J cannot transfer unpaired surrogates. */
+    private String toJson(Map outcome) throws Exception {
+        return this.json.writer().with(com.fasterxml.jackson.core.JsonGenerator.Feature.ESCAPE_NON_ASCII).writeValueAsString(outcome);
     }
 
     private void configure(SparkSession session, String settings) throws Exception {

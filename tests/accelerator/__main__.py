@@ -29,12 +29,17 @@ def main() -> None:
     parser.add_argument(
         "--spill", action="store_true", help="give DuckDB little memory, and make it use the disk"
     )
+    parser.add_argument(
+        "--stored", action="store_true", help="store each result, and read its files with Spark"
+    )
     options = parser.parse_args()
     if options.queries < 1 or options.first < 0:
         parser.error("--queries must be 1 or more, and --first must be 0 or more")
     numbers, tally, begin = range(options.first, options.first + options.queries), Tally(), time.monotonic()
     with started(long_run=options.queries >= LONG_RUN, spill=options.spill) as engines:
-        for number, comparison in generated_comparisons(engines, options.seed, numbers):
+        for number, comparison in generated_comparisons(
+            engines, options.seed, numbers, stored=options.stored
+        ):
             tally.add(comparison)
             if comparison.verdict in (Verdict.DIFFERENT, Verdict.INTERPRETER, Verdict.INVALID):
                 print(

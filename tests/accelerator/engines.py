@@ -16,7 +16,14 @@ from pyspark.sql import DataFrame, SparkSession
 
 from jobserver.driver.accelerator.accelerator import ENGINE, JAVA_CLASS
 from jobserver.driver.jvm import java_classes
-from jobserver.driver.spark.stored_rows import concatenate, install_segment_caches, read_rows, write_rows
+from jobserver.driver.spark.stored_rows import (
+    _LOCAL_OPTIONS,
+    _OPTIONS,
+    concatenate,
+    install_segment_caches,
+    read_rows,
+    write_rows,
+)
 from jobserver.jvm.build import accelerator_jar, driver_jar
 from jobserver.local.java import find_java
 from jobserver.model.contexts.accelerator import DUCKDB, SPARK
@@ -154,6 +161,13 @@ class Engines:
         frame.queryExecution().executedPlan()
         return lambda: (frame.collectAsList().toString(), [reason for reason, _ in self._reports()])
 
+    def write(self, text: str, folder: Path, *, accelerate: bool = True) -> list[_Report]:
+        """Stores the rows of a query as the driver does, and returns the accelerator's reports."""
+        for key, value in execution_settings(defaults=True, accelerate=accelerate).items():
+            self._session.conf().set(key, value)
+        write_rows(DataFrame(self._session.sql(text), self._spark), folder.as_uri(), only_attempt=True)
+        return self._reports()
+
     def accelerated_rows(self, text: str) -> Sequence[Sequence[str | None]]:
         """The rows of a query that the accelerator must run."""
         outcome, reports = self._run(Query(text), accelerate=True)
@@ -204,10 +218,14 @@ class Engines:
         }
         session = self._session if accelerate or query.defaults else self._copies
         for_steps = json.dumps(_DEFAULTS) if accelerate else None
-        outcome = Outcome(
-            **json.loads(self._outcomes.run(session, json.dumps(settings), query.text, for_steps))
-        )
-        reports = self._reports()
+        if accelerate and query.stored:
+            target = (self._folder / "stored").as_uri(), json.dumps(_OPTIONS | _LOCAL_OPTIONS)
+            fields = self._outcomes.store(session, json.dumps(settings | _DEFAULTS), query.text, *target)
+        else:
+            fields = self._outcomes.run(session, json.dumps(settings), query.text, for_steps)
+        outcome, reports = Outcome(**json.loads(fields)), self._reports()
+        if query.stored and (refusal := self._accelerator.writes().takeRefusal()).isDefined():
+            reports.append((refusal.get().getMessage(), SPARK))
         if outcome.error and self._spark.sparkContext._jsc.sc().isStopped():
             raise RuntimeError(f"Spark has stopped, so nothing can be compared: {outcome.message}")
         assert accelerate or all(engine == SPARK for _, engine in reports), (
@@ -238,6 +256,7 @@ def _installed_accelerator(spark: SparkSession, *, spill: bool) -> Any:
     )
     extensions = spark._jsparkSession.extensions()
     java_classes.new(context, "LateStrategy", extensions).set(accelerator)
+    java_classes.named(context, "AcceleratedWrites").install(accelerator)
     return accelerator
 
 
@@ -257,7 +276,9 @@ def started(*, long_run: bool = False, spill: bool = False) -> Iterator[Engines]
             yield Engines(spark, Path(folder), spill=spill)
 
 
-def generated_comparisons(engines: Engines, seed: int, numbers: range) -> Iterator[tuple[int, Comparison]]:
+def generated_comparisons(
+    engines: Engines, seed: int, numbers: range, *, stored: bool = False
+) -> Iterator[tuple[int, Comparison]]:
     """Compares the queries with these numbers. A query and its tables depend only on the seed and the number.
 
     The accelerator reads the tables from files and from memory by turns.
@@ -266,4 +287,7 @@ def generated_comparisons(engines: Engines, seed: int, numbers: range) -> Iterat
         if number == numbers.start or number % QUERIES_PER_DATASET == 0:
             dataset = number // QUERIES_PER_DATASET
             engines.use(tables.generate(Random(f"tables {seed} {dataset}")), in_memory=dataset % 2 == 1)
-        yield number, engines.compare(queries.generate(Random(f"query {seed} {number}")))
+        yield (
+            number,
+            engines.compare(replace(queries.generate(Random(f"query {seed} {number}")), stored=stored)),
+        )

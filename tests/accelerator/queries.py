@@ -126,6 +126,7 @@ class Query:
     `defaults`: whether Spark uses code generation and adaptive execution. `precision_loss`: Spark's setting for decimals.
     `in_spark_order`: whether the accelerator adds doubles in Spark's order. `tolerance`: the allowed difference between two
     doubles, relative to the largest double of their row. It requires a defined order of rows.
+    `stored`: the accelerator writes the result to files, from which Spark reads it.
     """
 
     text: str
@@ -136,6 +137,7 @@ class Query:
     precision_loss: bool = True
     in_spark_order: bool = False
     tolerance: float = 0.0
+    stored: bool = False
 
 
 def generate(random: Random) -> Query:

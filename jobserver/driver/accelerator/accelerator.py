@@ -154,6 +154,10 @@ class Accelerator:
             self._started.wait()
         return self._reason_unavailable() or self._java.preload(handles.java_frame(held.value))
 
+    def collect_after(self, plan: Any, frame: Any, seen: int) -> Any:
+        """Calls `collectAfter` in `Accelerator.scala`. Returns a Java array of rows, or None if Spark must compute them."""
+        return None if self._java is None else self._java.collectAfter(plan, handles.java_frame(frame), seen)
+
     def loaded_names(self) -> list[str]:
         """The names of the loaded named DataFrames. Raises Py4JError."""
         return [] if self._java is None else [name for name in self._java.loadedNames().split("\n") if name]
@@ -276,6 +280,7 @@ class Accelerator:
             self._pending.clear()
             self._strategy.set(java)
             self._rule.set(java.lakes())
+            java_classes.named(context, "AcceleratedWrites").install(java)
             self._java = java
 
     def _preload(self, held: FrameVersion) -> None:

@@ -48,14 +48,20 @@ _loaded: list[Any] = []
 def write_rows(frame: DataFrame, url: str, *, only_attempt: bool = False, mode: str = "overwrite") -> None:
     """Compute the rows under the settings of the frame's session, and replace the files at `url`. Spark's errors propagate.
 
-    Set `only_attempt` if a failed write to `url` is never retried. It selects a faster S3 committer, which is unsafe with retries
-    because a task of the failed write could add its file to the retry's output. The mode `append` keeps the folder's contents.
+    Set `only_attempt` if a failed write to `url` is never retried. It allows the accelerator and a faster S3 committer. Both are
+    unsafe with retries, because the failed write could add a file to the retry's output.
+    The mode `append` keeps the folder's contents.
     """
     master = frame.sparkSession.sparkContext.master
     options = _OPTIONS | (s3a.write_options(url, master) if only_attempt else {})
     if url.startswith("file:") and master.partition("[")[0] == "local":
         options |= _LOCAL_OPTIONS
-    _with_lossless_times(handles.java_frame(frame)).write().mode(mode).options(options).parquet(url)
+    rows = handles.java_frame(frame)
+    if only_attempt:
+        writes = java_classes.named(frame.sparkSession.sparkContext, "AcceleratedWrites")
+        rows = writes.store(rows, url, mode, json.dumps(options))
+    if rows is not None:
+        _with_lossless_times(rows).write().mode(mode).options(options).parquet(url)
 
 
 def _with_lossless_times(java_frame: Any) -> Any:

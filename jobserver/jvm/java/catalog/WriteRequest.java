@@ -21,6 +21,7 @@ public final class WriteRequest {
     private final Properties properties;
     private final String job;
     private final ClassLoader loader = Thread.currentThread().getContextClassLoader();
+    private final AcceleratedWrites.Cancellation cancellation = new AcceleratedWrites.Cancellation();
     private volatile Throwable failure;
     /** Set if the request is a statement for a materialized view or a streaming table. */
     DerivedStatements.Call statement;
@@ -52,6 +53,7 @@ public final class WriteRequest {
         try {
             this.target.lookup.names.requests.write(this.target.lookup.asker(), id);
         } catch (IllegalStateException error) {
+            this.cancellation.cancel();
             // Spark interrupts a stream's thread to stop it, and reports any other exception as a failure.
             throw NamedRelation.rethrow(
                     error.getCause() instanceof InterruptedException ? error.getCause() : (Throwable) error);
@@ -68,6 +70,7 @@ public final class WriteRequest {
     /** Gives the calling thread the sender's job group, scheduler pool and classes, so that the write belongs to its job. */
     public void enter() throws Exception {
         this.context().setLocalProperties(this.properties);
+        this.cancellation.applyToThisThread();
         Thread.currentThread().setContextClassLoader(this.loader);
         Reflection.call(this.target.session, "setActiveSession", new Object[] {this.target.session});
     }

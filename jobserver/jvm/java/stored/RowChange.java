@@ -190,7 +190,8 @@ public final class RowChange extends TableEdit {
         AttributeSet own = merge == null
                 ? condition.references()
                 : condition.references().intersect(merge.left().outputSet());
-        LogicalPlan rows = withSimpleFilters(this.scan(files.table(), own), condition);
+        StoredRows.Rows scanned = files.table();
+        LogicalPlan rows = withSimpleFilters(this.scan(scanned, own), condition);
         if (merge != null) {
             rows = KeyRanges.restrict(rows, merge.right(), condition, this.target.session);
         }
@@ -202,8 +203,13 @@ public final class RowChange extends TableEdit {
                 ? (LogicalPlan) new Filter(condition, rows)
                 : new Join(rows, merge.right(), LeftSemi$.MODULE$, Option.apply(condition), JoinHint.NONE());
         rows = new Distinct(new Project(NamedTables.seq(Collections.singleton(file.toAttribute())), rows));
+        Dataset search = Plans.frame(this.target.session, rows);
+        List found = AcceleratedWrites.findFiles(search, scanned, files.version);
+        if (found != null) {
+            return files.only(new HashSet(found));
+        }
         Set names = new HashSet();
-        for (Object row : Plans.frame(this.target.session, rows).collectAsList()) {
+        for (Object row : search.collectAsList()) {
             String url = ((Row) row).getString(0);
             names.add(url.substring(url.lastIndexOf('/') + 1));
         }

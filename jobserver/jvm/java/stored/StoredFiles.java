@@ -23,7 +23,7 @@ import org.apache.spark.sql.types.StructType;
 import scala.Option;
 
 final class StoredFiles {
-    private final StoredRows.Rows version;
+    final StoredRows.Rows version;
     private final List files;
 
     StoredFiles(StoredRows.Rows version) {

@@ -59,6 +59,8 @@ final class Accelerator(context: SparkContext, memorySetting: Long, disk: Long, 
 
   /** The optimizer rule that goes with this strategy. */
   val lakes = new Lakes(this, tables)
+  val writes = new Writes(this, tables)
+  val fileSearch = new FileSearch(this, tables)
 
   /** While the calling thread runs an EXPLAIN: its line about the engine. */
   private val explanation = new ThreadLocal[StringBuilder]
@@ -138,10 +140,17 @@ final class Accelerator(context: SparkContext, memorySetting: Long, disk: Long, 
     Shape(part, slots, leaves.flatMap(tables.find(_)), copies.engine.get(), maxBytes)
   }
 
+  /** The rows of an optimized plan, without the first `seen` rows of the version `frame`. Null if Spark must compute any part. */
+  def collectAfter(root: LogicalPlan, frame: DataFrame, seen: Long): Array[InternalRow] = Try {
+    val skipped = Map(tables.find(Tables.rowsOf(frame)).get -> seen)
+    translate(root, Tables.leavesOf(root), skipped)(Planning.parts(root, _, maxBytes)).find(_.plan eq root).map(run)
+  }.toOption.flatten.orNull
+
   override def apply(plan: LogicalPlan): Seq[SparkPlan] = plan match {
     case ReturnAnswer(explain: ExplainCommand) => Seq(ExecutedCommandExec(ExplainEngine(explain, this)))
     case ReturnAnswer(root) if root.getTagValue(OnSpark).isEmpty && !inBackground =>
-      val (leaves, refusal) = (Tables.leavesOf(root), lakes.takeRefusal(root))
+      val leaves = Tables.leavesOf(root)
+      val refusal = if (root.isInstanceOf[Command]) writes.takeRefusal() else lakes.takeRefusal(root)
       // Adaptive execution plans a running query again. That query was decided before.
       val concerned = leaves.exists(tables.find(_).isDefined) && !leaves.exists(_.isInstanceOf[LogicalQueryStage])
       val planned =
@@ -165,8 +174,13 @@ final class Accelerator(context: SparkContext, memorySetting: Long, disk: Long, 
     }
   }
 
-  /** Throws Unsupported. Loads the tables that are missing. */
-  def partsOf(root: LogicalPlan, leaves: Seq[LogicalPlan]): Seq[Part] = cancelable {
+  def partsOf(root: LogicalPlan, leaves: Seq[LogicalPlan]): Seq[Part] =
+    translate(root, leaves)(Planning.parts(root, _, maxBytes))
+
+  /** Loads the tables that are missing, and passes them to `translation`. `skipped` has rows to omit. Throws Unsupported. */
+  def translate[T](root: LogicalPlan, leaves: Seq[LogicalPlan], skipped: Map[Version, Long] = Map.empty)(
+      translation: (LogicalPlan => (Table, Seq[Int])) => T
+  ): T = cancelable {
     checkEnabled()
     val named = leaves.filterNot(leaf => leaf.isInstanceOf[LocalRelation] || leaf.isInstanceOf[OneRowRelation])
     val versions = named.map(tables.find(_).getOrElse(throw Unsupported("it also reads data that is not named")))
@@ -176,10 +190,12 @@ final class Accelerator(context: SparkContext, memorySetting: Long, disk: Long, 
       throw Unsupported("its rows are cached")
     }
     val (reads, columns) = (named.zip(versions), Tables.columnsOf(root))
-    if (!context.isLocal) checkScanSize(reads, columns)
-    val loaded = named.zip(tables.use(reads, columns))
+    if (!context.isLocal) checkScanSize(reads.filterNot(read => skipped.get(read._2).exists(_ > 0)), columns)
+    val loaded = reads.zip(tables.use(reads, columns)).map { case ((leaf, version), table) =>
+      leaf -> skipped.get(version).fold(table)(version.lineage.copy.get.after(table, _))
+    }
     def tableOf(leaf: LogicalPlan) = loaded.find(_._1 eq leaf).getOrElse(throw Unsupported("it joins inline rows"))._2
-    try Planning.parts(root, leaf => (tableOf(leaf), Tables.positions(leaf)), maxBytes)
+    try translation(leaf => (tableOf(leaf), Tables.positions(leaf)))
     catch { case _: StackOverflowError => throw Unsupported("the query is too large") }
   }
 
@@ -203,18 +219,23 @@ final class Accelerator(context: SparkContext, memorySetting: Long, disk: Long, 
     copies.engine.failure.foreach(reason => throw Unsupported(reason))
   }
 
-  /** Computes a part. Queries of the batch pool take turns, so that interactive ones keep their share of the cores. */
-  def run(part: Part): Array[InternalRow] = cancelable {
+  def run(part: Part): Array[InternalRow] = {
+    val values = part.query.parameters.values.toSeq
+    val rows = attempt(part.sql, values)(_.query(part.sql, values, maxBytes))
+    cancelable(part.query.finish(rows))
+  }
+
+  /** Runs a statement. Those of the batch pool take turns, so that interactive ones keep their share of the cores. */
+  def attempt[T](sql: String, values: Seq[Any])(statement: Engine => T): T = cancelable {
     checkEnabled()
     val permits = if (pool == "batch") 1 else 0
     if (permits > 0) batchSlots.acquire()
-    try {
-      val values = part.query.parameters.values.toSeq
-      part.query.finish(failures.attempt(part.sql, values)(copies.engine.get().query(part.sql, values, maxBytes)))
-    } finally batchSlots.release(permits)
+    try failures.attempt(sql, values)(statement(copies.engine.get()))
+    finally batchSlots.release(permits)
   }
 
-  private def cancelable[T](work: => T): T = {
+  /** Lets `cancel` interrupt the work. Calls must not be nested. */
+  def cancelable[T](work: => T): T = {
     running.synchronized(running(Thread.currentThread) = groups)
     try work
     finally {

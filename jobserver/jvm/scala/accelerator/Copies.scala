@@ -18,7 +18,8 @@ import org.apache.spark.util.Utils
  * Loads and drops the copies of lineages, in background threads. Their files take at most `disk` bytes of `folder`.
  * Those whose files take at most `memory` bytes together are also held in memory. `start` starts the engine.
  */
-final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long, start: () => Engine) extends Logging {
+final class Copies(context: SparkContext, val folder: File, disk: Long, memory: Long, start: () => Engine)
+    extends Logging {
   import Copies._
 
   private val lineages = ConcurrentHashMap.newKeySet[Lineage]()
@@ -57,6 +58,12 @@ final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long
   }
 
   def mayFit(bytes: Long): Boolean = bytes <= disk
+
+  /** Counts a temporary file until it is passed to `delete`. Returns whether the disk has room for it. */
+  def occupy(file: File, bytes: Long): Boolean = {
+    files.put(file.getName, bytes)
+    free >= 0
+  }
 
   /** Notes that a query reads the version, and starts its load if necessary. Returns why it cannot be loaded. */
   def request(version: Version, cache: Option[CachedRDDBuilder]): Option[String] = {
@@ -136,7 +143,7 @@ final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long
 
   private def all: Seq[(Lineage, Copy)] = lineages.asScala.toVector.flatMap(lineage => lineage.copy.map(lineage -> _))
 
-  private def later(work: => Unit): Future[_] = threads.submit(new Runnable {
+  def later(work: => Unit): Future[_] = threads.submit(new Runnable {
     def run(): Unit = {
       context.setLocalProperty("spark.scheduler.pool", Accelerator.Background)
       work
@@ -305,7 +312,7 @@ final class Copies(context: SparkContext, folder: File, disk: Long, memory: Long
     obsolete.foreach(file => delete(new File(folder, file.name)))
   }
 
-  private def delete(file: File): Unit = {
+  def delete(file: File): Unit = {
     file.delete()
     files.remove(file.getName)
     shared.remove(file.getName)

@@ -61,9 +61,23 @@ final class Copy(val name: String, schema: StructType, folder: File, engine: () 
       .filter(_.forall(_.isDefined) && version.lineage.snapshot.isEmpty)
       .map(_.flatten.flatten.filter(_ > 0).scanLeft(0L)(_ + _).tail)
     Some(counts.flatten.sum).filter(_ <= available && counts.forall(_.isDefined) && !dropped).map { count =>
-      Table(s"$name($count)", count, ends, domains(_, count), at => stored.forall(_.complete(at)))
+      def extremes(at: Int) = if (stored.map(_.rows).sum == count) rangeIn(stored, at) else None
+      Table(s"$name($count)", count, ends, domains(_, count), at => stored.forall(_.complete(at)), extremes)
     }
   }
+
+  /** A result of `tableOf` without its rows before `first`. Its statements fail once a compaction has replaced their files. */
+  def after(table: Table, first: Long): Table = synchronized {
+    require(first <= table.rows && table.rows <= offered)
+    val relation = s"(FROM ${rowsFrom(first)} WHERE rowid < ${table.rows})"
+    table.copy(relation = relation, rows = table.rows - first, partitionEnds = None, extremes = _ => None)
+  }
+
+  /** The version's files in the order of their rows, unless a compaction has replaced some. */
+  def filesOf(version: Version): Option[Seq[LocalFile]] =
+    Some(segments.take(version.segments.length))
+      .filter(_.map(_._1) == version.segments.map(_.key))
+      .map(_.flatMap(_._2.files))
 
   def isCurrent(version: Version): Boolean = offered >= 0 && version.segments.forall(it => partitions.contains(it.key))
 
@@ -134,8 +148,10 @@ final class Copy(val name: String, schema: StructType, folder: File, engine: () 
 
   private def files: Seq[LocalFile] = segments.flatMap(_._2.files)
 
-  private def range(position: Int): Option[Domain] = {
-    val ranges = if (inMemory) Nil else files.filter(_.rows > 0).map(_.ranges.get(position))
+  private def range(position: Int): Option[Domain] = if (inMemory) None else rangeIn(files, position)
+
+  private def rangeIn(stored: Seq[LocalFile], position: Int): Option[Domain] = {
+    val ranges = stored.filter(_.rows > 0).map(_.ranges.get(position))
     if (ranges.contains(None)) None else ranges.flatten.reduceOption[Domain](Value.union)
   }
 

@@ -4,8 +4,10 @@ import scala.collection.JavaConverters._
 import scala.util.Try
 
 import org.apache.spark.sql.catalyst.expressions._
+import org.apache.spark.sql.catalyst.expressions.objects.{AssertNotNull, StaticInvoke}
 import org.apache.spark.sql.catalyst.optimizer.NormalizeNaNAndZero
 import org.apache.spark.sql.catalyst.plans.logical.{LogicalPlan, Project}
+import org.apache.spark.sql.catalyst.util.CharVarcharCodegenUtils
 import org.apache.spark.sql.types.{DecimalType, DoubleType, NumericType}
 
 /**
@@ -27,6 +29,7 @@ final class Expressions(
   private var predicate: Option[Expression] = None
 
   private val allowed = logic
+    .orElse(assignments)
     .orElse(Numbers.translate(apply))
     .orElse(Times.translate(apply, parameters))
     .orElse(Strings.translate(apply, parameters))
@@ -86,6 +89,23 @@ final class Expressions(
     // Spark's form of grouping(column).
     case node @ BitwiseAnd(ShiftRight(id, IntegerLiteral(bit)), Literal(1L, _)) if bit >= 0 && bit < 63 =>
       Numbers.as(node.dataType, Numbers.floorModulo(Numbers.floorDivide(apply(id), BigInt(1) << bit), 2))
+  }
+
+  /** What Spark adds to the values that a statement assigns to a table's columns. */
+  private def assignments: PartialFunction[Expression, Value] = {
+    case node: CheckOverflowInTableInsert => apply(node.child)
+    case node: Cast if Value.isNested(node.dataType) && Value.isAlike(node.child.dataType, node.dataType) =>
+      apply(node.child).copy(dataType = node.dataType)
+    case node: AssertNotNull =>
+      val value = apply(node.child)
+      check(node, Seq(s"${value.sql} IS NULL"))
+      value
+    case node: StaticInvoke
+        if node.staticObject == classOf[CharVarcharCodegenUtils] && node.functionName.endsWith("TypeWriteSideCheck") =>
+      val Seq(text, limit) = node.arguments.map(apply)
+      // Spark trims spaces from such a value, or fails.
+      if (text.text.length > limit.whole.min) check(node, Seq(s"length(${text.sql}) > ${limit.sql}"))
+      if (node.functionName.startsWith("varchar")) text else apply(node.copy(functionName = "readSidePadding"))
   }
 
   /**

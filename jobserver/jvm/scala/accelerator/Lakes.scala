@@ -76,6 +76,11 @@ final class Lakes(accelerator: Accelerator, tables: Tables) extends Rule[Logical
       error
     }
 
+  /** Whether queries have made the accelerator copy the table that a leaf reads. */
+  def isLoaded(leaf: LogicalPlan): Boolean = Try(LakeTable.of(leaf)).toOption.flatten.exists { table =>
+    known.synchronized(known.get(table.id).exists(_.current.isDefined))
+  }
+
   private def decide(plan: LogicalPlan, found: Seq[(LogicalPlan, LakeTable)], query: Progress): LogicalPlan = {
     query.decided = true
     val repeated = known.synchronized(found.exists(each => known.get(each._2.id).exists(_.reads > 0)))
@@ -189,6 +194,6 @@ object Lakes {
     plan.transformUpWithSubqueries { case scan: LakeScan => leafOf(scan) }
 
   /** Without a tracker, the rule above does nothing. */
-  private def optimize(plan: LogicalPlan): LogicalPlan =
+  def optimize(plan: LogicalPlan): LogicalPlan =
     QueryPlanningTracker.withTracker(null)(SparkSession.active.sessionState.optimizer.execute(plan))
 }

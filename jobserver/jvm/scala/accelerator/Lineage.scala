@@ -68,12 +68,14 @@ final class Lineage(val name: String, val tableId: Any, val snapshot: Option[Sna
  * What a query reads of a version. `relation` is SQL for its `rows` rows, with `rowid` and columns that are named by position.
  *
  * `partitionEnds` has the row number at which each of Spark's partitions ends, if that is known. `domain` returns that of a
- * stored column, and may scan the column. `isComplete` is true only for columns without nulls.
+ * stored column, and may scan the column. `isComplete` is true only for columns without nulls. `extremes` returns the
+ * least and the greatest value of a column, if the files' statistics have them.
  */
 final case class Table(
     relation: String,
     rows: Long,
     partitionEnds: Option[Seq[Long]],
     domain: Int => Option[Domain],
-    isComplete: Int => Boolean
+    isComplete: Int => Boolean,
+    extremes: Int => Option[Domain]
 )

@@ -156,7 +156,7 @@ object Nested {
   private def struct(fields: Seq[Value], dataType: DataType): Value =
     Value(packed(fields.map(_.sql).zipWithIndex), dataType, new Fields(fields(_).domain))
 
-  private def packed(fields: Seq[(String, Int)]): String =
+  def packed(fields: Seq[(String, Int)]): String =
     fields.map { case (sql, at) => s"f$at := $sql" }.mkString("struct_pack(", ", ", ")")
 
   /** Spark compares structs field by field, with nulls first. DuckDB would put those nulls last. */

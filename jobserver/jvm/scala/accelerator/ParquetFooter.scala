@@ -1,6 +1,6 @@
 package org.apache.spark.sql.jobserver
 
-import java.io.{ByteArrayInputStream, ByteArrayOutputStream, File, RandomAccessFile}
+import java.io.{ByteArrayInputStream, ByteArrayOutputStream, DataOutput, File, RandomAccessFile}
 import java.util.Locale
 
 import scala.collection.JavaConverters._
@@ -42,7 +42,7 @@ object ParquetFooter {
 
   /** Spark does more than decode this file, so its rows must be read by Spark. */
   val Incompatible: Unsupported = Unsupported("a file needs Spark's reader")
-  private val Magic = 0x50415231
+  val Magic = 0x50415231
   private val Codecs = Set(UNCOMPRESSED, SNAPPY, GZIP, ZSTD, LZ4_RAW)
 
   /** `leaf` is the number of a primitive field's column in each row group. */
@@ -56,14 +56,7 @@ object ParquetFooter {
   /** `converted`: the accelerator has written the file, so its dates are in the right calendar. Throws Incompatible. */
   def rewrite(file: File, schema: StructType, converted: Boolean, mayLackColumns: Boolean = false): LocalFile =
     Utils.tryWithResource(new RandomAccessFile(file, "rw")) { data =>
-      check(data.length >= 12)
-      data.seek(data.length - 8)
-      val old = new Array[Byte](Integer.reverseBytes(data.readInt()).max(0).min((data.length - 12).min(1 << 28).toInt))
-      check(data.readInt() == Magic)
-      val start = data.length - 8 - old.length
-      data.seek(start)
-      data.readFully(old)
-      val footer = Util.readFileMetaData(new ByteArrayInputStream(old))
+      val (footer, start) = read(data)
       check(converted || !schema.existsRecursively(isTime) || hasModernTimes(footer))
       check(converted || !schema.json.contains("parquet.field.id")) // Spark may then match fields by ID
       val groups = footer.getRow_groups.asScala.toVector.map(group => middleOf(group) -> group.getNum_rows)
@@ -77,17 +70,34 @@ object ParquetFooter {
       }
       val complete = chunks.filter(_._2.forall(nullsIn(_).contains(0L))).keySet
       val ranges = chunks.flatMap { case (at, parts) => rangeOf(parts).map(at -> _) }
-      val bytes = new ByteArrayOutputStream
-      Util.writeFileMetaData(withSchema(footer, root), bytes)
+      val rewritten = withSchema(footer, root)
       data.setLength(start)
       data.seek(start)
-      data.write(bytes.toByteArray)
-      data.writeInt(Integer.reverseBytes(bytes.size))
-      data.writeInt(Magic)
+      write(rewritten, data)
       val int96 = scalars.filter(_._2.element.getType == Physical.INT96).keySet
       val types = root.all.map(node => s"${node.element.getName} ${node.element.getType}").tail.mkString(",")
       LocalFile(file.getName, data.length, groups, types, int96, complete, ranges, missing)
     }
+
+  /** A file's footer and its offset. Throws Incompatible. */
+  def read(data: RandomAccessFile): (FileMetaData, Long) = {
+    check(data.length >= 12)
+    data.seek(data.length - 8)
+    val old = new Array[Byte](Integer.reverseBytes(data.readInt()).max(0).min((data.length - 12).min(1 << 28).toInt))
+    check(data.readInt() == Magic)
+    val start = data.length - 8 - old.length
+    data.seek(start)
+    data.readFully(old)
+    Util.readFileMetaData(new ByteArrayInputStream(old)) -> start
+  }
+
+  def write(footer: FileMetaData, data: DataOutput): Unit = {
+    val bytes = new ByteArrayOutputStream
+    Util.writeFileMetaData(footer, bytes)
+    data.write(bytes.toByteArray)
+    data.writeInt(Integer.reverseBytes(bytes.size))
+    data.writeInt(Magic)
+  }
 
   private def check(condition: Boolean): Unit = if (!condition) throw Incompatible
 

@@ -47,22 +47,23 @@ object Planning {
       case _ => inInputs(plan, reason)
     }
     def inInputs(plan: LogicalPlan, reason: String) =
-      if (dependsOnOrder(plan)) Nil else (plan.children ++ plan.subqueries).flatMap(below(_, reason))
+      if (dependsOnOrder(plan, Sums.inSparkOrder)) Nil else (plan.children ++ plan.subqueries).flatMap(below(_, reason))
     try Seq(part(root, None))
     catch { case whole: Unsupported => Some(inInputs(root, whole.reason)).filter(_.nonEmpty).getOrElse(throw whole) }
   }
 
   /** The parts return their groups in another order than Spark would. */
-  private def dependsOnOrder(plan: LogicalPlan): Boolean = hasCollatedKey(plan) || plan.expressions.exists(_.exists {
-    case call: AggregateExpression =>
-      call.aggregateFunction match {
-        case _: Count            => false
-        case _: Min | _: Max     => hasDistinctTies(call.dataType)
-        case _: Sum | _: Average => call.dataType == DoubleType && Sums.inSparkOrder
-        case _                   => true
-      }
-    case other => Expressions.dependsOnPreviousRow(other)
-  })
+  def dependsOnOrder(plan: LogicalPlan, toLastDigit: Boolean): Boolean =
+    hasCollatedKey(plan) || plan.expressions.exists(_.exists {
+      case call: AggregateExpression =>
+        call.aggregateFunction match {
+          case _: Count            => false
+          case _: Min | _: Max     => hasDistinctTies(call.dataType)
+          case _: Sum | _: Average => call.dataType == DoubleType && toLastDigit
+          case _                   => true
+        }
+      case other => Expressions.dependsOnPreviousRow(other)
+    })
 
   /** Of the keys that are equal under a collation, an aggregation returns the first. */
   private def hasCollatedKey(plan: LogicalPlan): Boolean = {

@@ -44,14 +44,15 @@ final case class Query(
       throw obstacle.getOrElse(Query.TooManyRows)
     }
 
+  def withClause: String = if (definitions.isEmpty) "" else definitions.mkString("WITH ", ", ", " ")
+
   /** The statement. It returns one row more than the limit, to show that there are too many. Throws Unsupported. */
   def sql(maxBytes: Long): String = {
     val items =
       fetched.map(column => relation.columns.getOrElse(column.exprId, throw Value.unsupported(column.dataType)))
     (if (firstSteps.isEmpty) output else firstSteps.flatMap(_._1.expressions)).foreach(Nested.checkStored)
     val limit = if (relation.rows > Query.MaxRows) s" LIMIT ${Query.MaxRows + 1}" else ""
-    val prefix = if (definitions.isEmpty) "" else definitions.mkString("WITH ", ", ", " ")
-    prefix + relation.select(items.map(_.sql), sizeCheck(items, maxBytes) + relation.orderBy + limit)
+    withClause + relation.select(items.map(_.sql), sizeCheck(items, maxBytes) + relation.orderBy + limit)
   }
 
   /**

@@ -86,8 +86,9 @@ final class Tables(val copies: Copies) {
 
   /** The version that a leaf of a plan reads. */
   def find(leaf: LogicalPlan): Option[Version] = leaf match {
-    case scan: LakeScan => Some(scan.read.version)
-    case _              => keyOf(leaf).flatMap(key => Option(versions.get(key)))
+    case scan: NumberedScan => Some(scan.version)
+    case scan: LakeScan     => Some(scan.read.version)
+    case _                  => keyOf(leaf).flatMap(key => Option(versions.get(key)))
   }
 
   /** The tables that the leaves read, with domains for only the `needed` columns. Waits for loads. Throws Unsupported. */
@@ -153,6 +154,7 @@ object Tables {
   /** The position in the version of each column of a leaf. */
   def positions(leaf: LogicalPlan): Seq[Int] = leaf match {
     case scan: DataSourceV2ScanRelation => scan.output.map(column => scan.relation.table.schema.fieldIndex(column.name))
+    case _: NumberedScan                => leaf.output.indices.init
     case _                              => leaf.output.indices
   }
 

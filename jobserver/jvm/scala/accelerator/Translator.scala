@@ -4,7 +4,7 @@ import scala.collection.mutable
 import scala.util.Try
 
 import org.apache.spark.sql.catalyst.expressions._
-import org.apache.spark.sql.catalyst.expressions.aggregate.AggregateExpression
+import org.apache.spark.sql.catalyst.expressions.aggregate.{AggregateExpression, Count, Max, Min}
 import org.apache.spark.sql.catalyst.planning.PhysicalAggregation
 import org.apache.spark.sql.catalyst.plans._
 import org.apache.spark.sql.catalyst.plans.logical._
@@ -63,9 +63,9 @@ final class Translator(tableOf: LogicalPlan => (Table, Seq[Int])) extends Predic
 
   /**
    * Translates a plan. The checks form a branch of their own, which returns no rows. DuckDB therefore evaluates them even
-   * if it can skip the rows that they concern.
+   * if it can skip the rows that they concern. A result that `isStored` may have any size.
    */
-  def apply(root: LogicalPlan): Query = {
+  def apply(root: LogicalPlan, isStored: Boolean = false): Query = {
     mayCheck = root.exists(_.expressions.exists(_.exists(Expressions.dividesByVariable)))
     val result = query(root)
     val rows = result.relation
@@ -74,7 +74,7 @@ final class Translator(tableOf: LogicalPlan => (Table, Seq[Int])) extends Predic
       val branch = s"SELECT 1 AS unused WHERE if(${checks.mkString(" OR ")}, error('${Query.CheckFailed}'), false)"
       below.copy(from = s"(FROM ${below.from} UNION ALL BY NAME $branch)")
     }
-    result.checkSize()
+    if (!isStored) result.checkSize()
     result.copy(relation = if (checks.isEmpty) rows else checked, definitions = definitions.toVector)
   }
 
@@ -184,7 +184,15 @@ final class Translator(tableOf: LogicalPlan => (Table, Seq[Int])) extends Predic
     }
     val position = Numbers.constant(0).copy(sql = s"$alias.rowid")
     val whole = Scan(position.sql, table.partitionEnds)
-    Relation(s"${table.relation} $alias", columns.toMap, Seq(SortKey(position)), capped(table.rows), Nil, Some(whole))
+    val file = Some(leaf).collect { case scan: NumberedScan => scan.output.last.exprId -> scan.fileAt(position.sql) }
+    Relation(
+      s"${table.relation} $alias",
+      columns.toMap ++ file,
+      Seq(SortKey(position)),
+      capped(table.rows),
+      Nil,
+      Some(whole)
+    )
   }
 
   /** Columns whose values cannot be translated are omitted, like those that are not loaded. */
@@ -280,8 +288,11 @@ final class Translator(tableOf: LogicalPlan => (Table, Seq[Int])) extends Predic
     val aliased = values.map(_.copy(sql = name()))
     val groupBy = if (keys.isEmpty) "" else keys.indices.map(_ + 1).mkString(" GROUP BY ", ", ", "")
     val guard = if (input.rows < MaxRows) "" else s" HAVING if(count(*) <= $MaxRows, true, error('too many rows'))"
+    def items(sqls: Seq[String]) = sqls.zip(aliased).map { case (inner, outer) => s"$inner AS ${outer.sql}" }
+    val known = if (input.scan.isDefined) calls.flatMap(fromStatistics(_, node.child)) else Nil
     val select =
-      input.select(values.zip(aliased).map { case (inner, outer) => s"${inner.sql} AS ${outer.sql}" }, groupBy + guard)
+      if (known.length == values.length) items(known.map(number => s"($number)::BIGINT")).mkString("SELECT ", ", ", "")
+      else input.select(items(values.map(_.sql)), groupBy + guard)
     val order = aliased.take(keys.length).map(SortKey(_))
     val most = keyValues.map(_.domain).map {
       case whole: Whole => whole.max - whole.min + 2 // and null
@@ -290,6 +301,22 @@ final class Translator(tableOf: LogicalPlan => (Table, Seq[Int])) extends Predic
     val from = if (mayCheck) define(select) else s"($select)"
     val rows = if (keys.isEmpty) BigInt(1) else most.product.min(input.rows)
     project(start(Relation(from, output.map(_.exprId).zip(aliased).toMap, order, rows), output), results)
+  }
+
+  /** The result of a call on a whole table, if that needs no scan. */
+  private def fromStatistics(call: AggregateExpression, input: LogicalPlan): Option[BigInt] = input match {
+    case Project(list, child) if list.forall(_.isInstanceOf[Attribute]) => fromStatistics(call, child)
+    case leaf: LeafNode if call.filter.isEmpty && !call.isDistinct =>
+      val (table, positions) = tableOf(leaf)
+      def position(column: Expression) = positions.lift(leaf.output.indexWhere(_.semanticEquals(column)))
+      def extremes(column: Expression) = position(column).flatMap(table.extremes).collect { case all: Whole => all }
+      call.aggregateFunction match {
+        case Count(Seq(one)) if one == Literal(1) || position(one).exists(table.isComplete) => Some(BigInt(table.rows))
+        case Min(column) => extremes(column).map(_.min)
+        case Max(column) => extremes(column).map(_.max)
+        case _           => None
+      }
+    case _ => None
   }
 
   /** DuckDB stores a window's rows, so the limits of its memory and disk take the place of a guard on their number. */
@@ -436,7 +463,7 @@ object Translator {
   private val MaxRows = BigInt(1000000000)
   private val MaxPairs = BigInt(100000000)
   private val MaxLength = 1000000
-  private val MaxInlineValues = 2000
+  val MaxInlineValues = 2000
   private val MaxPartitions = 64
   private val MaxRowsBelowLimit = 10000
   private val MayFail = Unsupported("a join key might cause an error, such as a division by zero")
