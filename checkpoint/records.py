@@ -26,8 +26,8 @@ _LIVE = b',"live":{'
 """Marks the JSON line of an object with segments, stream batches or a retention period. It cannot occur inside a string."""
 _DERIVED = b'{"definition":{'
 """Begins the JSON line of an object with a definition, because the keys are sorted. It cannot occur inside a string."""
-_TABLE = (b',"table":{"created_by":', b',"revised":{', b',"follows":{"')
-"""Mark the JSON line of an object with table details, revised segments or followed views. They cannot occur in a string."""
+_TABLE = (b',"table":{"created_by":', b',"revised":{', b',"follows":{"', b',{"position":"')
+"""Mark the JSON line of an object with table details, revised segments, followed views or positions. No string has them."""
 
 VIEW = "materialized view"
 """The `Definition.kind` of a materialized view."""
@@ -95,11 +95,15 @@ def checksums_of(files: Iterable[FileEntry]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class StreamBatch:
-    """A batch of a streaming query. `location` identifies where its offsets are stored. Spark assigns `query_id` and `number`."""
+    """A batch of a streaming query. `location` identifies where its offsets are stored. Spark assigns `query_id` and `number`.
+
+    `position` names the state of the source after the batch, if the source keeps it in `stream_positions.py`.
+    """
 
     location: str
     query_id: str
     number: int
+    position: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -409,7 +413,7 @@ def _object(plain: Mapping[str, Any]) -> NamedObject:
         fields |= {
             "segments": tuple(DataSegment(*row) for row in rows),
             "ancestors": tuple(live["ancestors"]),
-            "batches": tuple(StreamBatch(*batch) for batch in live["batches"]),
+            "batches": tuple(StreamBatch(*batch[:3], **dict(*batch[3:])) for batch in live["batches"]),
             "retention": None if live["retention"] is None else Retention(*live["retention"]),
             "lineage": live.get("lineage", ""),
         }
@@ -464,6 +468,9 @@ def _plain_live(item: NamedObject) -> dict[str, Any]:
         **({"revised": revised} if revised else {}),
         **({"lineage": item.lineage} if item.lineage else {}),
         "ancestors": item.ancestors,
-        "batches": [astuple(batch) for batch in item.batches],
+        "batches": [
+            [*astuple(one)[:3], *([{"position": one.position}] if one.position else [])]
+            for one in item.batches
+        ],
         "retention": None if item.retention is None else astuple(item.retention),
     }

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from checkpoint import layout
+from checkpoint import layout, stream_positions
 from checkpoint.base import Base, newest_good
 from checkpoint.contents import Contents, full_manifest
 from checkpoint.epoch import list_manifests
@@ -95,7 +95,11 @@ class Capturer:
         # A file of a saved state is either damaged, which the caller finds, or has been replaced by a later commit.
         if (gone := states.keys() - stored.keys()) and not gone <= context.states(self._newest()).keys():
             problems.append("a saved session changed while it was read")
-        wanted = spark_files.rewound(streams, positions) | {one: stored[one] for one in states.keys() - gone}
+        layers = stream_positions.paths(base.objects.values())
+        problems += [f"{path} is missing" for path in sorted(layers - streams.keys())]
+        wanted = spark_files.rewound(streams, positions, layers) | {
+            one: stored[one] for one in states.keys() - gone
+        }
         wanted = context.absolute(
             wanted | visible(context.listing(REPORTS)) | visible(tables) | context.moved_aside()
         )

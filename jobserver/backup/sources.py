@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from checkpoint import layout, relocation
+from checkpoint import layout, relocation, stream_positions
 from checkpoint.base import Base, load, newest_good
 from checkpoint.epoch import list_manifests
 from checkpoint.errors import Damaged
@@ -86,7 +86,9 @@ def _state_of_copy(context: ContextFiles, newest: Base, secret: Secret) -> State
         )
         problems += [fault for fault in faults if fault not in problems]
     states = context.states(base)
-    files = context.data(base) | spark_files.rewound(streams, _positions(base, streams))
+    files = context.data(base) | spark_files.rewound(
+        streams, _positions(base, streams), stream_positions.paths(base.objects.values())
+    )
     files |= {path: size for path, size in context.listing("cells").items() if path in states}
     files |= visible(context.listing(layout.TABLES) | context.listing(REPORTS)) | context.moved_aside()
     return State(base, files, relocation.placeholders(context.files, context.id), problems)
@@ -102,6 +104,9 @@ def _faults(context: ContextFiles, base: Base, streams: Listing, intact: set[str
         for one, batch in batches.items()
         if layout.is_streaming(one) and f"{one}/offsets/{batch}" not in streams
     }
+    stuck.update(
+        one.rsplit("/", 2)[0] for one in stream_positions.paths(base.objects.values()) - streams.keys()
+    )
     stuck.update(spark_files.overtaken(streams, _positions(base, streams)))
     return [
         *map(str, damaged.values()),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple
 
 from checkpoint import layout
@@ -21,6 +21,7 @@ _STATE = re.compile(
     r"(.+?)/state/\d+/\d+/(?:[^/]+/)?(\d+)(?:_[\w-]+)?\.(?:delta|snapshot|zip|changelog)(?:\.crc)?"
 )
 _SOURCE = re.compile(r"(.+/sources/[^/]+)/(\d+)(?:\.compact)?")
+_LAYER = re.compile(r"streaming/[^/]+/files/[0-9a-f]{16}")
 _TABLE = re.compile(rf"{layout.TABLES}/(?:[^/]+\.db/)?+[^/]+/")
 _LOGS_KEPT = 3
 """Spark restarts a query from the last two entries of its logs, and regularly deletes the oldest ones."""
@@ -66,8 +67,11 @@ def advanced(before: Mapping[str, Position], batches: Mapping[str, int]) -> dict
     return {**before, **stored}
 
 
-def rewound(listing: Listing, to: Mapping[str, Position]) -> dict[str, int]:
-    """The files that the queries had at these positions. Batch n writes version n + 1 of a query's state."""
+def rewound(listing: Listing, to: Mapping[str, Position], layers: Container[str] = ()) -> dict[str, int]:
+    """The files that the queries had at these positions. Batch n writes version n + 1 of a query's state.
+
+    `layers` are the `stream_positions.paths` of the manifest.
+    """
     chosen, logs = visible(listing), defaultdict[tuple[str, str], list[int]](list)
     for path in list(chosen):
         if log := _LOG.fullmatch(path):
@@ -78,7 +82,7 @@ def rewound(listing: Listing, to: Mapping[str, Position]) -> dict[str, int]:
         last = getattr(to.get(location, Position()), name)
         for number in set(numbers) - set(sorted(each for each in numbers if each <= last)[-_LOGS_KEPT:]):
             del chosen[f"{location}/{name}/{number}"]
-    return chosen
+    return {path: size for path, size in chosen.items() if path in layers or not _LAYER.fullmatch(path)}
 
 
 def without_gaps(first: Listing, second: Listing) -> dict[str, int]:

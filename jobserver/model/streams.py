@@ -12,6 +12,8 @@ MAX_ENDED = 100
 """How many ended streaming queries a context remembers."""
 MAX_PER_JOB = 20
 """The maximum number of streaming queries that a job's record lists."""
+INPUT_CHANGED = "An input file changed after its batch was planned"
+"""Part of the error with which the query of a streaming table ends in order to start again at once. That is not a failure."""
 UNREADABLE_FILE = "jobserver.UnreadableFile"
 """The error class of a streaming table's job that has failed because of one file."""
 

@@ -116,7 +116,13 @@ class NamedWrites:
 
     def _store_batch(self, name: str, sink: Any, rows: Any, *, replace: bool) -> None:
         """Writes the batch again if ALTER TABLE commits first."""
-        appends, batch = self._registry.appends, StreamBatch(sink.key(), sink.queryId(), sink.batch())
+        position = self._spark.context.getLocalProperty("jobserver.stream.position")  # see InputSource.java
+        appends, batch = (
+            self._registry.appends,
+            StreamBatch(sink.key(), sink.queryId(), sink.batch(), position or ""),
+        )
+        if position is not None and batch in self._batches(name):
+            return  # that source repeats a stored batch without its rows, which must not replace the query's state
         while True:
             schema = self._registry.commits.check(name)
             try:

@@ -30,6 +30,7 @@ class StreamingTable:
     * `id` changes when the table starts from scratch, and `stream` whenever its job must start again (`Description.stream`).
     * `schema` (JSON) and `partitions` describe its files. `skipped` maps each property `skip.…` to a path.
     * The fields of `problems` are stored beside the other details.
+    * `cleans_in` is the ID of the context in which `cleanSource` was set. `is_cleaned`: it has removed files.
     * `error` is why the stream last failed, until it completes a batch.
     """
 
@@ -44,6 +45,8 @@ class StreamingTable:
     skipped: Mapping[str, str] = field(default_factory=dict)
     problems: Problems = field(default_factory=Problems)
     error: str | None = None
+    cleans_in: str | None = None
+    is_cleaned: bool = False
 
     @classmethod
     def of(cls, definition: Definition | None) -> StreamingTable | None:
@@ -58,6 +61,8 @@ class StreamingTable:
     def stored(self) -> Definition:
         details = asdict(self) | self.problems.plain()
         del details["problems"]
+        if not (self.cleans_in or self.is_cleaned):
+            del details["cleans_in"], details["is_cleaned"]
         return Definition(DerivedKind.TABLE.value, details.pop("query"), details.pop("settings"), details)
 
     def properties(self, retention: Retention | None) -> dict[str, str]:

@@ -1,50 +1,42 @@
-"""Reads the files of a streaming table, infers their schema, and finds the file that has made a batch fail."""
+"""Turns pieces of a streaming table's files into rows (`InputReader.java`), and finds the file that has made a batch fail."""
 
 from __future__ import annotations
 
+import json
 import re
+from base64 import b64encode
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from py4j.protocol import Py4JJavaError
-from pyspark.errors import AnalysisException, PySparkException
+from pyspark.errors import PySparkException
 from pyspark.sql import Column, DataFrame
 from pyspark.sql import functions as f
-from pyspark.sql.types import StringType, StructField, StructType, TimestampType
+from pyspark.sql.types import StringType, StructField, StructType
 
-from jobserver.driver.ingest import records
-from jobserver.driver.ingest.records import CORRUPT, quoted
+from jobserver.driver.ingest import records, schemas
+from jobserver.driver.ingest.file_facts import Piece
+from jobserver.driver.ingest.folder import InputFolder, Unlistable
+from jobserver.driver.ingest.records import CORRUPT, RESCUED
 from jobserver.driver.ingest.source import Source
+from jobserver.driver.jvm import java_classes
 from jobserver.model.derived import StatementRefused
+from jobserver.model.streams import INPUT_CHANGED
 from jobserver.pyspark_compat import handles
 
-RESCUED = "_rescued_data"
-MALFORMED = "malformed"
-"""The name of the observed metric with a batch's number of malformed records, and one file that has some."""
 SAMPLE_FILES = 1000
-
-_DEFAULTS = {
-    "recursiveFileLookup": "true",
-    "maxFilesPerTrigger": "1000",
-    "maxFileAge": "36500d",  # by default, Spark ignores a file that is a week older than the newest one
-    "header": "true",
-    "escape": '"',
-    "mergeSchema": "true",
-}
-_FIXED = {
-    "mode": "PERMISSIVE",
-    "columnNameOfCorruptRecord": CORRUPT,
-    # These override `spark.sql.files.*`, with which a damaged file would lose its rows silently.
-    "ignoreCorruptFiles": "false",
-    "ignoreMissingFiles": "false",
-}
-_ARCHIVE = r"(?i)\.(zip|7z|rar|xz|tgz|tar(\.\w+)?)$"
-_ISO_TIME = r"\A\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d{1,6}0*)?)?(Z|[-+]\d\d(:?\d\d)?)?\z"
+OPEN_COST, MIN_TASK = 16 << 10, 4 << 20
+"""Opening a file counts as reading this many bytes, and a task gets at least that many."""
+_METADATA = (
+    "struct<file_path: string, file_name: string, file_size: bigint, file_block_start: bigint, "
+    "file_block_length: bigint, file_modification_time: timestamp{}>"
+)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Files:
     """The files of a source. `schema` includes the `partitions`, whose values are in folder names such as `day=1`."""
 
@@ -69,109 +61,108 @@ class Files:
         if "schema" in source.options:
             schema = session.createDataFrame([], source.options["schema"]).schema
         else:
-            schema = empty.inferred(sample) if source.format in ("json", "csv", "parquet") else StructType()
+            schema = (
+                schemas.inferred(session, source, sample)
+                if source.format in ("json", "csv", "parquet")
+                else StructType()
+            )
         fields = [field for field in schema.fields if field.name not in (RESCUED, CORRUPT)]
         fields += [StructField(name, StringType()) for name in partitions if name not in schema.names]
         return cls(session, source, StructType(fields), partitions)
 
-    def stream(self) -> DataFrame:
-        """The streaming DataFrame that the table's query reads."""
-        return self._rows(self.session.readStream, self.source.path)
-
-    def first_unreadable(self, urls: Sequence[str]) -> tuple[str, Exception] | None:
-        """The path and the error of the first file that cannot be read. Spark's own errors do not always name the file."""
+    def existing(self) -> list[str]:
+        """The sorted URLs of the files that are not empty. Raises StatementRefused if the folder cannot be listed."""
         try:
-            rows = self._rows(self._exact_reader(), list(map(unquote, urls)))
+            listed = self.folder().changes(None)
+        except Unlistable as error:
+            is_missing = str(error).endswith("does not exist")
+            if is_missing and re.search(r"[*?\[{]", self.source.path):
+                return []
+            raise StatementRefused(f"[PATH_NOT_FOUND] {error}" if is_missing else str(error)) from None
+        return sorted(quote(path, "/:=@") for path, stat in listed.items() if stat and stat.size)
+
+    def folder(self) -> InputFolder:
+        return InputFolder(self.session, self.source, self._columns, self.skipped)
+
+    def stream(self) -> DataFrame:
+        """The streaming DataFrame that the table's query reads. Each run of a query needs a `new_source`."""
+        self.session.conf.set("spark.sql.streaming.pollingDelay", "1ms")  # the source itself waits
+        reader = handles.java_session(self.session).readStream().format("jobserver.InputSource$Provider")
+        return self._rows(reader.schema(self._raw_schema).option("id", str(id(self))).load())
+
+    def new_source(self) -> Any:
+        return java_classes.new(self.session, "InputSource", str(id(self)), self.source.path, self._reader)
+
+    def tasks(self, pieces: Collection[Piece]) -> str:
+        """Splits large pieces and groups small ones. Each line of the result describes a task."""
+        total = sum(one.after.offset - one.before.offset + OPEN_COST for one in pieces)
+        target = MIN_TASK
+        if total > target:
+            largest = handles.java_session(self.session).sessionState().conf().filesMaxPartitionBytes()
+            target = max(target, min(largest, total // self.session.sparkContext.defaultParallelism + 1))
+        tasks, room = [list[object]()], target
+        for _, before, after, (dialect, terminator), is_packed in pieces:
+            start, end = before.offset, after.offset
+            fields = {
+                "path": after.path, "size": after.stat.size, "modified": after.stat.modified, "key": after.key,
+                "start": start, "end": end, "mark": after.mark, "is_cut": before.is_cut, "dialect": dialect,
+                "terminator": b64encode(terminator).decode(),
+            }  # fmt: skip
+            can_split = self.source.format == "parquet" or (terminator and not is_packed)
+            while start < end:
+                if room <= 0:
+                    tasks.append([])
+                    room = target
+                stop = min(end, start + max(room, MIN_TASK)) if can_split else end
+                tasks[-1].append(fields | {"from": start, "to": stop})
+                start, room = stop, room - (stop - start) - OPEN_COST
+        return "\n".join(map(json.dumps, tasks))
+
+    def first_unreadable(self, pieces: Sequence[Piece]) -> tuple[str, Exception] | None:
+        """The path and the error of the first piece that cannot be read. Spark's own errors do not always name the file."""
+        try:
+            rows = self._rows(self._reader.frame(self.tasks(pieces), False))
             handles.java_frame(rows).queryExecution().toRdd().count()
         except (Py4JJavaError, PySparkException) as error:
-            if len(urls) == 1:
-                return unquote(urls[0]), error
-            half = len(urls) // 2
-            return self.first_unreadable(urls[:half]) or self.first_unreadable(urls[half:])
+            if len(pieces) == 1:
+                return None if INPUT_CHANGED in str(error) else (pieces[0].after.path, error)
+            half = len(pieces) // 2
+            return self.first_unreadable(pieces[:half]) or self.first_unreadable(pieces[half:])
         return None
 
-    def _options(self) -> dict[str, str]:
-        # Spark reads CSV columns by position, so compare each header with the schema, unless a column has no name there.
-        unnamed = any(re.fullmatch(r"_c\d+", name) for name in self.schema.names)
-        options = {**_DEFAULTS, "enforceSchema": str(unnamed), **self.source.options, **_FIXED}
-        if self.source.format == "json":
-            options["wholeText"] = options.get("multiLine", "false")
-        return options
+    @property
+    def _columns(self) -> StructType:
+        return StructType([field for field in self.schema.fields if field.name not in self.partitions])
 
-    def _exact_reader(self) -> Any:
-        return self.session.read.option("__globPaths__", "false")
-
-    def existing(self) -> list[str]:
-        """The sorted URLs of the files. Raises AnalysisException if the folder does not exist."""
-        try:
-            return sorted(self.session.read.options(**self._options()).text(self.source.path).inputFiles())
-        except AnalysisException as error:
-            if "PATH_NOT_FOUND" in str(error) and re.search(r"[*?\[{]", self.source.path):
-                return []
-            raise
-
-    def inferred(self, urls: Sequence[str]) -> StructType:
-        form, options = self.source.format, self._options() | {"inferSchema": "true", "enforceSchema": "true"}
-        reader = self._exact_reader().format(form).options(**options)
-        rows = reader.load(list(map(unquote, urls))) if urls else None
-        if rows is None or not set(rows.columns) - {CORRUPT}:
-            raise StatementRefused(
-                f"The schema cannot be inferred, because {self.source.path} has no {form} records yet. "
-                "Add a file, or an option such as schema => 'at timestamp, site string'."
-            )
-        texts = [name for name, kind in rows.dtypes if kind == "string" and name != CORRUPT]
-        if form != "json" or not texts:
-            return rows.schema
-        # Spark's option `inferTimestamp` would also take a string such as "12345" for a year.
-        iso = rows.agg(*(f.min(f.col(quoted(name)).rlike(_ISO_TIME)) for name in texts)).first()
-        times = {name for name, is_time in zip(texts, iso, strict=True) if is_time}
-        return StructType(
-            [StructField(one.name, TimestampType()) if one.name in times else one for one in rows.schema]
+    @cached_property
+    def _parser(self) -> Any:
+        if self.source.format == "parquet":
+            return None
+        return java_classes.new(
+            self.session, "RecordParser", records.parser_spec(self.session, self.source, self._columns)
         )
 
-    def _rows(self, reader: Any, path: str | list[str]) -> DataFrame:
-        form, options = self.source.format, self._options()
-        schema = StructType([field for field in self.schema.fields if field.name not in self.partitions])
-        if form in ("csv", "parquet"):
-            reader = reader.format(form).schema(
-                records.with_corrupt_column(schema) if form == "csv" else schema
-            )
-        else:
-            reader = reader.format("text")
-        frame = reader.options(**options).load(path)
-        if self.skipped:  # Spark applies this filter to the list of files, so it never opens them
-            frame = frame.where(~f.col("_metadata.file_path").isin([self._url(one) for one in self.skipped]))
-        if form != "parquet":
-            is_archive = f.col("_metadata.file_name").rlike(_ARCHIVE)
-            frame = _failing(
-                frame, is_archive, f.lit("Archives and xz files are not supported; use gzip or bzip2")
-            )
-        added = [self._partition(name) for name in self.partitions]
+    @cached_property
+    def _raw_schema(self) -> Any:
+        if self._parser is not None:
+            return self._parser.schema().add("_metadata", _METADATA.format(""))
+        columns = handles.java_session(self.session).parseDataType(self._columns.json())
+        return columns.asNullable().add("_metadata", _METADATA.format(", row_index: bigint"))
+
+    @cached_property
+    def _reader(self) -> Any:
+        options = handles.jvm(self.session).PythonUtils.toScalaMap(
+            {**self.source.options, "returning_batch": "false"}
+        )
+        session = handles.java_session(self.session)
+        return java_classes.new(self.session, "InputReader", session, self._raw_schema, self._parser, options)
+
+    def _rows(self, raw: Any) -> DataFrame:
+        frame, added = DataFrame(raw, self.session), [self._partition(name) for name in self.partitions]
         added += [f.col("_metadata")] if self.source.after_metadata else []
-        if form in ("text", "parquet"):
-            return frame.select("*", *added)
-        if form == "json":
-            return self._rescued(records.from_json(frame, schema, options), added)
-        return self._rescued(
-            records.from_csv(frame) if form == "csv" else records.from_access_log(frame), added
-        )
-
-    def _rescued(self, parsed: DataFrame, added: Sequence[Column]) -> DataFrame:
-        malformed, extra, file = f.col("malformed"), f.col("extra"), f.col("_metadata.file_path")
-        if self.source.options.get("mode", "").upper() == "FAILFAST":
-            message = f.concat(f.lit("Malformed record: "), f.substring(malformed, 1, 200))
-            parsed = _failing(parsed, malformed.isNotNull(), message)
-        # Count before the table's query, which may filter these records out.
-        parsed = parsed.observe(MALFORMED, f.count(malformed), f.max(f.when(malformed.isNotNull(), file)))
-        own = f.to_json(
-            f.struct(malformed.alias(CORRUPT), file.alias("_file_path")), {"ignoreNullFields": "true"}
-        )
-        both = f.concat(f.regexp_replace(extra, r"\}\z", ","), f.regexp_replace(own, r"\A\{", ""))
-        rescued = f.when(extra.isNotNull(), both).when(malformed.isNotNull(), own)
-        names = [name for name in parsed.schema["row"].dataType.names if name != CORRUPT]
-        return parsed.select(
-            *(f.col("row")[name].alias(name) for name in names), *added, rescued.alias(RESCUED)
-        )
+        if self._parser is None:
+            return frame.select(*map(records.quoted, self._columns.names), *added)
+        return records.finished(frame, self.source, added)
 
     def _partition(self, name: str) -> Column:
         folder = f.regexp_extract("_metadata.file_path", rf".*/\Q{name}\E=([^/]*)/", 1)
@@ -180,13 +171,3 @@ class Files:
         value = text.cast(self.schema[name].dataType)
         error = f.raise_error(f.concat(f.lit(f"Invalid value of the partition column {name}: "), text))
         return f.when(text.isNotNull() & value.isNull(), error).otherwise(value).alias(name)
-
-    def _url(self, path: str) -> str:
-        """A path as `_metadata.file_path` spells it."""
-        hadoop = handles.jvm(self.session).org.apache.hadoop.fs.Path
-        system = hadoop(path).getFileSystem(handles.java_context(self.session).hadoopConfiguration())
-        return str(hadoop(system.makeQualified(hadoop(path)).toString()).toUri().toString())
-
-
-def _failing(frame: DataFrame, condition: Column, message: Column) -> DataFrame:
-    return frame.where(f.when(condition, f.raise_error(message)).isNull())

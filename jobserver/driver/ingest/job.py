@@ -7,13 +7,17 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from pyspark.errors import StreamingQueryException
 
 from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
-from jobserver.driver.ingest.files import MALFORMED
+from jobserver.driver.ingest.file_facts import DamagedFile
+from jobserver.driver.ingest.follower import Follower
 from jobserver.driver.ingest.query import TableQuery
+from jobserver.driver.ingest.records import MALFORMED
+from jobserver.driver.ingest.source import KAFKA
 from jobserver.driver.ingest.tables import StreamingTables
 from jobserver.driver.orders import JobFailed, RunOrder
 from jobserver.driver.spark.root import prepare_thread
@@ -22,11 +26,13 @@ from jobserver.job_process.loading import error_info
 from jobserver.model import ErrorInfo
 from jobserver.model.causes import cause_first
 from jobserver.model.stream_problems import NoticeKind, RecordKind
-from jobserver.model.streams import UNREADABLE_FILE
+from jobserver.model.streams import INPUT_CHANGED, UNREADABLE_FILE
 from jobserver.pyspark_compat import handles
 
 CHECK_INTERVAL = 0.5
 """How often the job reads the progress of its query, in seconds."""
+FAILURE_TIMEOUT = 60.0
+"""How long a query may take to end after its source has failed, in seconds."""
 MAX_CAUSE = 600
 """The maximum length of the cause in an error, in characters."""
 
@@ -46,6 +52,7 @@ class StreamJob:
         self._name: str = config["table"]
         self._token: str = config["stream"]
         self._seen = ""
+        self._damage: DamagedFile | None = None
 
     def validate(self) -> list[str]:
         return []
@@ -61,14 +68,23 @@ class StreamJob:
         return json.dumps({"table": self._name})
 
     def _stream(self, query: TableQuery) -> None:
-        spark, table, running = self._tables.spark, query.table, None
+        spark, table, follower = self._tables.spark, query.table, None
         prepare_thread(spark, self._attempt, threading.get_ident(), handles.java_session(query.session), None)
         # Spark replaces the job group in the query's thread. The stream monitor finds the job through this property.
         spark.context.setLocalProperty("jobserver.job", self._attempt.group)
         try:
             writer = query.rows.writeStream.queryName(self._name)
             writer = writer.option("checkpointLocation", self._checkpoint(self._attempt, OFFSETS + table.id))
-            running = self._tables.start(self._name, self._token, lambda: writer.toTable(f"`{self._name}`"))
+            start = partial(
+                self._tables.start, self._name, self._token, lambda: writer.toTable(f"`{self._name}`")
+            )
+            if query.source.format != KAFKA:
+                follower = Follower(
+                    self._tables, self._name, table, query.files, partial(self._report, table)
+                )
+                self._follow(follower, start, table)
+                return
+            running = start()
             while running is not None and not self._await(running, table) and not self._attempt.killing:
                 pass
         except Exception as error:
@@ -77,14 +93,40 @@ class StreamJob:
                 time.sleep(CHECK_INTERVAL)
             if self._attempt.killing:
                 raise
-            failure = self._explain(query, running, error)
+            failure = self._explain(query, follower, error)
             self._change(table, lambda now: replace(now, error=failure.message))
             raise JobFailed(failure) from error
 
-    def _await(self, running: Any, table: StreamingTable) -> bool:
+    def _follow(self, follower: Follower, start: Callable[[], Any], table: StreamingTable) -> None:
+        """Starts the query again whenever a rotation overtakes a batch, because Spark cannot take a batch back."""
+        while not self._attempt.killing:
+            follower.prepare()
+            try:
+                if (running := start()) is not None:
+                    self._feed(follower, running, table)
+                return
+            except StreamingQueryException as error:
+                if INPUT_CHANGED not in str(error):
+                    raise
+            finally:
+                follower.source.stop()
+
+    def _feed(self, follower: Follower, running: Any, table: StreamingTable) -> None:
+        has_ended = False
+        while not (has_ended or self._attempt.killing):
+            try:
+                pause = follower.step()
+            except Exception as error:  # the owner restarts a job only if its query has failed
+                self._damage = error if isinstance(error, DamagedFile) else None
+                follower.source.fail(str(error) or repr(error))
+                self._await(running, table, FAILURE_TIMEOUT)
+                raise
+            has_ended = self._await(running, table, max(pause, 0.001))
+
+    def _await(self, running: Any, table: StreamingTable, seconds: float = CHECK_INTERVAL) -> bool:
         """Waits briefly, records the batches that have completed, and returns whether the query has ended."""
         try:
-            return bool(running.awaitTermination(CHECK_INTERVAL))
+            return bool(running.awaitTermination(seconds))
         finally:
             if not self._attempt.killing:
                 self._record_batches(handles.java_query(running), table)
@@ -127,21 +169,21 @@ class StreamJob:
         if now is not None and change(now) != now:
             self._tables.update(self._name, table.id, change)
 
-    def _explain(self, query: TableQuery, running: Any, error: Exception) -> ErrorInfo:
+    def _explain(self, query: TableQuery, follower: Follower | None, error: Exception) -> ErrorInfo:
         """The masked error. If a file has caused it, the message says how to skip that file."""
         assert self._attempt.secrets is not None
-        found = (
-            query.unreadable_file(running) if running and isinstance(error, StreamingQueryException) else None
-        )
+        found: tuple[str, Exception] | None = None
+        if self._damage is not None:
+            found = self._damage.args[0], OSError(self._damage.args[1])
+        elif follower and follower.pieces and isinstance(error, StreamingQueryException):
+            found = query.files.first_unreadable([*follower.pieces])
         info = cause_first(self._attempt.secrets.error(error_info(found[1] if found else error)))
         if found is None:
             return replace(info, stack="")  # or the runner would summarize the causes again
         cause = " ".join(info.message.split())[:MAX_CAUSE]
         skip = query.table.skip_statement(self._name, found[0])
-        deletes = query.source.options.get("cleanSource", "").lower() == "delete"
-        warning = "cleanSource also deletes a skipped file, so copy it first.\n" if deletes else ""
         return ErrorInfo(
-            f"The streaming table {self._name} cannot read the file {found[0]}: {cause}\n{warning}"
+            f"The streaming table {self._name} cannot read the file {found[0]}: {cause}\n"
             f"Repair the file and run REFRESH STREAMING TABLE `{self._name}`, or skip the whole file with:\n{skip}",
             UNREADABLE_FILE,
         )

@@ -32,8 +32,6 @@ from jobserver.pyspark_compat.lazy_session import LazySession
 _SETTINGS = {
     # Unlike a trigger interval, this delay does not slow down a backlog. The default is 10 ms.
     "spark.sql.streaming.pollingDelay": "500ms",
-    # Otherwise, each poll of a folder with more than 32 subfolders would run a Spark job.
-    "spark.sql.sources.parallelPartitionDiscovery.threshold": "10000",
     # Otherwise, whether a record is malformed would depend on the columns that the query uses.
     "spark.sql.csv.parser.columnPruning.enabled": "false",
     # Spark 3.5 would fail the batch for a time that only its legacy parser accepts.
@@ -85,7 +83,7 @@ class TableQuery:
             options = {**_KAFKA_DEFAULTS, **self.source.options}
             stream = self.session.readStream.format("kafka").options(**options).load()
         else:
-            stream = self._files().stream()
+            stream = self.files.stream()
         stream.createOrReplaceTempView(self.source.view)
         rows = self.session.sql(self.source.query)
         return rows.drop("_metadata") if self.source.after_metadata == {"."} else rows
@@ -127,18 +125,8 @@ class TableQuery:
             if name is not None
         }
 
-    def unreadable_file(self, failed: Any) -> tuple[str, Exception] | None:
-        """The path and the error of the file that has caused the failure of this StreamingQuery, if a file has."""
-        batch = handles.java_query(failed).streamingQuery().lastExecution()
-        if batch is None or self.source.format == source.KAFKA:
-            return None
-        leaves = [
-            leaf for leaf in _items(batch.logical().collectLeaves()) if leaf.nodeName() == "LogicalRelation"
-        ]
-        urls = sorted({url for leaf in leaves for url in leaf.relation().inputFiles()})
-        return self._files().first_unreadable(urls) if urls else None
-
-    def _files(self) -> Files:
+    @cached_property
+    def files(self) -> Files:
         schema = StructType.fromJson(json.loads(self.table.schema or ""))
         return Files(
             self.session, self.source, schema, self.table.partitions, list(self.table.skipped.values())

@@ -20,7 +20,7 @@ from jobserver.model.sql_text import Token
 KAFKA = "kafka"
 
 _EVERY_FILE = "schema partitionColumns pathGlobFilter recursiveFileLookup maxFilesPerTrigger cleanSource sourceArchiveDir"
-_TEXTUAL = "mode multiLine timestampFormat timestampNTZFormat dateFormat timeZone locale"
+_TEXTUAL = "mode multiLine timestampFormat timestampNTZFormat dateFormat timeZone locale decimal dates"
 _FILE_OPTIONS = {
     "json": f"{_EVERY_FILE} {_TEXTUAL} allowComments allowUnquotedFieldNames allowUnquotedControlChars",
     "csv": f"{_EVERY_FILE} {_TEXTUAL} header enforceSchema sep delimiter quote escape comment encoding lineSep nullValue "
@@ -65,6 +65,11 @@ class Source:
         """The names in the option `partitionColumns`, or None without that option."""
         names = self.options.get("partitionColumns")
         return None if names is None else re.findall(r"[^\s,]+", names)
+
+    @property
+    def cleaning(self) -> str:
+        """The option `cleanSource`: `off`, `delete` or `archive`."""
+        return self.options.get("cleanSource", "off").lower()
 
     @property
     def credentials(self) -> list[str]:
@@ -162,6 +167,9 @@ def _files(values: dict[str, str]) -> tuple[str, str, dict[str, str]]:
     for flag in ("header", "multiLine", "recursiveFileLookup", "wholeText", "enforceSchema"):
         if options.get(flag, "true").lower() not in ("true", "false"):
             raise StatementRefused(f"The option {flag} must be true or false.")
+    for name, choices in (("decimal", ("point", "comma")), ("dates", ("dmy", "mdy", "ymd"))):
+        if options.get(name, choices[0]) not in choices:
+            raise StatementRefused(f"The option {name} must be one of {', '.join(map(repr, choices))}.")
     return form, path, options
 
 

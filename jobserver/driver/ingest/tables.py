@@ -7,14 +7,14 @@ import threading
 import time
 import uuid
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
-from checkpoint import layout
+from checkpoint import layout, relocation
 from checkpoint.errors import CheckpointError
-from checkpoint.records import Definition, NamedObject, Retention
+from checkpoint.records import Definition, NamedObject, Retention, StreamBatch
 from jobserver.driver.catalog.statements import Origin
 from jobserver.driver.ingest import definition, source
 from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
@@ -33,6 +33,7 @@ log = logging.getLogger(__name__)
 
 START_TIME = 5.0
 """How long a table may lack a running job after a change, before its description reports that, in seconds."""
+_CLEANED = "A full refresh loses the rows of all files that cleanSource has removed."
 
 
 class StreamingTables:
@@ -41,7 +42,7 @@ class StreamingTables:
     def __init__(self, spark: Spark, registry: Registry, folder: ContextFolder | None) -> None:
         self.spark = spark
         self._registry = registry
-        self._folder = folder
+        self.folder = folder
         self._turns: defaultdict[str, threading.Lock] = defaultdict(threading.Lock)
         self._renaming = threading.Lock()
         self._queries: dict[str, Any] = {}
@@ -59,6 +60,8 @@ class StreamingTables:
             return None
         read = source.parse(table.query)
         reason = f"It reads {read}."
+        if table.is_cleaned or read.cleaning != "off":
+            reason += f" {_CLEANED}"
         problems = self._problems(table)
         if problems.malformed:
             reason += f" Malformed records: {problems.malformed:,}, most recently in {problems.malformed_in}."
@@ -108,7 +111,11 @@ class StreamingTables:
                 _check_columns(record, TableQuery(self.spark, before, origin.attempt), query)
             schema = self._registry.appends.check(name)
         retention, skipped = definition.apply(table.skipped, statement.properties, schema)
-        table = replace(query.table, skipped=skipped)
+        cleans_in = self.folder.context_id if self.folder and query.source.cleaning != "off" else None
+        was_cleaning = before is not None and source.parse(before.query).cleaning != "off"
+        table = replace(
+            query.table, skipped=skipped, cleans_in=cleans_in, is_cleaned=table.is_cleaned or was_cleaning
+        )
         if before is None:
             self._start_from_scratch(name, table, empty, retention)
             return
@@ -127,6 +134,8 @@ class StreamingTables:
         self._fully_refreshed_by[name] = attempt
         if table.id.startswith(prefix) and not is_repeated:
             return
+        if origin.attempt and (table.is_cleaned or source.parse(table.query).cleaning != "off"):
+            origin.attempt.warn(_CLEANED)
         table = replace(_restarted(table), id=prefix + _new_id()[:8], problems=Problems())
         empty = TableQuery(self.spark, table, origin.attempt).checked_empty_frame(
             self._registry.appends.check(name)
@@ -182,16 +191,30 @@ class StreamingTables:
             with self._renaming:
                 yield
 
+    def batches(self, name: str) -> Sequence[StreamBatch]:
+        return record.batches if (record := self._registry.record(name)) else ()
+
+    def may_clean(self, table: StreamingTable) -> bool:
+        """A restored copy must not remove the input of its original. Release 0.4.0 did not store `cleans_in`."""
+        if table.cleans_in is None:
+            return self._registry.commits.journal.progress_of(relocation.KEY) is None
+        return self.folder is not None and table.cleans_in == self.folder.context_id
+
+    def begin_cleaning(self, name: str, table: StreamingTable) -> bool:
+        """Whether the stream may remove files now. The commit is the fence: a replaced driver does not get past it."""
+        self.update(name, table.id, lambda now: replace(now, is_cleaned=True))
+        return self.is_current(name, table.stream)
+
     def is_current(self, name: str, token: str) -> bool:
         return (table := self.find(name)) is not None and table.stream == token
 
     def remove_unused_offsets(self) -> None:
         """Removes the Spark checkpoints of tables that were dropped or have started from scratch."""
-        if self._folder is None:
+        if self.folder is None:
             return
         files, parent = (
-            self._folder.files,
-            self._folder.path(layout.streaming_path(OFFSETS).rpartition("/")[0]),
+            self.folder.files,
+            self.folder.path(layout.streaming_path(OFFSETS).rpartition("/")[0]),
         )
         try:
             stored = files.names(

@@ -12,6 +12,7 @@ from typing import Any
 from jobserver.model import AttemptRef
 from jobserver.model.causes import python_traceback, summary
 from jobserver.model.streams import (
+    INPUT_CHANGED,
     MAX_ENDED,
     MAX_PER_JOB,
     StreamBatch,
@@ -35,6 +36,7 @@ class Run:
     * `mask` hides the secrets of the job that started the query.
     * `idle`: the query has completed a trigger. `left_behind`: it was stopped only because its job ended.
     * `repeated`: an earlier run of this query in the same attempt has ended without an error.
+    * `replanning`: it has ended with INPUT_CHANGED, which is a failure only if its job ends without replacing it.
     * `dstreams`: it is a StreamingContext, which never has an `attempt`. `job_error`: why the job that started it has failed.
     """
 
@@ -46,6 +48,7 @@ class Run:
     left_behind: bool = False
     analysis_error: bool = False
     repeated: bool = False
+    replanning: bool = False
     dstreams: bool = False
     job_error: str | None = None
 
@@ -77,6 +80,9 @@ class Run:
             else:
                 self.end(StreamState.FAILED if self.job_error else StreamState.STOPPED, self.job_error, now)
         elif self.active and not report["active"]:
+            if self.attempt and not self.left_behind and INPUT_CHANGED in (report.get("error") or ""):
+                self.replanning = True
+                return
             failed = "error" in report and not self.left_behind
             self.analysis_error = failed and report["analysis_error"]
             self.end(
@@ -152,7 +158,7 @@ class Runs:
 
 def status(runs: list[Run], *, final: bool = False) -> StreamStatus:
     """Summarizes an attempt's runs. `final` means that the attempt has ended, so the job can no longer handle a failed query."""
-    failed = [run for run in runs if run.info.state is StreamState.FAILED]
+    failed = [run for run in runs if run.info.state is StreamState.FAILED or (final and run.replanning)]
     needed = [run for run in runs if run.active or (final and run.left_behind)] + (failed if final else [])
     settled = all(run.idle or run.info.last_batch is not None for run in needed)
     # The code that a job runs after its queries end may crash the driver in every attempt. A job with no running query is

@@ -40,7 +40,10 @@ class Site:
     def put(self, name, content):
         path, hidden = self.folder / name, self.folder / ".partial"
         path.parent.mkdir(parents=True, exist_ok=True)
-        hidden.write_bytes(content.encode() if isinstance(content, str) else content)
+        # A last line without a line break would arrive only after some seconds.
+        hidden.write_bytes(
+            content.removesuffix("\n").encode() + b"\n" if isinstance(content, str) else content
+        )
         hidden.rename(path)
         return path
 
@@ -99,7 +102,7 @@ def test_the_manuals_table_keeps_malformed_records_and_stops_at_a_damaged_file_u
     assert site.live.value(code, "lenient:create", site.context) == "streaming"
     assert site.sql("SELECT count(*) FROM plays") == [[0]]
     assert site.fact("properties", "") == "retention = 30d, retention.column = at"
-    bad = ['{"site": "b", "ms": "slow"}', '{"site": "c"', '{"site": "d"}{"site": "e"}', "null"]
+    bad = ['{"site": "b", "ms": "slow"}', '{"site": "c"', '{"site": "d"} e', "null"]
     old = site.put(".old", "\n".join(['\ufeff{"site": "a", "ms": 1}', "", *bad]))
     site.put("first.json", '[{"site": "f", "ms": 2}]')
     site.becomes("SELECT site, ms, _rescued_data FROM plays", [["f", 2, None]])
@@ -109,7 +112,7 @@ def test_the_manuals_table_keeps_malformed_records_and_stops_at_a_damaged_file_u
     site.fact("reason", r"Malformed records: 4, most recently in .*old\.json")
 
     whole = gzip.compress(ids(0, 20_000).encode())
-    site.put("part-17.json.gz", whole[: len(whole) // 2])
+    os.utime(site.put("part-17.json.gz", whole[: len(whole) // 2]), (0, 0))  # a recent one may be an upload
     site.put("later.json", '{"site": "g", "ms": 4}')
     assert "SET TBLPROPERTIES ('skip.1' = " in site.fact("error", r"cannot read the file .*part-17\.json\.gz")
     site.live.eventually(
@@ -137,11 +140,10 @@ def test_files_that_are_written_under_a_hidden_name_and_then_renamed_are_stored_
 
 def test_a_failed_stream_continues_after_the_statement_in_its_error(site):
     site.put("a.csv.bz2", bz2.compress('\ufeffid,name\r\n1,"a ""b"""\r\nx,y\r\n3,c,d\r\n'.encode()))
-    site.put("it's 100%.csv", "name,id\n5,6\n")
+    site.put("it's 100%.csv.gz", gzip.compress(b"title,code\n5,6\n"))
     site.sql(site.create("format => 'csv', schema => 'id int, name string', cleanSource => 'DELETE'"))
     error = site.fact("error", "100%")
-    assert "also deletes a skipped file" in error
-    assert "CSV header does not conform" in error
+    assert "has none of the columns" in error
     # A stream that has never completed a batch gets three attempts.
     site.live.eventually(lambda: site.streams(["FAILED"])[0]["error"], lambda shown: shown == error, PATIENCE)
     site.sql(error.splitlines()[-1])
@@ -153,8 +155,8 @@ def test_a_failed_stream_continues_after_the_statement_in_its_error(site):
 def test_an_inferred_schema_is_kept_and_new_fields_are_rescued(site):
     site.put("day=a%3Ab/1.json", '{"at": "2027-01-01T00:00:00Z", "zip": "12345", "tags": [{"k": 1}]}')
     site.sql(site.create("format => 'json'", "*, _metadata.file_name"))
-    types = ["timestamp", "array<struct<k:bigint>>", "string", "string", "string", "string"]
-    names = ["at", "tags", "zip", "day", "_rescued_data", "file_name"]
+    types = ["timestamp", "string", "array<struct<k:bigint>>", "string", "string", "string"]
+    names = ["at", "zip", "tags", "day", "_rescued_data", "file_name"]
     assert [row[:2] for row in site.sql("DESCRIBE plays")] == [
         list(pair) for pair in zip(names, types, strict=True)
     ]

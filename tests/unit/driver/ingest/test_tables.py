@@ -8,13 +8,11 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from pyspark.sql.types import StructType
 
 import jobserver
 from jobserver.driver.catalog.statements import Origin, Statements
-from jobserver.driver.ingest import source, tables
+from jobserver.driver.ingest import tables
 from jobserver.driver.ingest.definition import StreamingTable
-from jobserver.driver.ingest.files import Files
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import AttemptRef
 from jobserver.model.derived import DerivedKind
@@ -113,14 +111,6 @@ def test_the_password_in_a_path_is_masked_in_descriptions_and_results(registry, 
     ]
     assert "hunter22" not in json.dumps(shown)
     assert json.dumps(shown).count(f"ann:{MASK}@host") == 4
-
-
-def test_files_are_read_with_options_that_override_lenient_settings():
-    reader = Mock()
-    text = source.parse(QUERY.replace("json", "parquet"))
-    Files(SimpleNamespace(readStream=reader), text, StructType()).stream()
-    options = reader.format().schema().options.call_args.kwargs
-    assert (options["ignoreCorruptFiles"], options["ignoreMissingFiles"]) == ("false", "false")
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,85 @@
+"""Decides whether a file continues one that has disappeared. Pure.
+
+Equal content is necessary but not sufficient, because two deliveries can be equal. Names and modification times tell a rotation
+from a second delivery. Where they do not, the verdict says so.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import IntEnum
+from functools import lru_cache
+from posixpath import basename, dirname
+
+from jobserver.driver.ingest.file_facts import Head, Scan, Track
+
+PACKED = (".gz", ".bz2", ".zst", ".lz4", ".snappy", ".deflate")
+TEMPORARY = (".tmp", ".temp", ".part", ".partial", ".filepart", ".crdownload", ".inprogress", "._copying_")
+_ROTATION = re.compile(r"(?:\.\d[\d._:T-]*|[-_](?:19|20)\d\d-?\d\d[\d._:T-]*|[-_]\d{10}|\.old|\.bak)\Z")
+_NUMBER = re.compile(r"[._-](?=\d)")
+_LOG = re.compile(r"(?<!\.\d)(?<!\.\d\d)[._/](log|out|err)\Z|/(syslog|messages|current)\Z")
+
+
+class Verdict(IntEnum):
+    """How a file relates to a track, from the best match to none. The two in between are reported."""
+
+    SAME = 0
+    SHORTER_COPY = 1
+    PROBABLY_SAME = 2
+    PROBABLY_NEW = 3
+    NEW = 4
+
+
+def is_log_name(path: str) -> bool:
+    return bool(_LOG.search("/" + basename(path)))
+
+
+def unpacked(path: str) -> str:
+    return path.rpartition(".")[0] if path.endswith(PACKED) else path
+
+
+@lru_cache(maxsize=256)
+def family(path: str) -> str:
+    """The name without the suffixes of rotation and compression."""
+    return _ROTATION.sub("", unpacked(basename(path)))
+
+
+def former_names(path: str) -> set[str]:
+    """The names from which a rotation can have derived this one, such as `a.log` for `a.log.1.gz` or `a-2027-01-31.log`."""
+    name = unpacked(basename(path))
+    stem, dot, extension = name.rpartition(".")
+    names = {name, family(path)}
+    for found in _NUMBER.finditer(name):
+        names |= {name[: found.start()], name[: found.start()] + dot + extension}
+    if extension.isdecimal():
+        names.add(f"{stem}.{int(extension) - 1}{basename(path).removeprefix(name)}")
+    return names - {basename(path)}
+
+
+def verdict(
+    track: Track, path: str, head: Head, scan: Scan, *, is_prompt: bool, has_objects: bool
+) -> Verdict:
+    """Compares a file with a track that has left its path. `is_prompt`: the file appeared when the track disappeared."""
+    is_derived, is_live = basename(track.path) in former_names(path), track.role != "delivered"
+    has_key = head.key(track.key[0]) == track.key
+    if scan.marks.get(track.offset) != track.mark or not (has_key or track.offset):
+        # With copytruncate, the table can have lines that were written between the copy and the truncation.
+        begins_alike = (has_key or scan.length < track.key[0]) and head.lines() and head.has_lines_of(track)
+        if is_prompt and is_derived and begins_alike and scan.length < track.offset:
+            return Verdict.SHORTER_COPY if scan.stat.modified <= track.stat.modified else Verdict.PROBABLY_NEW
+        return Verdict.NEW
+    if track.status == "cleaned":
+        return Verdict.SAME if path != track.path == unpacked(path) else Verdict.NEW
+    has_grown, has_name = scan.length > track.length, basename(path) == basename(track.path)
+    if not track.offset or (scan.stat.modified == track.stat.modified and not has_grown):
+        return Verdict.SAME
+    if not is_prompt:
+        is_back = has_grown and (path == track.path or is_derived) and is_live
+        return Verdict.PROBABLY_SAME if is_back else Verdict.NEW
+    if path == track.path and not has_grown:
+        return Verdict.NEW
+    is_below = dirname(path).startswith(dirname(track.path) + "/")
+    is_rotation = is_below if has_name else family(path) == family(track.path)
+    if is_rotation or (is_live and (is_derived or has_grown)):
+        return Verdict.SAME
+    return Verdict.PROBABLY_SAME if has_grown or has_objects or is_derived else Verdict.PROBABLY_NEW

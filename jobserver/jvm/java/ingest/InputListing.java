@@ -1,0 +1,173 @@
+/* Lists the input files of a streaming table for ingest/folder.py. It returns only differences, so that an idle poll is cheap. */
+package jobserver;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.io.*;
+import java.net.URI;
+import java.nio.file.DirectoryStream;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.util.*;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.GlobExpander;
+import org.apache.hadoop.fs.GlobPattern;
+import org.apache.hadoop.fs.Path;
+
+public final class InputListing {
+    private final Configuration conf;
+    private final String pattern;
+    private final GlobPattern filter;
+    private final boolean recursive;
+    private final String excluded;
+    private Map known = new HashMap();
+
+    /** `pattern` and the folder `excluded` are qualified. `filter` and `excluded` may be null. */
+    public InputListing(Configuration conf, String pattern, String filter, boolean recursive, String excluded) {
+        this.conf = conf;
+        this.pattern = pattern;
+        this.filter = filter == null ? null : new GlobPattern(filter);
+        this.recursive = recursive;
+        this.excluded = excluded;
+    }
+
+    /** JSON that maps each changed path to its stat, or to null. Throws FileNotFoundException if the folder is missing. */
+    public String changes() throws IOException {
+        Map found = new HashMap(), changed = new HashMap();
+        boolean exists = false;
+        for (Object each : GlobExpander.expand(this.pattern)) {
+            String glob = (String) each, root = rootOf(glob);
+            List stat = InputFile.stat(root, this.conf);
+            exists |= stat != null;
+            String[] steps = root.equals(glob) ? new String[0] : glob.substring(root.length()).split("/");
+            this.walk(root, stat, steps, 0, found);
+        }
+        if (!exists) {
+            throw new FileNotFoundException("it does not exist");
+        }
+        String sinkLog = this.pattern + "/_spark_metadata"; // lists the files that a Spark stream has committed
+        if (!found.containsKey(this.pattern) && InputFile.stat(sinkLog, this.conf) != null) {
+            found.keySet().retainAll(this.inSparkLog(sinkLog, -1L, found).keySet());
+        }
+        for (Object path : found.keySet()) {
+            if (!found.get(path).equals(this.known.remove(path))) {
+                changed.put(path, found.get(path));
+            }
+        }
+        for (Object path : this.known.keySet()) {
+            changed.put(path, null);
+        }
+        this.known = found;
+        return NamedTables.JSON.writeValueAsString(changed);
+    }
+
+    /** The same for a JSON array of paths. */
+    public String changesOf(String paths) throws IOException {
+        Map changed = new HashMap();
+        for (String path : NamedTables.strings(paths)) {
+            List stat = InputFile.stat(path, this.conf);
+            if (!Objects.equals(stat, this.known.get(path))) {
+                changed.put(path, stat == null || stat.isEmpty() ? null : stat);
+            }
+        }
+        this.known.putAll(changed);
+        return NamedTables.JSON.writeValueAsString(changed);
+    }
+
+    /** JSON that maps those listed files that Spark's file source has read, up to its entry `last`, to their times back then. */
+    public String readBySpark(String log, long last) throws IOException {
+        return NamedTables.JSON.writeValueAsString(this.inSparkLog(log, last, this.known));
+    }
+
+    /** Reads line by line, because such a log can have millions of paths. A negative `last` stands for the newest entry. */
+    private Map inSparkLog(String log, long last, Map wanted) throws IOException {
+        Map found = new HashMap(), entries = this.children(new Path(log).toString());
+        long number = last;
+        for (Object name : entries.keySet()) {
+            if (last < 0 && ((String) name).matches("\\d+(\\.compact)?")) {
+                number = Math.max(number, Long.parseLong(((String) name).replace(".compact", "")));
+            }
+        }
+        StreamFiles files = new StreamFiles(new Path(log), this.conf);
+        for (boolean compact = false; number >= 0 && !compact; number--) {
+            compact = entries.containsKey(number + ".compact");
+            InputStream file = files.open(new Path(log, number + (compact ? ".compact" : "")));
+            try {
+                BufferedReader lines = new BufferedReader(new InputStreamReader(file, "UTF-8"));
+                lines.readLine(); // the version
+                for (String line = lines.readLine(); line != null; line = lines.readLine()) {
+                    JsonNode entry = NamedTables.JSON.readTree(line);
+                    String path = new Path(URI.create(entry.required("path").asText())).toString();
+                    if (wanted.get(path) != null) {
+                        found.put(path, entry.get("timestamp"));
+                    }
+                }
+            } finally {
+                file.close();
+            }
+        }
+        return found;
+    }
+
+    private void walk(String path, List stat, String[] steps, int depth, Map found) throws IOException {
+        if (stat == null || path.equals(this.excluded)) {
+            return;
+        }
+        String own = path.substring(path.lastIndexOf('/') + 1);
+        if (!stat.isEmpty()) {
+            if (depth >= steps.length && !isHidden(own) && (this.filter == null || this.filter.matches(own))) {
+                found.put(path, stat);
+            }
+        } else if (depth <= steps.length || (!isHidden(own) && (this.recursive || own.contains("=")))) {
+            GlobPattern step = depth < steps.length ? new GlobPattern(steps[depth]) : null;
+            Map children = this.children(path);
+            String prefix = own.isEmpty() ? path : path + "/";
+            for (Object each : children.keySet()) {
+                String name = (String) each;
+                if (step == null || (step.matches(name) && (!isHidden(name) || isHidden(steps[depth])))) {
+                    this.walk(prefix.concat(name), (List) children.get(name), steps, depth + 1, found);
+                }
+            }
+        }
+    }
+
+    /** The type of a local folder's file system. */
+    public String storeType() throws IOException {
+        return Files.getFileStore(InputFile.local(rootOf(this.pattern)).toPath()).type();
+    }
+
+    private static String rootOf(String glob) {
+        return glob.replaceFirst("[^/]*[*?\\[{\\\\].*", "");
+    }
+
+    private static boolean isHidden(String name) {
+        return name.startsWith(".") || (name.startsWith("_") && !name.contains("="));
+    }
+
+    /** The stats in a folder, by name. */
+    private Map children(String folder) throws IOException {
+        Map found = new HashMap();
+        try {
+            if (InputFile.local(folder) == null) {
+                for (FileStatus one : new Path(folder).getFileSystem(this.conf).listStatus(new Path(folder))) {
+                    found.put(one.getPath().getName(), InputFile.stat(one));
+                }
+                return found;
+            }
+            DirectoryStream entries = Files.newDirectoryStream(InputFile.local(folder).toPath());
+            try {
+                for (Object each : entries) {
+                    java.nio.file.Path entry = (java.nio.file.Path) each;
+                    found.put(entry.getFileName().toString(), InputFile.stat(entry));
+                }
+            } finally {
+                entries.close();
+            }
+        } catch (FileNotFoundException removed) {
+            found.clear();
+        } catch (NoSuchFileException removed) {
+            found.clear();
+        }
+        return found;
+    }
+}

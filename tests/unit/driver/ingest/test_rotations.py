@@ -1,0 +1,127 @@
+"""Seeded histories of log folders, whose changes interleave with every observation. ROTATION_SEEDS sets their number."""
+
+import itertools
+import os
+import random
+from collections import Counter
+
+import pytest
+
+from tests.fakes.input_folder import Folder, Stream
+
+SEEDS = int(os.environ.get("ROTATION_SEEDS", "60"))
+
+
+class Log:
+    """A server and its logrotate. Each is a generator that yields between two system calls."""
+
+    def __init__(self, folder, name, rng, is_lossy):
+        self.folder, self.path, self.rng, self.is_lossy = folder, f"/in/{name}", rng, is_lossy
+        self.old = rng.choice(["/in/", "/in/old/"]) + name
+        self.copies, self.is_dated, self.compress = rng.random() < 0.4, rng.random() < 0.4, rng.randrange(3)
+        self.header = b"" if self.copies else rng.choice([b"", b"#id\n", b"#" * 1100 + b"\n"])
+        self.file, self.rest = folder.put(self.path, self.header), b""
+        self.written = []
+
+    def write(self):
+        if not self.rest:
+            self.written.append(
+                f"{self.path} {len(self.written)} {'x' * self.rng.choice([1, 1, 400])}".encode()
+            )
+            self.rest = self.written[-1] + b"\n"
+        count = self.rng.choice([7, 999, 999]) if not self.copies else 999
+        self.folder.write(self.file, self.file.data + self.rest[:count])
+        self.rest = self.rest[count:]
+
+    def serve(self):
+        for _ in range(40):
+            yield self.write()
+        yield from self.finish_line()
+
+    def finish_line(self):
+        while self.rest:
+            yield self.write()
+
+    def rotate(self):
+        last = None
+        for day in range(1, 6):
+            yield from [None] * self.rng.randrange(8)
+            if self.is_lossy and self.rng.random() < 0.3:
+                yield from self.finish_line()
+                yield self.folder.write(self.file, b"")
+            if self.copies and not self.file.data:
+                continue  # notifempty
+            if last and self.compress == 2:
+                yield from self.gzip(last)
+            for number, suffix in itertools.product(range(day, 0, -1), ("", ".gz")):
+                if f"{self.old}.{number}{suffix}" in self.folder.files:
+                    yield self.folder.rename(
+                        f"{self.old}.{number}{suffix}", f"{self.old}.{number + 1}{suffix}"
+                    )
+            last = f"{self.old}-2027010{day}" if self.is_dated else f"{self.old}.1"
+            yield from self.copy_and_truncate(last) if self.copies else self.rename_and_reopen(last)
+            if self.compress == 1:
+                yield from self.gzip(last)
+
+    def rename_and_reopen(self, target):
+        yield self.folder.rename(self.path, target)
+        yield (new := self.folder.put(self.path))
+        yield from self.finish_line()
+        self.file = new
+        yield self.folder.write(new, self.header)
+
+    def copy_and_truncate(self, target):
+        yield (copy := self.folder.put(target))
+        yield self.folder.write(copy, self.file.data[: len(self.file.data) // 2])
+        yield self.folder.write(copy, self.file.data)
+        yield self.folder.write(self.file, b"")
+
+    def gzip(self, path):
+        plain = self.folder.files[path]
+        packed = self.folder.put(f"{path}.gz", plain.data[: len(plain.data) // 2])
+        packed.is_whole = False
+        yield
+        packed.is_whole = True
+        yield self.folder.write(packed, plain.data)
+        packed.modified = plain.modified
+        yield
+        yield self.folder.files.pop(path)
+
+
+def history(seed, is_lossy):
+    rng, folder = random.Random(seed), Folder()
+    logs = [Log(folder, name, rng, is_lossy) for name in ("access.log", "app.json")]
+    deliveries = (folder.put(f"/in/part-{number}.json", b"equal\n") for number in range(3))
+    actors = [deliveries, *(actor for log in logs for actor in (log.serve(), log.rotate()))]
+    stream, haste = Stream(folder, rng.choice([1, 3, 1000])), rng.choice([0, 0.05, 0.4])
+
+    def act(chance):
+        while actors and rng.random() < chance:
+            if next(actor := rng.choice(actors), actors) is actors:
+                actors.remove(actor)
+
+    folder.meanwhile = lambda: act(haste)
+    while actors:
+        act(0.6)
+        stream.now += 0.01
+        stream.poll(fully=rng.random() < 0.6, commits=rng.random() < 0.95)
+        if rng.random() < 0.03:
+            act(0.98)
+            stream.crash()
+    stream.run(200, 40)
+    return logs, stream
+
+
+@pytest.mark.parametrize("is_lossy", [False, True])
+def test_each_line_is_stored_once_and_only_truncations_without_a_copy_are_reported(is_lossy):
+    faults = {}
+    for seed in range(SEEDS):
+        logs, stream = history(seed, is_lossy)
+        stored = Counter(line for line in stream.lines if not line.startswith(b"#"))
+        written = Counter([b"equal"] * 3 + [line for log in logs for line in log.written])
+        kept = Counter(line for file in stream.folder.files.values() for line in file.data.splitlines())
+        missing, extra = (written & kept) - stored, stored - written
+        needless = [text for kind, text in stream.notices if kind != "lost" or stored == written]
+        if missing or extra or (needless and not is_lossy):
+            faults[seed] = missing.total(), extra.total(), stream.notices[:1]
+    assert not faults
