@@ -18,10 +18,9 @@ from urllib.request import url2pathname
 import psutil
 
 from benchmarks.cluster import QUIET_LIMIT, BenchCluster, Refused, cluster
-from benchmarks.dashboard_sides import CONTEXT, OverRest
+from benchmarks.dashboard_sides import ACCELERATED, CONTEXT, OverRest
 from benchmarks.measure import Effort, Goal, GoalBasis, Section, Series
 from jobserver.local.processes import wait_until
-from jobserver.model.contexts.accelerator import ACCELERATED
 
 CLICKHOUSE_PYTHON = Path(__file__).parents[1] / ".venv-clickhouse/bin/python"
 CLIENTS = 16

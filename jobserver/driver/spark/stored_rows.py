@@ -111,7 +111,7 @@ def concatenate(
 
     Queries use the segments' caches. If `task_bytes` is set, queries read the files instead, about that many bytes per task.
     """
-    frames = [handles.java_frame(segment) for segment in segments]
+    frames = java_classes.list_of(root.sparkContext, [handles.java_frame(segment) for segment in segments])
     return _frame_of(root, _java(root).concatenation(location, frames, schema, task_bytes))
 
 
