@@ -17,6 +17,7 @@
     backup.completed/<time>                       when the last successful backup began
     backup.holds/<expiry>-<backup>                suspends the cleanup during a backup
     cluster.incarnations/<number>-<id>            shows that a backup was restored
+    cluster.keys/<id>                             a key for credentials, encrypted with the cluster secret
     clients.sessions/<session>/…                  large payloads of a client session
     damage.reports/<context>.<hash>               a damaged folder that has not been repaired yet
     data.checksums/<name>                         the SHA-256 of a data file
@@ -232,6 +233,7 @@ def log_folder(job_id: str, attempt: int) -> str:
 
 DATA = "data"
 SESSIONS = "clients.sessions"
+KEYS = "cluster.keys"
 PROBES = "probes"
 """The folder in which servers test whether the store is writable."""
 TOKENS = "access.tokens"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from checkpoint.layout import OTHERS
+from checkpoint.layout import KEYS, OTHERS
 
-_FOLDERS = ("clients.sessions", "backup.files", "backup.indexes")
+_FOLDERS = ("clients.sessions", "backup.files", "backup.indexes", KEYS)
 _OF_CONTEXTS = ("manifest", "queries", "cells")
 
 

@@ -162,6 +162,30 @@ groups:
         annotations:
           summary: Stream {{ $labels.stream }} of context {{ $labels.context }} has completed no batch for 15 minutes.
           runbook_url: docs/troubleshooting.md#data-is-stale
+      - alert: JobServerStreamInputProblem
+        expr: sum by (job, context, stream, kind) (jobserver_stream_problems{kind=~"lost|ambiguous|warning"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Stream {{ $labels.stream }} of context {{ $labels.context }} reports a problem with its input ({{ $labels.kind }}).
+          runbook_url: docs/troubleshooting.md#a-streaming-table-reports-problems
+      - alert: JobServerStreamBadRecords
+        expr: |
+          sum by (job, context, stream, kind) (jobserver_stream_problems{kind=~"malformed|rescued"}) > 0
+          unless sum by (job, context, stream, kind) (jobserver_stream_problems)
+            == sum by (job, context, stream, kind) (jobserver_stream_problems offset 1h)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Stream {{ $labels.stream }} of context {{ $labels.context }} has read {{ $labels.kind }} records in the last hour.
+          runbook_url: docs/troubleshooting.md#a-streaming-table-reports-problems
+      - alert: JobServerStreamBehind
+        expr: sum by (job, context, stream) (jobserver_stream_unread_bytes) > 100e6
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Stream {{ $labels.stream }} of context {{ $labels.context }} has had over 100 MB of unread files for 15 minutes.
+          runbook_url: docs/troubleshooting.md#a-streaming-table-reports-problems
       # Compares an object's age with its usual age. Static data never fires, because its age is at most twice its median.
       - alert: JobServerDataStale
         expr: |

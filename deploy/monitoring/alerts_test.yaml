@@ -423,6 +423,40 @@ tests:
               summary: Stream orders of context shop has completed no batch for 15 minutes.
               runbook_url: docs/troubleshooting.md#data-is-stale
       - {eval_time: 18m, alertname: JobServerStreamStalled, exp_alerts: []}
+  - name: a streaming table loses input, reads malformed records once, and falls behind
+    interval: 1m
+    input_series:
+      - series: 'jobserver_stream_problems{job="jobserver",instance="h1",context="shop",stream="logs",kind="lost"}'
+        values: 1x30 0x40
+      - series: 'jobserver_stream_problems{job="jobserver",instance="h1",context="shop",stream="logs",kind="malformed"}'
+        values: 7x70
+      - series: 'jobserver_stream_unread_bytes{job="jobserver",instance="h1",context="shop",stream="logs"}'
+        values: 200000000x30 500x40
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: JobServerStreamInputProblem
+        exp_alerts:
+          - exp_labels: {job: jobserver, context: shop, stream: logs, kind: lost, severity: critical}
+            exp_annotations:
+              summary: Stream logs of context shop reports a problem with its input (lost).
+              runbook_url: docs/troubleshooting.md#a-streaming-table-reports-problems
+      - {eval_time: 65m, alertname: JobServerStreamInputProblem, exp_alerts: []}
+      - eval_time: 20m
+        alertname: JobServerStreamBadRecords
+        exp_alerts:
+          - exp_labels: {job: jobserver, context: shop, stream: logs, kind: malformed, severity: warning}
+            exp_annotations:
+              summary: Stream logs of context shop has read malformed records in the last hour.
+              runbook_url: docs/troubleshooting.md#a-streaming-table-reports-problems
+      - {eval_time: 65m, alertname: JobServerStreamBadRecords, exp_alerts: []}
+      - eval_time: 20m
+        alertname: JobServerStreamBehind
+        exp_alerts:
+          - exp_labels: {job: jobserver, context: shop, stream: logs, severity: warning}
+            exp_annotations:
+              summary: Stream logs of context shop has had over 100 MB of unread files for 15 minutes.
+              runbook_url: docs/troubleshooting.md#a-streaming-table-reports-problems
+      - {eval_time: 65m, alertname: JobServerStreamBehind, exp_alerts: []}
   - name: live data stops changing while its context moves to another server
     interval: 1m
     input_series:

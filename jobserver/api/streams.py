@@ -19,6 +19,7 @@ from jobserver.model import JobRecord
 from jobserver.model.access.grants import Kind, Level, allows
 from jobserver.model.ages import age_of
 from jobserver.model.errors import Forbidden
+from jobserver.model.stream_problems import COUNTS
 from jobserver.model.streams import StreamBatch, StreamInfo, StreamState
 
 HIDDEN_ERROR = "Only users who may view the job that started this stream can see its error."
@@ -51,7 +52,17 @@ _STREAM = record(
         "sources": {**array(TEXT), "description": "Empty if you may not view the job."},
         "sink": {**nullable(TEXT), "description": "Null if you may not view the job."},
         "error": {**nullable(TEXT), "description": "Why the latest run of the query ended."},
-    }
+    },
+    problems={
+        **record(
+            {
+                **{kind: {**WHOLE, "description": f"{label}."} for kind, label in COUNTS.items()},
+                "unreadBytes": nullable(WHOLE),
+                "messages": {**array(TEXT), "description": "Empty if you may not view the job."},
+            }
+        ),
+        "description": "Only for a streaming table. `ALTER STREAMING TABLE … CLEAR PROBLEMS` resets the counts.",
+    },
 )
 
 
@@ -128,7 +139,7 @@ async def _job(call: Call, job_id: str | None) -> JobRecord | None:
 
 def _described(call: Call, stream: StreamInfo, *, detailed: bool) -> dict[str, Any]:
     masked = call.limits.redaction.text
-    return {
+    described: dict[str, Any] = {
         "id": stream.id,
         "name": stream.name,
         "state": stream.state.value,
@@ -140,6 +151,14 @@ def _described(call: Call, stream: StreamInfo, *, detailed: bool) -> dict[str, A
         "sink": masked(stream.sink) if detailed and stream.sink else None,
         "error": stream.error and (masked(stream.error) if detailed else HIDDEN_ERROR),
     }
+    if (problems := stream.problems) is not None:
+        messages = list(map(masked, problems.messages())) if detailed else []
+        described["problems"] = {
+            **problems.counts,
+            "unreadBytes": problems.unread_bytes,
+            "messages": messages,
+        }
+    return described
 
 
 def _described_batch(call: Call, batch: StreamBatch) -> dict[str, Any]:

@@ -34,8 +34,8 @@ from jobserver.store.snapshots import Snapshot
 
 RETAINED = ("binaries", "results", "logs", "drivers.logs", layout.DRILLS)
 """The shared folders whose files the hold protects."""
-VOLATILE = (layout.DATA, data_checksums.FOLDER, layout.TOKENS, layout.SESSIONS)
-"""The shared folders whose files users can delete."""
+VOLATILE = (layout.DATA, data_checksums.FOLDER, layout.TOKENS, layout.SESSIONS, layout.KEYS)
+"""The shared folders whose files users can delete, or a rotation of the secret replaces."""
 
 
 def create(site: Site, repository: Repository) -> tuple[Index, list[str]]:
@@ -171,7 +171,9 @@ class _Run:
             files_below(files, layout.DATA)
         )
         added = {
-            path: size for path, size in files_below(files, layout.SESSIONS).items() if path not in earlier
+            path: size
+            for path, size in self._listed((layout.SESSIONS, layout.KEYS)).items()
+            if path not in earlier
         }
         staged = {path: content for path, content in earlier.items() if path not in deleted}
         return snapshot, {**staged, **self.copier.stage(added), DATABASE: export}

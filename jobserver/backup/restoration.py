@@ -10,6 +10,7 @@ import json
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import chain
 from uuid import uuid4
 
@@ -24,6 +25,7 @@ from checkpoint import (
     removal,
 )
 from checkpoint.contents import full_manifest
+from checkpoint.encryption import key_paths, rewrapped_key
 from checkpoint.epoch import list_manifests
 from checkpoint.errors import AlreadyExists, Corrupt, Missing
 from checkpoint.files import Content
@@ -92,6 +94,7 @@ class Restoration:
         ids = {one: incarnation.context_id(one) if one in active else one for one in states}
         restored = {one: self._copy_context(one, ids[one], states[one], records.get(one)) for one in states}
         self._copy_shared(ids)
+        self._copy_keys()
         if not has_tokens:
             self._copy_tokens()
         self._refuse_damage()
@@ -136,6 +139,7 @@ class Restoration:
             path = layout.binary_path(digest)
             site.database.keep_binary(digest, stored.get(path, 0))
             self._copy_file(path, path)
+        self._copy_keys()
         self._refuse_damage()
         new = str(uuid4())
         try:
@@ -145,7 +149,7 @@ class Restoration:
             raise
         changes = RowChanges(site.database.now(), {old: restored})
         site.database.add_context(name, list(changes.of_context(self.source.rows(), old_name, name)))
-        return Restored({name: restored.id}, (), self._problems, {name: old})
+        return Restored({name: restored.id}, (), self._problems, {name: old}, self._warnings)
 
     def _read_rows(self) -> dict[str, list[Values]]:
         """Checks the whole export, and returns the rows that decide which files are restored."""
@@ -250,6 +254,25 @@ class Restoration:
                 self._warnings.append(
                     f"the token {path} was left out, because neither the cluster secret nor --secret-file matches its signature"
                 )
+            else:
+                self._write(path, data)
+
+    def _copy_keys(self) -> None:
+        """A running cluster may be using a key, so its file is replaced atomically."""
+        site = self.site
+        for path in key_paths(self.source.files):
+            try:
+                data = rewrapped_key(self.source.files.read(path), site.secret)
+            except (Missing, Corrupt) as error:
+                self._problems.append(f"the copy of {path} is damaged: {error}")
+                continue
+            if data is None:
+                self._warnings.append(
+                    f"the key {path} for Kafka credentials was left out, because neither the cluster secret nor --secret-file "
+                    "decrypts it"
+                )
+            elif path in key_paths(site.files):
+                persist(partial(site.files.replace, path, data))
             else:
                 self._write(path, data)
 

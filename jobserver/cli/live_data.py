@@ -8,12 +8,13 @@ from typing import Any
 
 from jobserver.cli import shown
 from jobserver.model.ages import age_text
+from jobserver.model.stream_problems import COUNTS
 
 _STREAM_COLUMNS = ("id", "name", "state", "batch", "age", "rows", "in/s", "processed/s", "backlog", "job")
 
 
 def show_streams(context: str, streams: Sequence[Mapping[str, Any]]) -> None:
-    """Prints one row for each streaming query, and then the errors of the queries that are not `STOPPED`."""
+    """Prints one row for each streaming query, and then the errors of the queries that are not `STOPPED`, and all problems."""
     if not streams:
         shown.say(f"Context {context} has no streams.")
         return
@@ -27,6 +28,16 @@ def show_streams(context: str, streams: Sequence[Mapping[str, Any]]) -> None:
         if stream["state"] == "FAILED":
             command = shlex.join(["jobserver", "streams", context, "--stop", stream["id"]])
             print(shown.harmless(f"Start the stream again, or clear the failure with: {command}"))
+        if problems := stream.get("problems"):
+            _show_problems(stream["name"], problems)
+
+
+def _show_problems(table: str, problems: Mapping[str, Any]) -> None:
+    counts = [f"{label}: {problems[kind]:,}." for kind, label in COUNTS.items() if problems[kind]]
+    if messages := problems["messages"] or counts:
+        print(shown.harmless("\n  ".join([f"\nProblems of {table}:", *messages])))
+    if counts:
+        print(shown.harmless(f"Clear them with: ALTER STREAMING TABLE {table} CLEAR PROBLEMS"))
 
 
 def show_objects(context: str, objects: Sequence[Mapping[str, Any]]) -> None:
@@ -38,14 +49,15 @@ def show_objects(context: str, objects: Sequence[Mapping[str, Any]]) -> None:
 
 
 def _stream_row(stream: Mapping[str, Any]) -> list[str]:
-    batch = stream["lastBatch"] or {}
+    batch, unread = stream["lastBatch"] or {}, stream.get("problems", {}).get("unreadBytes")
     return [
         stream["id"],
         stream["name"] or "-",
         stream["state"],
         _number(batch.get("id")),
         _age(batch.get("ageSeconds")),
-        *(_number(batch.get(key)) for key in ("rows", "inputRate", "processingRate", "backlog")),
+        *(_number(batch.get(key)) for key in ("rows", "inputRate", "processingRate")),
+        _number(batch.get("backlog")) if unread is None else f"{unread:,} bytes",
         stream["jobId"] or "-",
     ]
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import lru_cache, partial
 
 from checkpoint import last_backup, layout
+from checkpoint.encryption import DataKeys
 from checkpoint.files import FileStore
 from checkpoint.keys import Secret
 from ha.coordination import Coordination, ServerInfo
@@ -46,6 +47,7 @@ from jobserver.service.access import Access
 from jobserver.service.addresses import Fetch, refuse
 from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
+from jobserver.service.credentials import Credentials
 from jobserver.service.data_files import DataFiles
 from jobserver.service.diagnostics import Diagnostics
 from jobserver.service.drain import Drainer, Rebalancer
@@ -240,7 +242,7 @@ def _service(
     switchover = Switchover(
         store, registry, coordination, owners, ready_timeout=settings.driver.start_timeout
     )
-    jobs = _jobs(settings, ports, owners, contexts, binaries)
+    jobs = _jobs(settings, secret, ports, owners, contexts, binaries)
     replicas = ReplicaDirectory(
         store,
         coordination,
@@ -313,7 +315,7 @@ def _service(
         data=data,
         loads=Loads(store, files, jobs, ports.new_id),
         scorecards=Scorecards(files),
-        saved=Saved(store),
+        saved=Saved(store, jobs.credentials),
         schedules=Schedules(store, ports.new_id),
         sessions=sessions,
         tokens=Tokens(files, secret, store.now),
@@ -456,7 +458,9 @@ def _rules(settings: Settings) -> SettingRules:
     return SettingRules(settings.access.forbidden_settings, settings.access.max_settings)
 
 
-def _jobs(settings: Settings, ports: Ports, owners: Owners, contexts: Contexts, binaries: Binaries) -> Jobs:
+def _jobs(
+    settings: Settings, secret: Secret, ports: Ports, owners: Owners, contexts: Contexts, binaries: Binaries
+) -> Jobs:
     return Jobs(
         ports.store,
         binaries,
@@ -465,5 +469,6 @@ def _jobs(settings: Settings, ports: Ports, owners: Owners, contexts: Contexts, 
         new_adhoc_context=partial(contexts.insert, adhoc=True),
         start_context=contexts.start_in_background,
         rules=_rules(settings),
+        credentials=Credentials(DataKeys(ports.files, secret), ports.run),
         new_id=ports.new_id,
     )

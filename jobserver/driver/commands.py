@@ -290,6 +290,7 @@ class Commands:
             evicted=self.evicted,
             streams=streams,
             stream_jobs=stream_jobs,
+            stream_tables=self._runtime.active.streaming_tables.report() if registry else None,
             upkeep=self._runtime.active.statements.upkeep.report() if registry else (),
         )
 

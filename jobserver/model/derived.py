@@ -85,6 +85,7 @@ class Description:
             "properties": dict(self.properties),
             "error": self.error,
             **({"last_refresh": self.last_refresh} if self.last_refresh else {}),
+            **(self.problems.shown() if self.problems else {}),
         }
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, fields, replace
 from typing import Any, Literal
 
@@ -70,6 +70,18 @@ class Problems:
         kept = (one for one in self.notices if one not in dropped)
         changes: dict[str, Any] = {kind: self.counts[kind] + 1, "notices": (*kept, notice)}
         return replace(self, **changes)
+
+    def masked(self, mask: Callable[[str], str]) -> Problems:
+        texts: dict[str, Any] = {key: mask(one) for key, one in self.plain().items() if isinstance(one, str)}
+        return replace(self, **texts, notices=tuple(map(mask, self.notices)))
+
+    def shown(self) -> dict[str, Any]:
+        """The columns of SHOW STREAMING TABLES."""
+        return {
+            **self.counts,
+            "unread_bytes": self.unread_bytes,
+            "problems": "\n".join(self.messages()) or None,
+        }
 
     def messages(self) -> list[str]:
         """Describes everything except the unread bytes, which are normal for a busy stream."""

@@ -8,6 +8,9 @@ from datetime import datetime
 from enum import StrEnum
 from typing import Any
 
+from jobserver.model.records.compatibility import added
+from jobserver.model.stream_problems import Problems
+
 MAX_ENDED = 100
 """How many ended streaming queries a context remembers."""
 MAX_PER_JOB = 20
@@ -55,6 +58,7 @@ class StreamInfo:
     * `job_id` and `attempt` identify the job that started the query. That job may have ended, as a Livy statement usually has.
     * `started_at` is when this run began. It is None if the information comes only from the job's record.
     * `error` is why the run ended, with secrets masked. Like the error of a job, it may quote data.
+    * `table_id` and `problems` are those of the streaming table that the query fills.
     """
 
     id: str
@@ -68,6 +72,12 @@ class StreamInfo:
     sources: tuple[str, ...] = ()
     sink: str | None = None
     error: str | None = None
+    table_id: str | None = added(None)
+    problems: Problems | None = added(None)  # noqa: RUF009 - `added` returns a field
+
+    @property
+    def has_problems(self) -> bool:
+        return bool(self.problems and self.problems.messages())
 
     @property
     def label(self) -> str:
@@ -123,8 +133,9 @@ def _query_names(plain: Mapping[str, Any]) -> QueryNames:
 
 
 def stream_fields(record: StreamInfo | StreamBatch) -> dict[str, Any]:
-    """Converts a record to JSON values for the driver protocol."""
-    return {field.name: _plain(getattr(record, field.name)) for field in fields(record)}
+    """Converts a record to JSON values for the driver protocol. Omits the `added` fields that are None."""
+    values = {field: _plain(getattr(record, field.name)) for field in fields(record)}
+    return {field.name: value for field, value in values.items() if value is not None or not field.metadata}
 
 
 def stream_of(plain: Mapping[str, Any]) -> StreamInfo:
@@ -134,6 +145,7 @@ def stream_of(plain: Mapping[str, Any]) -> StreamInfo:
         "state": StreamState(plain["state"]),
         "sources": tuple(plain["sources"]),
         "last_batch": batch and StreamBatch(**_known(StreamBatch, batch)),
+        "problems": Problems.of(plain["problems"]) if "problems" in plain else None,
     }
     return StreamInfo(**{**_known(StreamInfo, plain), **converted})
 
@@ -141,6 +153,8 @@ def stream_of(plain: Mapping[str, Any]) -> StreamInfo:
 def _plain(value: object) -> object:
     if isinstance(value, StreamBatch):
         return stream_fields(value)
+    if isinstance(value, Problems):
+        return value.plain()
     return value.isoformat() if isinstance(value, datetime) else value
 
 

@@ -57,11 +57,13 @@ class SavedStreams:
         self._wanted, self.load_attempted = [], False
 
     def update(self, streams: Iterable[StreamInfo]) -> None:
-        """Saves the list in the background, without the stopped queries. Only a failed query is saved with its `last_batch`."""
+        """Saves the list in the background, except for the progress of unfinished queries, and stopped ones without problems."""
         self._wanted = [
-            info if info.state is StreamState.FAILED else replace(info, last_batch=None)
+            info
+            if info.state in (StreamState.FAILED, StreamState.STOPPED)
+            else replace(info, last_batch=None, problems=None)
             for info in streams
-            if info.state is not StreamState.STOPPED
+            if info.state is not StreamState.STOPPED or info.has_problems
         ]
         self._start()
 

@@ -36,6 +36,26 @@ def merge(
     return _trimmed([_with_job(info, jobs.get(info.job_id or "")) for info in current])
 
 
+def with_tables(streams: Streams, tables: Iterable[StreamInfo], now: datetime) -> Streams:
+    """Adds the problems of the existing streaming tables, and omits the ended streams of all others.
+
+    A table with problems is listed even if it has no query, as after a restore.
+    """
+    by_id = {table.table_id: table for table in tables}
+    listed = {
+        key: replace(info, problems=by_id[info.table_id].problems) if info.table_id in by_id else info
+        for key, info in streams.items()
+        if key != info.table_id
+        and (info.table_id is None or info.table_id in by_id or info.state in _UNFINISHED)
+    }
+    filled = {info.table_id for info in listed.values()}
+    return listed | {
+        table.id: replace(table, ended_at=streams.get(table.id, table).ended_at or now)
+        for table in by_id.values()
+        if table.has_problems and table.table_id not in filled
+    }
+
+
 def end_with_job(known: Streams, job: JobRecord, now: datetime) -> Streams:
     """Returns the streaming queries that end because `job` has ended, each marked as FAILED or STOPPED."""
     failed = job.state is JobState.ERROR and job.error is not None

@@ -52,6 +52,7 @@ class ContextStreams:
         self._known: stream_list.Streams = {}
         self._saved = SavedStreams(parts, background, self._restore)
         self._reported: list[StreamInfo] | None = None  # None until the current driver has reported
+        self._tables: tuple[StreamInfo, ...] | None = None
         self._asleep = False
         self.context_name = ""
 
@@ -96,7 +97,7 @@ class ContextStreams:
         """Handles the driver's reply to a ping. Drivers of version 0.2.0 report no queries."""
         if (jobs := self._jobs()) is not None:
             jobs.streams_reported(status.stream_jobs)
-            self._reported = list(status.streams)
+            self._reported, self._tables = list(status.streams), status.stream_tables
             self._refresh()
 
     async def prepare_hand_over(self) -> None:
@@ -138,6 +139,8 @@ class ContextStreams:
             }
         elif jobs is not None and self._reported is not None:
             self._known = stream_list.merge(before, self._reported, jobs.table.rows, self._now())
+            if self._tables is not None:
+                self._known = stream_list.with_tables(self._known, self._tables, self._now())
         for info in self._known.values():
             earlier = before.get(info.id)
             if info.state is StreamState.FAILED and (earlier is None or earlier.state is not info.state):

@@ -13,6 +13,7 @@ from datetime import datetime
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from jobserver.model.ages import MAX_REPORTED_OBJECTS, age_of
+from jobserver.model.stream_problems import COUNTS
 from jobserver.model.streams import StreamInfo, StreamState
 from jobserver.owner.activity import OTHER
 
@@ -27,6 +28,7 @@ _STREAM_GAUGES = {
     "stream_input_rows_per_second": "Rate at which rows arrived for a running query's last batch.",
     "stream_processed_rows_per_second": "Rate at which a running query's last batch processed rows.",
     "stream_backlog_records": "Records that a running query's sources held beyond its last batch, if they report it.",
+    "stream_unread_bytes": "Bytes in the files of a running streaming table that it has not read yet.",
 }
 """The help text of each gauge. For queries with the same labels, a `_seconds` gauge reports the maximum, any other the sum."""
 
@@ -49,8 +51,12 @@ def stream_metrics(contexts: Iterable[tuple[str, Sequence[StreamInfo]]], now: da
     """Yields the metrics of streaming queries. `contexts` has one pair per context: its metric label and its queries."""
     counts = {(OTHER, OTHER, state.value): 0.0 for state in _COUNTED_STATES}
     gauges = {name: {(OTHER, OTHER): 0.0} for name in _STREAM_GAUGES}
+    problems = Counter({(OTHER, OTHER, kind): 0 for kind in (*COUNTS, "warning")})
     for context, streams in contexts:
         for label, stream in _labeled(context, streams):
+            if found := stream.problems:
+                for kind, count in {**found.counts, "warning": int(bool(found.warning))}.items():
+                    problems[context, label, kind] += count
             for state in _COUNTED_STATES:
                 key = context, label, state.value
                 counts[key] = counts.get(key, 0.0) + (stream.state is state)
@@ -59,6 +65,8 @@ def stream_metrics(contexts: Iterable[tuple[str, Sequence[StreamInfo]]], now: da
                 gauges[name][context, label] = combine((gauges[name].get((context, label), 0.0), value))
     meaning = "Number of streaming queries. A failed query counts until it is restarted or cleared."
     yield _family("streams", meaning, ("context", "stream", "state"), counts.items())
+    meaning = "Problems of a streaming table since they were cleared: `lost`, `ambiguous`, `malformed`, `rescued` or `warning`."
+    yield _family("stream_problems", meaning, ("context", "stream", "kind"), problems.items())
     for name, meaning in _STREAM_GAUGES.items():
         yield _family(name, meaning, ("context", "stream"), gauges[name].items())
 
@@ -79,8 +87,8 @@ def object_age_metric(contexts: Iterable[tuple[str, Mapping[str, float]]], now: 
 
 
 def _labeled(context: str, streams: Sequence[StreamInfo]) -> list[tuple[str, StreamInfo]]:
-    """Pairs each query that is not stopped with its `stream` label. Labels never use IDs, which may change with each start."""
-    counted = [stream for stream in streams if stream.state in _COUNTED_STATES]
+    """Pairs each query that is not stopped or has problems with its label. Labels never use IDs, which may change."""
+    counted = [stream for stream in streams if stream.state in _COUNTED_STATES or stream.has_problems]
     names = [] if context == OTHER else sorted({stream.name for stream in counted if stream.name})
     labels: dict[str | None, str] = {name: _label(name) for name in names[:MAX_LABELED_STREAMS]}
     return [(labels.get(stream.name, OTHER), stream) for stream in counted]
@@ -89,7 +97,7 @@ def _labeled(context: str, streams: Sequence[StreamInfo]) -> list[tuple[str, Str
 def _values(stream: StreamInfo, now: datetime) -> dict[str, float]:
     batch, values = stream.last_batch, dict[str, float]()
     since = batch.ended_at if batch else stream.started_at
-    if since is not None and stream.state is not StreamState.FAILED:
+    if since is not None and stream.state in (StreamState.RUNNING, StreamState.RESTARTING):
         values["stream_batch_age_seconds"] = age_of(since, now)
     if batch is not None and stream.state is StreamState.RUNNING:
         values["stream_batch_duration_seconds"] = batch.seconds
@@ -97,6 +105,8 @@ def _values(stream: StreamInfo, now: datetime) -> dict[str, float]:
         values["stream_processed_rows_per_second"] = batch.processing_rate
         if batch.backlog is not None:
             values["stream_backlog_records"] = batch.backlog
+    if stream.problems and stream.problems.unread_bytes is not None:
+        values["stream_unread_bytes"] = stream.problems.unread_bytes
     return values
 
 

@@ -50,6 +50,7 @@ from jobserver.peers.requests import Accepted, Follow, Kill, NewJob, Submit, Unt
 from jobserver.peers.ways import PeerUnreachable
 from jobserver.replicas.queries import ReplicaQueries
 from jobserver.service.binaries import Binaries
+from jobserver.service.credentials import Credentials
 from jobserver.service.known_names import ResolvedNameCache
 from jobserver.service.long_inputs import processed
 from jobserver.service.owners import Owners
@@ -99,6 +100,7 @@ class Jobs:
         new_adhoc_context: NewContext,
         start_context: Start,
         rules: SettingRules,
+        credentials: Credentials,
         new_id: Callable[[], str] = new_id,
     ) -> None:
         self._store = store
@@ -109,6 +111,7 @@ class Jobs:
         self._new_adhoc_context = new_adhoc_context
         self._start_context = start_context
         self._rules = rules
+        self.credentials = credentials
         self._new_id = new_id
         self.replicas: ReplicaQueries | None = None
 
@@ -234,7 +237,7 @@ class Jobs:
     ) -> NewJob:
         """Builds the job to insert. `found` has each binary's latest version. Raises NotFound, JobLoadingFailed, BadBinary."""
         spec = job_spec(submission, await self._binaries.refs_of(submission.binaries, found))
-        spec = await self._binaries.beside(spec, context.settings)
+        spec = await self._binaries.beside(await self.credentials.in_spec(spec), context.settings)
         record = job_record(job_id, submission, spec, context, self._store.now())
         return NewJob(record, self._queue_limit, submission.callback_url, latest)
 

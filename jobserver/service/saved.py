@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 from collections.abc import Mapping
 from typing import Any
@@ -9,6 +10,8 @@ from typing import Any
 from jobserver.model.errors import JobServerError, NotFound
 from jobserver.model.history import Operation
 from jobserver.model.saved import SavedConfig, SavedQuery
+from jobserver.model.written_numbers import as_json, number
+from jobserver.service.credentials import Credentials
 from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
@@ -17,8 +20,9 @@ log = logging.getLogger(__name__)
 class Saved:
     """Stores, finds and deletes named job configurations and SQL queries."""
 
-    def __init__(self, store: Metadata) -> None:
+    def __init__(self, store: Metadata, credentials: Credentials) -> None:
         self._store = store
+        self._credentials = credentials
 
     async def config(self, name: str) -> SavedConfig:
         """The saved configuration. Raises NotFound."""
@@ -29,7 +33,9 @@ class Saved:
 
     async def save_config(self, name: str, body: Mapping[str, Any], principal: str) -> bool:
         """Creates or replaces a configuration. Returns True if the name is new. Raises BadRequest."""
-        now = self._store.now()
+        now, text = self._store.now(), as_json(body)
+        if (encrypted := await self._credentials.in_json(text)) != text:
+            body = json.loads(encrypted, parse_float=number)
         return await self._store.saved.put_config(SavedConfig(name, body, principal, now, now))
 
     async def delete_config(self, name: str) -> None:
@@ -48,7 +54,7 @@ class Saved:
         self, name: str, text: str, args: Mapping[str, Any], context: str | None, principal: str
     ) -> bool:
         """Creates or replaces a query. Returns True if the name is new. `args` are default values that a job can override."""
-        now = self._store.now()
+        now, text = self._store.now(), await self._credentials.in_sql(text)
         query = SavedQuery(name, text, principal, now, now, context=context, defaults=args)
         return await self._store.saved.put_query(query)
 

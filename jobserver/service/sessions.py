@@ -87,6 +87,7 @@ class Sessions:
         self._timeouts = timeouts
         self._contexts = contexts
         self._jobs = jobs
+        self.credentials = jobs.credentials
         self._new_id = new_id
         self._run = run
         self._cleanups: dict[Dialect, Hook] = {}

@@ -2,7 +2,7 @@
 
 The files are the manifests and warm-up queries in every context's folder, whatever the context's state, and the tokens. Only the
 signature changes, so no fence is needed. A manifest that a cleanup deletes at the moment of its replacement may reappear. No
-retained manifest builds on it, and the next cleanup deletes it again.
+retained manifest builds on it, and the next cleanup deletes it again. The data keys are encrypted again in the same way.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from enum import Enum, auto
 from functools import partial
 
 from checkpoint import catalog, layout, queries
+from checkpoint.encryption import key_paths, rewrapped_key
 from checkpoint.epoch import list_manifests
 from checkpoint.errors import Corrupt, Damaged, Missing, UnknownSecret
 from checkpoint.files import FileStore
@@ -63,5 +64,7 @@ def _signed_files(files: FileStore) -> Iterator[tuple[str, Resign]]:
         if newest := queries.newest_name(files, context_id):
             path = f"{layout.queries_folder(context_id)}/{newest}"
             yield path, partial(queries.resigned_queries, context_id=context_id, name=newest)
+    for path in key_paths(files):
+        yield path, rewrapped_key
     for name in token_ids(persist(lambda: files.names(layout.TOKENS))):
         yield f"{layout.TOKENS}/{name}", resigned_token

@@ -69,6 +69,7 @@ class FakeDriver:
         self.jobs: dict[AttemptRef, AttemptOutcome | None] = {}
         self.objects: dict[str, dict[str, str]] = {}
         self.streams: dict[str, StreamInfo] = {}
+        self.stream_tables: tuple[StreamInfo, ...] | None = None
         self.started: list[AttemptRef] = []
         self.cells: list[Cell] = []
         self.closed_sessions: list[str] = []
@@ -335,6 +336,7 @@ class FakeDriver:
             owner_lost=self.owner_lost,
             abandoned=self.abandoned,
             streams=streams,
+            stream_tables=self.stream_tables,
             standby=standby,
         )
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import UTC, datetime
 
+from jobserver.model.stream_problems import Problems
 from jobserver.model.streams import StreamBatch, StreamInfo, StreamState
 
 AT = datetime.now(UTC)
+LOSS = Problems(malformed=3, unread_bytes=512).with_notice("lost", "<b>a.log</b> was removed.")
 
 
 def running(name: str, job_id: str | None = None) -> StreamInfo:
@@ -16,6 +18,11 @@ def running(name: str, job_id: str | None = None) -> StreamInfo:
     return StreamInfo(
         f"id-{name}", name, StreamState.RUNNING, job_id, 1, AT, None, batch, (f"Kafka[{name}]",), name
     )
+
+
+def table(name: str, problems: Problems) -> StreamInfo:
+    """What a driver reports about the streaming table with this name and ID."""
+    return StreamInfo(name, name, StreamState.STOPPED, table_id=name, problems=problems)
 
 
 def failed(name: str, job_id: str | None = None) -> StreamInfo:

@@ -44,6 +44,7 @@ The spec of a job that may repeat its appends is in `job_spec_rerun_1.json`, and
 Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/scala/test_frozen.py`).
 The definition of a streaming table is in `streaming_table_1.json`.
 Its position in its files is in `file_tracks_1.json`.
+A table with problems, Kafka IDs and an encrypted password is in `streaming_table_kafka_1.json`, with its key file.
 An unconfirmed upkeep entry of a manifest, and the schedule of a materialized view, are in `upkeep_1.json`.
 The saved end of a driver's logs is in `driver_log_1.json`.
 The saved list of a context's streams is in `stream_report_1.json`, and their RPCs are in `stream_requests_1.txt`.

@@ -12,6 +12,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+import uuid
 from collections.abc import Iterable, Iterator, Sequence
 from importlib.metadata import version
 from pathlib import Path
@@ -28,6 +29,10 @@ KAFKA = ("org.apache.kafka", "kafka_2.13", "4.1.0")
 CASSANDRA = ("org.apache.cassandra", "cassandra-all", "5.0.5")
 SCALA = "2.12" if version("pyspark").startswith("3.") else "2.13"
 KAFKA_CONNECTOR = f"org.apache.spark:spark-sql-kafka-0-10_{SCALA}:{version('pyspark')}"
+PASSWORD = "hunter22"
+LOGIN = (
+    f'org.apache.kafka.common.security.plain.PlainLoginModule required username="app" password="{PASSWORD}";'
+)
 TIMEOUT = 600.0
 """Seconds that a download or the start of a server may take."""
 _LOGBACK = """<configuration><appender name="out" class="ch.qos.logback.core.ConsoleAppender">
@@ -90,9 +95,10 @@ def _accepts(port: int) -> bool:
 
 
 class Kafka:
-    """A running broker. `address` is its host and port."""
+    """A running broker. `address` is its host and port. At `login_address`, it requires LOGIN."""
 
-    def __init__(self, address: str, process: Child, producer: KafkaProducer) -> None:
+    def __init__(self, address: str, login_address: str, process: Child, producer: KafkaProducer) -> None:
+        self.login_address = login_address
         self.address = address
         self.process = process
         self._producer = producer
@@ -111,26 +117,30 @@ class Kafka:
 @contextlib.contextmanager
 def kafka(folder: Path) -> Iterator[Kafka]:
     """Runs a broker that keeps its files in `folder`."""
-    port, controller_port = free_ports(2)
-    address, controller = f"{LOOPBACK}:{port}", f"{LOOPBACK}:{controller_port}"
+    port, *others = free_ports(3)
+    address, login, controller = (f"{LOOPBACK}:{one}" for one in (port, *others))
     settings = {
         "process.roles": "broker,controller",
         "node.id": 1,
-        "listeners": f"PLAINTEXT://{address},CONTROLLER://{controller}",
+        "listeners": f"PLAINTEXT://{address},SASL_PLAINTEXT://{login},CONTROLLER://{controller}",
         "controller.listener.names": "CONTROLLER",
         "controller.quorum.voters": f"1@{controller}",
         "log.dirs": folder / "data",
         "offsets.topic.replication.factor": 1,
+        **{f"transaction.state.log.{key}": 1 for key in ("replication.factor", "min.isr", "num.partitions")},
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config": LOGIN.replace("password", "user_app"),
     }
     (folder / "kafka.properties").write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
     java = _java("-cp", f"{jars(*KAFKA)}/*")
-    storage = ["kafka.tools.StorageTool", "format", "--cluster-id", "bGl2ZS1kYXRhLXRlc3RzMQ", "--config"]
+    storage = ["kafka.tools.StorageTool", "format", "--cluster-id", f"{uuid.uuid4().hex[:21]}A", "--config"]
     subprocess.run([*java, *storage, "kafka.properties"], cwd=folder, check=True, capture_output=True)
     with (
         _running("Kafka", [*java, "kafka.Kafka", "kafka.properties"], folder, port) as process,
         contextlib.closing(KafkaProducer(bootstrap_servers=address)) as producer,
     ):
-        yield Kafka(address, process, producer)
+        yield Kafka(address, login, process, producer)
 
 
 class Cassandra:

@@ -17,6 +17,7 @@ from jobserver.model import BinaryType, ContextState, JobState, timeline
 from jobserver.model.contexts.settings import SETTINGS, Setting
 from jobserver.model.derived import DerivedKind
 from jobserver.model.drills import Verdict
+from jobserver.model.stream_problems import COUNTS
 
 Schema = dict[str, Any]
 
@@ -205,6 +206,9 @@ SCHEMAS: dict[str, Schema] = {
                 schedule=nullable(TEXT),
                 properties={"type": "object", "additionalProperties": TEXT},
                 error=nullable(TEXT),
+                **dict.fromkeys(COUNTS, WHOLE),
+                unread_bytes=nullable(WHOLE),
+                problems=nullable(TEXT),
             ),
             "description": "Describes a materialized view or a streaming table. The optional keys need the permission "
             "`jobs:start` and the access level `run`.",

@@ -93,17 +93,18 @@ export function catalogTree({ open, insert }) {
 
 function labelOf({ name, type, object: { kind = type.toLowerCase(), rows, state, derived } = {} }) {
   const size = h("small", Number.isInteger(rows) ? count(rows, "row") : kind);
-  const trouble = state === "damaged" ? pill(state) : derived?.error && pill("error");
+  const trouble = state === "damaged" ? pill(state) : derived?.error ? pill("error") : derived?.problems && pill("problems", "warn");
   return [h("strong", { title: name }, name), " ", trouble || [derived && h("small", `${derived.kind} · `), size]];
 }
 
 /** How a materialized view or a streaming table gets its rows. A user who may only query it gets few of these facts. */
-function derivationOf({ kind, mode, reason, comment, definition, sources, schedule, error }, context) {
+function derivationOf({ kind, mode, reason, comment, definition, sources, schedule, error, problems }, context) {
   const facts = { Kind: kind, Mode: mode, Reason: reason, Sources: sources?.join(", "), Schedule: schedule, Comment: comment };
   const fact = ([title, text]) => (text ? h("div", h("small", `${title}: ${text}`)) : null);
   return h(
     "div.stack.derivation",
     error ? problem(new Error(error)) : null,
+    problems ? code(problems) : null,
     h("div", Object.entries(facts).map(fact), mode === "streaming" && h("small", streamsLink({ name: context }))),
     definition ? code(definition) : null,
   );

@@ -2,13 +2,14 @@
 
 import { confirm } from "./dialogs.js";
 import { h, update } from "./dom.js";
-import { age, count, duration, path, withQuery } from "./format.js";
+import { age, bytes, count, duration, path, withQuery } from "./format.js";
 import { follow, get, request } from "./requests.js";
 import { may } from "./user.js";
 import { button, card, code, list, nothing, pill, row, soft } from "./widgets.js";
 
 const TONES = { RUNNING: "good", RESTARTING: "warn", FAILED: "bad", STOPPED: "plain" };
 const ORDER = ["FAILED", "RESTARTING", "RUNNING", "STOPPED"];
+const PROBLEMS = { lost: "bad", ambiguous: "warn", malformed: "warn", rescued: "plain" };
 
 const address = (context) => withQuery("#/streams", { context });
 const labelOf = ({ id, name }) => name || id;
@@ -30,23 +31,25 @@ export function streamsView({ query: { context }, signal }) {
     const streams = await get(path`contexts/${context}/streams`, { signal });
     streams.sort((first, second) => ORDER.indexOf(first.state) - ORDER.indexOf(second.state));
     update(table, list(streams, columnsOf(context), "This context has no streams."));
-    update(errors, streams.filter(({ error, state }) => error && state !== "STOPPED").map(errorOf));
+    const failures = streams.filter(({ error, state }) => error && state !== "STOPPED").map(errorOf);
+    update(errors, [...failures, ...streams.filter(({ problems }) => problems?.messages.length).map(problemsOf)]);
   });
   return [card(`Streams of ${context}`, [trouble, table]), errors];
 }
 
 function columnsOf(context) {
   const ofBatch = (cell) => (stream) => (stream.lastBatch ? cell(stream.lastBatch) : soft(""));
+  const records = ofBatch(({ backlog }) => (backlog === null ? soft("unknown") : number(backlog)));
   return {
     Stream: descriptionOf,
-    State: ({ state }) => pill(state, TONES[state]),
+    State: ({ state, problems = {} }) => row(pill(state, TONES[state]), ...countsOf(problems)),
     "Last batch": ({ lastBatch: batch }) =>
       batch
         ? [h("div", `${age(batch.ageSeconds)} ago`), h("small", `#${batch.id} · ${count(batch.rows, "row")} in ${duration(batch.seconds)}`)]
         : soft("none yet"),
     "Rows in/s": ofBatch(({ inputRate }) => number(inputRate)),
     "Processed/s": ofBatch(({ processingRate }) => number(processingRate)),
-    Backlog: ofBatch(({ backlog }) => (backlog === null ? soft("unknown") : number(backlog))),
+    Backlog: (stream) => (Number.isInteger(stream.problems?.unreadBytes) ? bytes(stream.problems.unreadBytes) : records(stream)),
     "": (stream) =>
       row(
         stream.jobId && may("jobs:read") && h("a.button", { href: path`#/jobs/${stream.jobId}` }, "Job"),
@@ -63,6 +66,15 @@ function descriptionOf(stream) {
 }
 
 const errorOf = (stream) => card(`Error of ${labelOf(stream)}`, code(stream.error));
+
+const countsOf = (problems) =>
+  Object.entries(PROBLEMS).map(([kind, tone]) => problems[kind] > 0 && pill(`${number(problems[kind])} ${kind}`, tone));
+
+const problemsOf = ({ name, problems }) =>
+  card(`Problems of ${name}`, [
+    code(problems.messages.join("\n")),
+    h("p", h("small", `To reset the counts and reports, run ALTER STREAMING TABLE ${name} CLEAR PROBLEMS.`)),
+  ]);
 
 function askStop(context, stream) {
   const [label, failed] = [labelOf(stream), stream.state === "FAILED"];

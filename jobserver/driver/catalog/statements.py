@@ -30,6 +30,7 @@ from jobserver.model.derived_statements import (
     Existing,
     Refresh,
     Show,
+    Statement,
     create_text,
     parse,
 )
@@ -44,6 +45,7 @@ _COLUMNS: dict[type, str] = {
     Show: "name string, mode string, age_seconds double, error string",
     Describe: "property string, value string",
 }
+_PROBLEMS = "lost long, ambiguous long, malformed long, rescued long, unread_bytes long, problems string"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +89,12 @@ def outline(sql: str) -> str | None:
     if statement is None:
         return None
     verb, name = type(statement).__name__.upper(), "" if isinstance(statement, Show) else statement.name
-    return json.dumps([verb, name, _COLUMNS[type(statement)]])
+    return json.dumps([verb, name, _columns(statement)])
+
+
+def _columns(statement: Statement) -> str:
+    has_problems = isinstance(statement, Show) and statement.kind is DerivedKind.TABLE
+    return _COLUMNS[type(statement)] + (f", {_PROBLEMS}" if has_problems else "")
 
 
 class Statements:
@@ -219,7 +226,7 @@ class Statements:
         names = (name for name in self._registry.names() if re.fullmatch(pattern, name, re.IGNORECASE))
         found = (self._facts(name, tables) for name in names if covers(tables, name))
         return [
-            [facts.get(key) for key in ("name", "mode", "age_seconds", "error")]
+            [facts.get(column.split()[0]) for column in _columns(statement).split(",")]
             for facts in found
             if facts.get("kind") == statement.kind
         ]

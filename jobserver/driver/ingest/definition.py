@@ -25,13 +25,14 @@ Changes = Mapping[str, str | None]
 
 @dataclass(frozen=True, slots=True)
 class StreamingTable:
-    """A streaming table. `query` may contain secrets.
+    """A streaming table. `query` may contain secrets. Those for Kafka are encrypted, unless release 0.4.0 has stored it.
 
     * `id` changes when the table starts from scratch, and `stream` whenever its job must start again (`Description.stream`).
     * `schema` (JSON) and `partitions` describe its files. `skipped` maps each property `skip.…` to a path.
     * The fields of `problems` are stored beside the other details.
     * `cleans_in` is the ID of the context in which `cleanSource` was set. `is_cleaned`: it has removed files.
     * `error` is why the stream last failed, until it completes a batch.
+    * `kafka_ids` has the IDs of the cluster and the topics that the offsets refer to (`kafka.py`).
     """
 
     query: str
@@ -47,6 +48,7 @@ class StreamingTable:
     error: str | None = None
     cleans_in: str | None = None
     is_cleaned: bool = False
+    kafka_ids: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def of(cls, definition: Definition | None) -> StreamingTable | None:
@@ -63,6 +65,8 @@ class StreamingTable:
         del details["problems"]
         if not (self.cleans_in or self.is_cleaned):
             del details["cleans_in"], details["is_cleaned"]
+        if not self.kafka_ids:
+            del details["kafka_ids"]
         return Definition(DerivedKind.TABLE.value, details.pop("query"), details.pop("settings"), details)
 
     def properties(self, retention: Retention | None) -> dict[str, str]:

@@ -10,8 +10,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from py4j.protocol import Py4JJavaError
 from pyspark.errors import StreamingQueryException
 
+from jobserver.driver.ingest import kafka
 from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
 from jobserver.driver.ingest.file_facts import DamagedFile
 from jobserver.driver.ingest.follower import Follower
@@ -53,6 +55,7 @@ class StreamJob:
         self._token: str = config["stream"]
         self._seen = ""
         self._damage: DamagedFile | None = None
+        self._topics: kafka.Topics | None = None
 
     def validate(self) -> list[str]:
         return []
@@ -73,6 +76,8 @@ class StreamJob:
         # Spark replaces the job group in the query's thread. The stream monitor finds the job through this property.
         spark.context.setLocalProperty("jobserver.job", self._attempt.group)
         try:
+            if query.source.format == KAFKA:
+                query = self._connect_to_kafka(table)
             writer = query.rows.writeStream.queryName(self._name)
             writer = writer.option("checkpointLocation", self._checkpoint(self._attempt, OFFSETS + table.id))
             start = partial(
@@ -94,6 +99,8 @@ class StreamJob:
             if self._attempt.killing:
                 raise
             failure = self._explain(query, follower, error)
+            if isinstance(error, kafka.SourceReplaced):
+                self._report(table, [("ambiguous", str(error))])
             self._change(table, lambda now: replace(now, error=failure.message))
             raise JobFailed(failure) from error
 
@@ -129,7 +136,30 @@ class StreamJob:
             return bool(running.awaitTermination(seconds))
         finally:
             if not self._attempt.killing:
+                self._follow_kafka(handles.java_query(running), table)
                 self._record_batches(handles.java_query(running), table)
+
+    def _connect_to_kafka(self, table: StreamingTable) -> TableQuery:
+        """Returns the query with its real credentials, once the source has the IDs that the table has stored."""
+        query = TableQuery(self._tables.spark, table, self._attempt, self._tables.keys)
+        topics = self._topics = kafka.Topics(query.session, query.source, table.kafka_ids)
+        self._attempt.leaving.append(topics.close)
+        topics.verify()
+        self._change(table, lambda now: replace(now, kafka_ids=topics.ids))
+        return query
+
+    def _follow_kafka(self, query: Any, table: StreamingTable) -> None:
+        if (topics := self._topics) is None:
+            return
+        try:
+            self._report(table, [("lost", message) for message in topics.follow(query)])
+        except Py4JJavaError:  # Spark decides whether an outage fails the stream
+            self._tables.observe(
+                self._token, None, "Kafka does not return the IDs of its cluster and topics."
+            )
+        else:
+            self._tables.observe(self._token, None, None)
+            self._change(table, lambda now: replace(now, kafka_ids=topics.ids))
 
     def _record_batches(self, query: Any, table: StreamingTable) -> None:
         if (last := query.lastProgress()) is None or last.timestamp() == self._seen:

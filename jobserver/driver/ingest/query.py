@@ -3,28 +3,25 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
-from py4j.protocol import Py4JJavaError
 from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame
 from pyspark.sql.types import StructType
 
+from checkpoint.encryption import DataKeys
 from checkpoint.records import NamedObject
-from jobserver.driver.ingest import source
+from jobserver.driver.ingest import kafka, source
 from jobserver.driver.ingest.definition import StreamingTable
 from jobserver.driver.ingest.files import Files
-from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects import build_settings
 from jobserver.driver.objects.columns import nested_fields
 from jobserver.driver.objects.former_columns import current_names
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.threads.jobthreads import RunningAttempt
-from jobserver.job_process.loading import error_info
-from jobserver.model.causes import summary
 from jobserver.model.derived import StatementRefused
 from jobserver.pyspark_compat import handles
 from jobserver.pyspark_compat.lazy_session import LazySession
@@ -36,12 +33,6 @@ _SETTINGS = {
     "spark.sql.csv.parser.columnPruning.enabled": "false",
     # Spark 3.5 would fail the batch for a time that only its legacy parser accepts.
     "spark.sql.legacy.timeParserPolicy": "CORRECTED",
-}
-_KAFKA_DEFAULTS = {
-    # With `latest`, records would be lost between the end of the statement and the start of the stream.
-    "startingOffsets": "earliest",
-    "kafka.default.api.timeout.ms": "10000",
-    "kafka.request.timeout.ms": "10000",
 }
 _NO_TABLES = ("OneRowRelation", "LocalRelation", "Range", "CTERelationRef")
 
@@ -58,9 +49,15 @@ class _Session(LazySession):
 class TableQuery:
     """The query of `table`. From now on, the attempt's errors and the logs mask its credentials. Raises StatementRefused."""
 
-    def __init__(self, spark: Spark, table: StreamingTable, attempt: RunningAttempt | None) -> None:
+    def __init__(
+        self,
+        spark: Spark,
+        table: StreamingTable,
+        attempt: RunningAttempt | None,
+        keys: DataKeys | None = None,
+    ) -> None:
         self.table = table
-        self.source = source.parse(table.query)
+        self.source = kafka.decrypted(source.parse(table.query), keys)
         if attempt is not None and attempt.secrets is not None:
             attempt.secrets.inherited = attempt.secrets.inherited.including(
                 {"secret": self.source.credentials}
@@ -70,7 +67,9 @@ class TableQuery:
     def inspect_source(self) -> None:
         """Checks that the source can be read, and adds the schema of its files to `self.table`."""
         if self.source.format == source.KAFKA:
-            self._check_kafka()
+            self.table = replace(
+                self.table, kafka_ids=kafka.inspect(self.session, self.source, self.table.kafka_ids)
+            )
             return
         known = None if self.table.schema is None else self.table.partitions
         files = Files.inspect(self.session, self.source, known)
@@ -80,7 +79,7 @@ class TableQuery:
     def rows(self) -> DataFrame:
         """The streaming DataFrame. Raises Spark's errors if the query is invalid."""
         if self.source.format == source.KAFKA:
-            options = {**_KAFKA_DEFAULTS, **self.source.options}
+            options = {**kafka.DEFAULTS, **self.source.options}
             stream = self.session.readStream.format("kafka").options(**options).load()
         else:
             stream = self.files.stream()
@@ -131,19 +130,6 @@ class TableQuery:
         return Files(
             self.session, self.source, schema, self.table.partitions, list(self.table.skipped.values())
         )
-
-    def _check_kafka(self) -> None:
-        """Kafka's own errors name neither the topic nor the broker."""
-        given: Mapping[str, str] = {**_KAFKA_DEFAULTS, **self.source.options}
-        options = {key: value for key, value in given.items() if key.startswith(("kafka.", *source.TOPICS))}
-        options["fetchOffset.numRetries"] = "1"
-        try:
-            self.session.read.format("kafka").options(**options).load().isEmpty()
-        except (Py4JJavaError, PySparkException) as error:
-            cause = summary(SECRETS.text(str(error)), SECRETS.text(error_info(error).stack))
-            if "Failed to find data source" in cause:
-                cause = "the context needs the connector spark-sql-kafka-0-10 in spark.jars.packages"
-            raise StatementRefused(f"Cannot read {self.source}: {cause}") from None
 
 
 def _items(sequence: Any) -> Iterator[Any]:

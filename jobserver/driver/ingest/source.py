@@ -14,6 +14,7 @@ from itertools import pairwise
 
 from jobserver.model import sql_text
 from jobserver.model.derived import StatementRefused
+from jobserver.model.kafka_credentials import CREDENTIAL
 from jobserver.model.redaction import MASK
 from jobserver.model.sql_text import Token
 
@@ -35,7 +36,6 @@ _KAFKA_OPTIONS = (
     *("bootstrapServers", *TOPICS, "startingOffsets", "startingTimestamp", "startingOffsetsByTimestamp"),
     *("failOnDataLoss", "maxOffsetsPerTrigger", "minPartitions", "includeHeaders", "groupIdPrefix"),
 )
-_CREDENTIAL = re.compile(r"jaas|keystore\.key|password|secret|token|credential", re.IGNORECASE)
 _NOT_SECRET_IN_JAAS = re.compile(r"""\A\s*\S+\s+\w+\s|\busername\s*=\s*\S+|\bpassword\s*=""")
 ABSOLUTE = re.compile(r"/|[A-Za-z][\w+.-]*:/")
 """Matches the start of an absolute path or of a URL."""
@@ -74,7 +74,7 @@ class Source:
     @property
     def credentials(self) -> list[str]:
         """The secret values. Kafka's errors quote single words of a JAAS configuration, so these are included."""
-        values = [value for name, value in self.options.items() if _CREDENTIAL.search(name)]
+        values = [value for name, value in self.options.items() if CREDENTIAL.search(name)]
         jaas = self.options.get("kafka.sasl.jaas.config", "")
         return values + re.findall(r"""[^\s"'=;]+""", _NOT_SECRET_IN_JAAS.sub(" ", jaas))
 
@@ -114,7 +114,7 @@ def parse(query: str) -> Source:
     values = {name: sql_text.unquoted(value[0]) for name, value in arguments.items()}
     masked = query
     for name, value in reversed(arguments.items()):
-        if _CREDENTIAL.search(name):
+        if CREDENTIAL.search(name):
             masked = f"{masked[: value.start()]}'{MASK}'{masked[value.end() :]}"
     rewritten = (
         f"{query[: tokens[at - 1 - brackets].start()]}{function} {query[tokens[end + brackets].end() :]}"

@@ -19,6 +19,7 @@ from jobserver.driver.catalog.statements import Origin
 from jobserver.driver.ingest import definition, source
 from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
 from jobserver.driver.ingest.query import TableQuery
+from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects import build_settings, columns, frames
 from jobserver.driver.objects.appends import LOCK_TIMEOUT
 from jobserver.driver.objects.journal import ContextFolder
@@ -26,7 +27,9 @@ from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.spark.root import Spark
 from jobserver.model.derived import DerivedKind, Description, StatementRefused
 from jobserver.model.derived_statements import Alter, Create, Refresh
+from jobserver.model.kafka_credentials import encrypted_sql
 from jobserver.model.stream_problems import Problems
+from jobserver.model.streams import StreamInfo, StreamState
 from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
@@ -40,6 +43,7 @@ class StreamingTables:
     """Implements `statements.DerivedTables`. Thread-safe, if the statements for one name run one at a time."""
 
     def __init__(self, spark: Spark, registry: Registry, folder: ContextFolder | None) -> None:
+        self.keys = folder.keys if folder else None
         self.spark = spark
         self._registry = registry
         self.folder = folder
@@ -73,10 +77,13 @@ class StreamingTables:
             error=error, properties=table.properties(record.retention), stream=table.stream, problems=problems,
         )  # fmt: skip
 
-    def problems(self) -> dict[str, Problems]:
-        """The problems of every streaming table, by its ID. Never waits."""
-        found = map(StreamingTable.of, self._registry.derived.definitions().values())
-        return {table.id: self._problems(table) for table in found if table is not None}
+    def report(self) -> tuple[StreamInfo, ...]:
+        """`Status.stream_tables`. Never waits."""
+        return tuple(
+            StreamInfo(table.id, name, StreamState.STOPPED, table_id=table.id, problems=self._problems(table))
+            for name, stored in self._registry.derived.definitions().items()
+            if (table := StreamingTable.of(stored))
+        )
 
     def observe(self, token: str, unread_bytes: int | None, warning: str | None) -> None:
         """Sets the current state of the source, until the attempt for `token` ends. Does no I/O."""
@@ -84,15 +91,20 @@ class StreamingTables:
 
     def _problems(self, table: StreamingTable) -> Problems:
         unread_bytes, warning = self._observed.get(table.stream, (None, None))
-        return replace(table.problems, unread_bytes=unread_bytes, warning=warning)
+        return replace(table.problems, unread_bytes=unread_bytes, warning=warning).masked(SECRETS.text)
 
     def create(self, statement: Create, origin: Origin) -> None:
         """An existing table keeps its rows, offsets, inferred schema and skipped files."""
         name, before = statement.name, self.find(statement.name)
         settings = build_settings.for_definition(self.spark, origin.session)
         table = before or StreamingTable("", {}, _new_id(), "", origin.job_id)
-        table = replace(table, query=statement.query, settings=settings, comment=statement.comment)
-        query = TableQuery(self.spark, _restarted(table), origin.attempt)
+        text = (
+            encrypted_sql(statement.query, self.keys.encrypt, substituted=True)
+            if self.keys
+            else statement.query
+        )
+        table = replace(table, query=text, settings=settings, comment=statement.comment)
+        query = TableQuery(self.spark, _restarted(table), origin.attempt, self.keys)
         if before is not None and source.parse(before.query).identity != query.source.identity:
             raise StatementRefused(
                 f"The source of {name} cannot change. Drop the table, and create it again."
@@ -136,7 +148,7 @@ class StreamingTables:
             return
         if origin.attempt and (table.is_cleaned or source.parse(table.query).cleaning != "off"):
             origin.attempt.warn(_CLEANED)
-        table = replace(_restarted(table), id=prefix + _new_id()[:8], problems=Problems())
+        table = replace(_restarted(table), id=prefix + _new_id()[:8], problems=Problems(), kafka_ids={})
         empty = TableQuery(self.spark, table, origin.attempt).checked_empty_frame(
             self._registry.appends.check(name)
         )

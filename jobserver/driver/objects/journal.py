@@ -14,6 +14,7 @@ from typing import IO
 from checkpoint import layout, reserve
 from checkpoint.base import read_manifest
 from checkpoint.contents import Changes
+from checkpoint.encryption import DataKeys
 from checkpoint.epoch import list_manifests
 from checkpoint.errors import (
     CheckpointError,
@@ -52,6 +53,8 @@ class ContextFolder:
     files: FileStore
     context_id: str
     spark_user: str | None = None
+    keys: DataKeys | None = field(default=None, compare=False)
+    """Encrypts the credentials that the context stores. None in a standby."""
     was_full: threading.Event = field(default_factory=threading.Event, compare=False, repr=False)
     """Set when a write runs out of space. The store may not stay full, because a failed write removes its files."""
     _shared: set[str] = field(default_factory=set, compare=False, repr=False)
@@ -132,7 +135,7 @@ class Journal:
         self.has_replicas = has_replicas
         self.undo_period = undo_period
         self._hooks = hooks
-        self.folder = ContextFolder(files, context_id, spark_user)
+        self.folder = ContextFolder(files, context_id, spark_user, DataKeys(files, secret))
         self._secret = secret
         self._writer = writer
         self._superseded = superseded

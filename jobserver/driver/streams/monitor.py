@@ -158,9 +158,11 @@ class StreamMonitor:
             return self._runs.add(report, None, SECRETS.text, supervised=False)
         supervised = attempt.streams.record_start(dstreams="dstreams" in report)
         masker = attempt.secrets.masker
-        return self._runs.add(
+        run = self._runs.add(
             report, attempt.ref, lambda text: SECRETS.text(masker.text(text)), supervised=supervised
         )
+        run.info = replace(run.info, table_id=attempt.streams.table_id)
+        return run
 
     def _publish(self) -> None:
         self._runs.trim()

@@ -246,4 +246,8 @@ class Status(Reply):
     """Whether Kubernetes is about to stop the driver's pod."""
     streams: tuple[Annotated[StreamInfo, Converted(stream_fields, stream_of)], ...] = ()
     stream_jobs: tuple[StreamingAttempt, ...] = ()
+    stream_tables: Annotated[
+        tuple[Annotated[StreamInfo, Converted(stream_fields, stream_of)], ...] | None, OMITTED_AT_DEFAULT
+    ] = None
+    """A stopped stream with the problems of each streaming table. None from release 0.4.0."""
     upkeep: Annotated[tuple[Upkeep, ...], OMITTED_AT_DEFAULT] = ()

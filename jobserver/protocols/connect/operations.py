@@ -299,7 +299,9 @@ class Execution:
         if now() - self._began < PROGRESS_AFTER:
             return
         if not self._last_sent and not self._plan_kept:
-            kept = await stored_requests.keep(self._service.sessions, self._session, bytes(self._request))
+            kept = await stored_requests.keep_plan(
+                self._service.sessions, self._session, bytes(self._request)
+            )
             await self._service.sessions.append(self._session, kept, kind="plan", key=f"plan/{self._id}")
             self._plan_kept = True
         await self._send(response.changed({ExecutePlanResponse.RESPONSE_ID: self._last_sent or PROGRESS}))

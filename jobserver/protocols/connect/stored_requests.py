@@ -43,6 +43,14 @@ async def keep(sessions: Sessions, session: Session, requests: bytes | AsyncIter
     return {"files": files, "rest": base64.b64encode(piece).decode()}
 
 
+async def keep_plan(sessions: Sessions, session: Session, request: bytes) -> Document:
+    """Like `keep`, but encrypts a request that may have Kafka credentials."""
+    if b"read_kafka" not in request.lower():
+        return await keep(sessions, session, request)
+    encrypted = await sessions.credentials.using(lambda keys: keys.encrypt(request))
+    return {**await keep(sessions, session, written({1: encrypted})), "encrypted": True}
+
+
 async def reserve(sessions: Sessions, session: Session, entries: Iterable[Entry]) -> None:
     """Reserves memory for reading the requests of these entries one at a time. Raises Unavailable if the client should retry."""
     if (memory := call_memory.get()) is not None:
@@ -56,6 +64,10 @@ async def read(sessions: Sessions, session: Session, kept: Document) -> AsyncIte
 
     The checksum of each file is verified because requests can contain code.
     """
+    if kept.get("encrypted"):
+        [text] = [Message(one).text(1) async for one in read(sessions, session, {**kept, "encrypted": False})]
+        yield await sessions.credentials.using(lambda keys: keys.decrypt(text))
+        return
     for name in kept["files"]:
         piece = await sessions.file(session, name)
         if hashlib.sha256(piece).hexdigest() != name:

@@ -82,6 +82,8 @@ class Statements:
         """Accepts a statement. Raises CallerError. Raises SessionDead or Unavailable only if the statement was not accepted."""
         await hold.until_done(lambda: self._admit(session, posted, key))
         job_id, document = self._new_id(), asdict(posted)
+        if posted.kind is Language.SQL:
+            document["code"] = await hold.until_done(lambda: self._jobs.credentials.in_sql(posted.code))
         try:
             entry = await hold.until_accepted(
                 lambda: self._sessions.append(

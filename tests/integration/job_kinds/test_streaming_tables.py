@@ -182,7 +182,7 @@ def test_a_stopped_stream_is_reported_and_partition_columns_outlive_their_files(
     [stream] = site.streams(["RUNNING"])
     site.live.ask("DELETE", f"/jobs/{stream['jobId']}")
     error = site.fact("error", "not running.*REFRESH STREAMING TABLE")
-    assert site.sql("SHOW STREAMING /* all */ TABLES LIKE 'plays'")[0][-1] == error
+    assert site.sql("SHOW STREAMING /* all */ TABLES LIKE 'plays'")[0][3] == error
     assert error in json.dumps(site.live.get(f"/contexts/{site.context}/objects"))
     site.sql(site.create(options, verb="CREATE OR REFRESH"))
     site.put("day=b/2.json", ids(2, 3))

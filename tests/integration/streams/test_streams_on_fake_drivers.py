@@ -16,12 +16,14 @@ from typer.testing import CliRunner
 
 from checkpoint import layout, stream_reports
 from jobserver.api.openapi.document import document
+from jobserver.cli.live_data import show_streams
 from jobserver.cli.main import app
 from jobserver.client import JobClient, Refused
 from jobserver.client.aio import AsyncJobClient
 from jobserver.daemon.http_api import ALL_ROUTES
 from jobserver.model import JobState
 from jobserver.model.errors import OwnerUnavailable
+from jobserver.model.stream_problems import Problems
 from jobserver.model.streams import StreamState
 from jobserver.owner.stream_list import LOST
 from jobserver.peers.http import HttpPeers
@@ -29,7 +31,7 @@ from jobserver.peers.requests import ListStreams, UnsupportedRequest
 from tests.contract.conftest import served
 from tests.fakes.cluster import FakeCluster, submission, until
 from tests.fakes.files import Fault, FaultyFiles
-from tests.fakes.streams import failed, running
+from tests.fakes.streams import LOSS, failed, running, table
 
 STREAMS = "/contexts/ctx/streams"
 
@@ -122,6 +124,29 @@ async def test_stopping_a_query_kills_its_job_but_clearing_a_failure_does_not(cl
     assert cluster.store.jobs[job.id].state is JobState.RUNNING
     assert (await cluster.rest("DELETE", f"{STREAMS}/orders")).status == 200
     assert cluster.store.jobs[job.id].state is JobState.KILLED
+
+
+async def test_the_problems_of_tables_are_listed_until_they_are_cleared_and_dropped_tables_are_not(
+    cluster, capsys
+):
+    await report(cluster, *(replace(one, table_id=one.name) for one in (running("logs"), failed("dropped"))))
+    cluster.driver().stream_tables = table("logs", LOSS), table("restored", LOSS), table("idle", Problems())
+    await until(lambda: ("restored", "STOPPED") in saved(cluster, cluster.context), "the problems are saved")
+    assert await states(cluster.rest) == {"logs": "RUNNING", "restored": "STOPPED"}
+    streams = (await cluster.rest("GET", STREAMS)).json
+    for stream in streams:
+        jsonschema_rs.validate(document(ALL_ROUTES)["components"]["schemas"]["Stream"], stream)
+    show_streams("ctx", streams)
+    assert capsys.readouterr().out.count("Malformed records: 3.\n  lost: <b>a.log</b> was removed.") == 2
+    metrics = (await cluster.owner_rest("GET", "/metrics")).text
+    assert 'jobserver_stream_problems{context="ctx",kind="lost",stream="restored"} 1.0' in metrics
+    assert 'jobserver_stream_unread_bytes{context="ctx",stream="logs"} 512.0' in metrics
+    assert "a.log" not in metrics
+
+    cluster.driver().stream_tables = table("logs", Problems()), table("restored", Problems())
+    await until(lambda: len(saved(cluster, cluster.context)) == 1, "the problems are cleared")
+    [stream] = (await cluster.rest("GET", STREAMS)).json
+    assert stream["problems"]["messages"] == []
 
 
 async def test_a_failed_query_degrades_its_server_until_it_is_cleared(cluster):

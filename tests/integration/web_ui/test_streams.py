@@ -3,7 +3,7 @@
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
-from tests.fakes.streams import failed, running
+from tests.fakes.streams import LOSS, failed, running, table
 from tests.integration.harness.tab import shows, there_are
 
 MARKUP = "<img src=x><b>bold</b>"
@@ -41,6 +41,16 @@ async def test_the_names_and_errors_of_streams_stay_text(rest, behind, new_tab):
     await tab.confirm("Clear")
 
 
+async def test_a_streaming_table_shows_its_problems(rest, behind, new_tab):
+    name = await rest.context()
+    behind.driver.streams["id-logs"] = replace(running("logs"), table_id="logs")
+    behind.driver.stream_tables = (table("logs", LOSS),)
+    tab = await new_tab(f"{rest.base}/#/streams?context={name}")
+    await shows(tab.row("logs"), "1 lost", "3 malformed", "512")
+    await shows(tab.card("Problems of logs"), *LOSS.messages(), "CLEAR PROBLEMS")
+    await tab.picture("stream-problems")
+
+
 async def test_a_named_object_shows_its_age(rest, behind, new_tab):
     name, at = await rest.context(), datetime.now(UTC) - timedelta(days=2, hours=3)
     behind.driver.objects["rows"] = {
@@ -67,9 +77,9 @@ async def test_the_catalog_shows_how_views_and_streaming_tables_get_their_rows(r
     }
     view |= {"definition": f"SELECT '{MARKUP}', sum(ms) FROM plays", "sources": ["plays"]}
     view["error"] = f"[ARITHMETIC_OVERFLOW] long overflow in {MARKUP}"
-    for table, derived in (("plays", stream), ("hourly", view)):
+    for key, derived in (("plays", stream), ("hourly", view)):
         shown = {"kind": "dataframe", "version": "1-1", "rows": 24, "changed_at": at.isoformat()}
-        behind.driver.objects[table] = {"name": table, **shown, "derived": derived}
+        behind.driver.objects[key] = {"name": key, **shown, "derived": derived}
     tab = await new_tab(f"{rest.base}/#/ask?context={name}")
     plays, hourly = (
         tab.card("Catalog").locator("details details").filter(has=tab.page.get_by_title(table, exact=True))

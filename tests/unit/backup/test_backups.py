@@ -13,13 +13,14 @@ from types import SimpleNamespace
 import pytest
 
 from checkpoint import damage, holds, incarnations, last_backup, layout, removal, tables
+from checkpoint.encryption import DataKeys
 from checkpoint.epoch import list_manifests
 from checkpoint.errors import CheckpointError, Foreign
 from checkpoint.files import digest_of
 from checkpoint.keys import Keyring
 from checkpoint.manifest import FileEntry
 from checkpoint.stores.local import LocalFiles
-from jobserver.backup import capture
+from jobserver.backup import capture, creation
 from jobserver.backup.copying import DigestingFile
 from jobserver.backup.index import DATABASE
 from jobserver.backup.repository import Repository
@@ -39,6 +40,7 @@ from jobserver.model.schedule_times import Interval
 from jobserver.model.schedules import RunAs, Schedule, Target
 from jobserver.service.backup_age import BackupAge
 from jobserver.service.kept_checkpoints import KeptCheckpoints
+from jobserver.service.signed_files import scan
 from jobserver.settings import Settings
 from jobserver.store.ownership import OwnershipRow
 from jobserver.store.schedules import ScheduleRow
@@ -216,6 +218,18 @@ def test_a_backup_from_before_a_rotation_is_signed_with_the_new_secret(old, new,
     restored = new.restore(target, secret=Keyring(b"new").accepting(SECRET))
     assert token_of(new.files.read(path), b"new") == token
     assert "events" in Source("", new.files, None).state(restored.contexts["ctx"], b"new").base.objects
+
+
+@pytest.mark.parametrize("whole", [True, False])
+def test_restored_credentials_need_only_the_secret_of_the_new_cluster(old, new, target, whole):
+    encrypted = DataKeys(old.files, SECRET).encrypt(b"hunter22")
+    old.back_up(target)
+    scan(old.files, Keyring(b"rotated", (SECRET,)), resign=True)
+    creation.create(old.site(secret=b"rotated"), Repository(target))
+    with new.restoring(target, secret=Keyring(b"new", (b"rotated",))) as restoration:
+        restored = restoration.cluster() if whole else restoration.context("ctx", "copy")
+    assert not restored.warnings
+    assert DataKeys(new.files, b"new").decrypt(encrypted) == b"hunter22"
 
 
 def test_one_context_is_restored_beside_the_live_one_with_its_grants(old, target):
