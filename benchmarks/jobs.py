@@ -178,11 +178,15 @@ def jvm_memory(spark, env, config):
     spark.table(config["name"]).write.format("noop").mode("overwrite").save()
     context = spark.sparkContext
     cached = sum(rdd.memSize() + rdd.diskSize() for rdd in context._jsc.sc().getRDDStorageInfo())
-    runtime = context._jvm.java.lang.Runtime.getRuntime()
+    return {"cached": cached, "heap": jvm_heap(spark, env, config)}
+
+
+def jvm_heap(spark, env, config):
+    runtime = spark.sparkContext._jvm.java.lang.Runtime.getRuntime()
     for _ in range(3):  # Spark frees unused broadcasts and shuffles only after a garbage collection
         runtime.gc()
         time.sleep(0.5)
-    return {"cached": cached, "heap": runtime.totalMemory() - runtime.freeMemory()}
+    return runtime.totalMemory() - runtime.freeMemory()
 
 
 def compute(spark, env, config):
@@ -224,6 +228,13 @@ def stream_to_summary(spark, env, config):
     writer.format("memory").queryName("hourly").outputMode("complete").trigger(
         processingTime="500 milliseconds"
     ).start()
+
+
+def stream_to_parquet(spark, env, config):
+    """Streams the JSON files that a folder has now into Parquet files."""
+    writer = spark.readStream.schema(config["schema"]).json(config["folder"]).writeStream
+    writer.option("checkpointLocation", config["target"] + "-offsets").trigger(availableNow=True)
+    writer.start(config["target"], "parquet").awaitTermination()
 
 
 def _kafka_writer(spark, config):
