@@ -84,7 +84,7 @@ def assemble_context(
         spark, folder, lambda: sessions.restore_catalog() if sessions.catalog_waits else None
     )
     views: Views = Views(registry, engine)
-    tables = StreamingTables(spark, registry, folder)
+    tables = StreamingTables(spark, registry, folder, views, partial(check_views, registry.derived, engine))
     statements: Statements = Statements(
         registry, journal, {DerivedKind.VIEW: views, DerivedKind.TABLE: tables}
     )

@@ -1,6 +1,7 @@
 """Makes Spark convert the following values to strings, because PySpark would alter them or cannot fetch them.
 
 * Timestamps: PySpark converts them to the process's time zone, using Python's rules and only for the years 1 to 9999.
+* Dates and timestamps without a time zone, which have the same range in Python.
 * Intervals that contain months.
 * Map keys that are binary values, arrays or structs.
 """
@@ -14,7 +15,17 @@ from contextlib import suppress
 from typing import Any
 
 import pyspark
-from pyspark.sql.types import ArrayType, BinaryType, DataType, MapType, StructField, StructType, TimestampType
+from pyspark.sql.types import (
+    ArrayType,
+    BinaryType,
+    DataType,
+    DateType,
+    MapType,
+    StructField,
+    StructType,
+    TimestampNTZType,
+    TimestampType,
+)
 
 from jobserver.results.partitions import with_offset_last
 
@@ -26,6 +37,7 @@ _WITH_MONTHS = (
 The tuple is empty for PySpark 3.5. That version has no CalendarIntervalType, and it fetches a YearMonthIntervalType as a number
 of months, which is what its clients expect.
 """
+_TIMES = (DateType, TimestampType, TimestampNTZType)
 _COMPOUND_KEYS = (BinaryType, ArrayType, StructType)
 _SIMPLE_NAME = re.compile(r"[\w ()*,+-]+", re.ASCII)
 _ISO = r"yyyy-MM-dd\'T\'HH:mm:ss.SSSSSS"
@@ -46,10 +58,11 @@ def spark_take(frame: Any, count: int) -> list[Any]:
 def first_rows(frame: Any, count: int, take: Take = spark_take) -> list[Any]:
     """Returns the first `count` rows, with the conversions of `fetchable` applied.
 
-    To save planning time, the conversions are skipped if they would affect only timestamps and the time zone is UTC.
+    To save planning time, the conversions are first skipped if only an unusual year would need them.
     """
     special = [one for one in _types_in(frame.schema) if _is_special(one)]
-    if special and all(isinstance(one, TimestampType) for one in special) and _is_all_utc(frame):
+    has_only_times = special and all(isinstance(one, _TIMES) for one in special)
+    if has_only_times and (TimestampType() not in special or _is_all_utc(frame)):
         with suppress(ValueError, OverflowError):  # raised for a year that Python's datetime cannot hold
             return take(frame, count)
     return take(fetchable(frame), count)
@@ -92,7 +105,7 @@ def _needs_text(kind: DataType) -> bool:
 def _is_special(kind: DataType) -> bool:
     if isinstance(kind, MapType):
         return isinstance(kind.keyType, _COMPOUND_KEYS)
-    return isinstance(kind, TimestampType) or type(kind).__name__ in _WITH_MONTHS
+    return isinstance(kind, _TIMES) or type(kind).__name__ in _WITH_MONTHS
 
 
 def _has_simple_names(kind: DataType) -> bool:
@@ -128,7 +141,7 @@ def _spelled(value: str, kind: DataType) -> str:
         return (
             f"transform_values({_with_keys(value, kind.keyType)}, (k, v) -> {_spelled('v', kind.valueType)})"
         )
-    if isinstance(kind, TimestampType):
+    if isinstance(kind, TimestampType | TimestampNTZType):
         # Pad fractions to six digits, as Python does. Avoid date_format, which depends on spark.sql.legacy.timeParserPolicy.
         padded = f"regexp_replace(cast({value} as string), '([.].*)', '$100000')"
         return f"regexp_extract({padded}, '[^.]*([.].{{6}})?', 0)"

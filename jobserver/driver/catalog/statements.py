@@ -18,6 +18,7 @@ from jobserver.driver.catalog.upkeep import PendingUpkeep
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.objects.tables import ComputeAlteration
 from jobserver.driver.threads.jobthreads import RunningAttempt, current
 from jobserver.model.access.table_names import Tables, covers
 from jobserver.model.ages import age_of
@@ -73,6 +74,9 @@ class Derived(Protocol):
 class DerivedTables(Derived, Protocol):
     def alter(self, statement: Alter, origin: Origin) -> None:
         """Changes the properties of an existing table."""
+
+    def alter_columns(self, name: str, compute: ComputeAlteration, origin: Origin) -> None:
+        """Executes ALTER TABLE for an existing table, which may then need a new job."""
 
     def stopped(self, name: str) -> AbstractContextManager[None]:
         """Keeps the stream of an existing table stopped, and its offsets in place. The table then needs a new job."""
@@ -148,6 +152,17 @@ class Statements:
         if (found := self.describe(self._spelling(lower_name))) is None:
             raise StatementRefused(f"There is no materialized view or streaming table {lower_name}.")
         return [[create_text(lower_name, _masked(found))]]
+
+    def alter_columns(self, name: str, compute: ComputeAlteration) -> None:
+        """Executes ALTER TABLE, so that the stream of a streaming table fills the new columns."""
+        if (found := self.describe(name)) is None or found.stream is None:
+            self._registry.tables.alter(name, compute)
+            return
+        job = attempt.ref.job_id if (attempt := current()) else found.created_by
+        with self._turn(name.lower()), self.upkeep.after(name, job):
+            cast(DerivedTables, self._kinds[found.kind]).alter_columns(
+                name, compute, Origin(None, job, attempt)
+            )
 
     @contextmanager
     def renaming(self, name: str, new_name: str) -> Iterator[None]:

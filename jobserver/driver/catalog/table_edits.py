@@ -39,7 +39,7 @@ class TableEdits:
     registry: Registry
     catalog: Catalog
     undo: Undo | None
-    check_views: Callable[[str, str], None]
+    check_views: Callable[[str, str], object]
     """Gets the name of a table and its new JSON schema, and raises if that would break a view."""
     statements: Statements
 
@@ -73,7 +73,7 @@ class TableEdits:
             case Operation.TRUNCATE:
                 tables.truncate(name, self._rows(edit))
             case Operation.ALTER:
-                tables.alter(name, partial(self._alteration, edit))
+                self.statements.alter_columns(name, partial(self._alteration, edit))
             case _:
                 tables.change_rows(name, operation, partial(self._new_rows, edit, forget_lookups), once_for())
 
@@ -107,9 +107,11 @@ class TableEdits:
         return NewRows(self._rows(edit), json.loads(edit.arguments())["files"])
 
     def _alteration(self, edit: Any, held: LiveVersion, record: NamedObject) -> Alteration:
+        if is_streaming := record.definition is not None:  # `StreamingTables` checks the digits and the views
+            edit.allowDoubles()
         edit.prepare(plan_of(held.value), record.schema, details_of(record).description)
         given = json.loads(edit.arguments())
-        if columns.difference(record.schema or "", given["columns"]):
+        if not is_streaming and columns.difference(record.schema or "", given["columns"]):
             self.check_views(record.name, given["columns"])
         details = replace(details_of(record), description=given["description"])
         table = None if details == NO_DETAILS else details

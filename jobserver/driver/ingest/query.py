@@ -13,13 +13,10 @@ from pyspark.sql import DataFrame
 from pyspark.sql.types import StructType
 
 from checkpoint.encryption import DataKeys
-from checkpoint.records import NamedObject
 from jobserver.driver.ingest import kafka, source
 from jobserver.driver.ingest.definition import StreamingTable
 from jobserver.driver.ingest.files import Files
 from jobserver.driver.objects import build_settings
-from jobserver.driver.objects.columns import nested_fields
-from jobserver.driver.objects.former_columns import current_names
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model.derived import StatementRefused
@@ -29,8 +26,6 @@ from jobserver.pyspark_compat.lazy_session import LazySession
 _SETTINGS = {
     # Unlike a trigger interval, this delay does not slow down a backlog. The default is 10 ms.
     "spark.sql.streaming.pollingDelay": "500ms",
-    # Otherwise, whether a record is malformed would depend on the columns that the query uses.
-    "spark.sql.csv.parser.columnPruning.enabled": "false",
     # Spark 3.5 would fail the batch for a time that only its legacy parser accepts.
     "spark.sql.legacy.timeParserPolicy": "CORRECTED",
 }
@@ -110,19 +105,6 @@ class TableQuery:
         columns = rows.schema() if schema is None else sql.types.DataType.fromJson(schema)
         empty = handles.java_session(self.session).createDataFrame(jvm.java.util.ArrayList(), columns)
         return DataFrame(empty, self.session)
-
-    def filled_columns(self, table: NamedObject) -> dict[str, bool]:
-        """The columns of `table` that the query fills, in lower case, and whether each exists and is wide enough."""
-        sql, given = handles.jvm(self.session).org.apache.spark.sql, handles.java_frame(self.rows).schema()
-        stored = sql.types.DataType.fromJson(table.schema).asNullable()
-        types = {field.name().lower(): field.dataType() for field in stored.fields()}
-        return {
-            name.lower(): name.lower() in types
-            and sql.catalyst.expressions.Cast.canUpCast(field.dataType(), types[name.lower()])
-            and nested_fields(given.json())[field.name()] == nested_fields(stored.json()).get(name, {""})
-            for field, name in zip(given.fields(), current_names(table, self.rows.columns), strict=True)
-            if name is not None
-        }
 
     @cached_property
     def files(self) -> Files:

@@ -1,20 +1,14 @@
-"""Parses JSON, CSV and access log records with Spark's own functions, and keeps whatever does not fit the schema.
-
-Each parser returns the file's `_metadata` and three columns: the struct `row`, the whole record if it is `malformed`, and a JSON
-object of the fields that the schema lacks (`extra`).
-"""
+"""Configures the parser of a streaming table (`RecordParser.java`), parses access logs, and counts what does not fit."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
-from functools import partial, reduce
-from operator import or_
+from collections.abc import Sequence
 from typing import Any
 
 from pyspark.sql import Column, DataFrame
 from pyspark.sql import functions as f
-from pyspark.sql.types import ArrayType, DataType, MapType, StringType, StructField, StructType
+from pyspark.sql.types import StringType, StructField, StructType
 
 from jobserver.driver.ingest.source import Source
 from jobserver.driver.objects.columns import as_nullable
@@ -71,7 +65,7 @@ def finished(frame: DataFrame, source: Source, added: Sequence[Column]) -> DataF
     if source.format == "text":
         return frame.select("value", *added)
     if source.format == "access_log":
-        frame = _with_problems(from_access_log(frame), source)
+        frame = _with_problems(_access_log(frame), source)
     file, cause, fields = (f.col(CORRUPT)[name] for name in _PROBLEM.names)
     counts = [
         each for found in (cause, fields) for each in (f.count(found), f.max(f.when(found.isNotNull(), file)))
@@ -85,7 +79,7 @@ def _with_problems(entries: DataFrame, source: Source) -> DataFrame:
     """Gives the entries of an access log the columns that `Records.add` fills for the other formats."""
     line, extra, file = (
         f.col("malformed"),
-        f.get_json_object("extra", "$.extra"),
+        f.col("extra"),
         f.col("_metadata.file_path"),
     )
     if source.options.get("mode", "").upper() == "FAILFAST":
@@ -98,59 +92,7 @@ def _with_problems(entries: DataFrame, source: Source) -> DataFrame:
     return entries.select("row.*", rescued.alias(RESCUED), problem.alias(CORRUPT), "_metadata")
 
 
-def with_corrupt_column(schema: StructType) -> StructType:
-    """The schema with the column in which Spark's parsers return a malformed record."""
-    return StructType([*schema.fields, StructField(CORRUPT, StringType())])
-
-
-def from_csv(rows: DataFrame) -> DataFrame:
-    """`rows` are read by Spark's CSV source, with the column CORRUPT. A record with too many fields is malformed."""
-    row = f.struct(*(f.col(quoted(name)) for name in rows.columns if name != CORRUPT))
-    return _parsed(rows, row, f.col(CORRUPT), f.lit(None))
-
-
-def from_json(lines: DataFrame, schema: StructType, options: Mapping[str, str]) -> DataFrame:
-    """Each of the `lines` is an object, or an array of objects."""
-    value = f.col("value")
-    # Spark ignores whatever follows the first value of a line. Within brackets, that text is an error or a second element.
-    bracketed = f.concat(f.lit("["), value, f.lit("\n]"))
-    arrays = f.when(value.rlike(r"\A\s*\["), f.from_json(bracketed, "array<array<string>>", options))
-    lines = lines.select("_metadata", f.regexp_replace(value, "\\A\ufeff", "").alias("value"))
-    lines = lines.where(value.rlike(r"\S")).withColumn("arrays", arrays)
-    items = f.when(f.size("arrays") == 1, f.get("arrays", 0)).otherwise(f.array(value))
-    records = lines.select("_metadata", f.explode(items).alias("value")).withColumns(
-        {
-            "row": f.from_json(value, with_corrupt_column(schema), options),
-            "objects": f.from_json(bracketed, "array<map<string,string>>", options),
-        }
-    )
-    fields = f.when(f.size("objects") == 1, f.get("objects", 0))
-    malformed = f.when(f.col("row")[CORRUPT].isNotNull() | fields.isNull(), f.coalesce(value, f.lit("null")))
-    extra = f.map_filter(fields, partial(_is_extra, schema, options))
-    return _parsed(records, f.col("row"), malformed, f.nullif(f.to_json(extra), f.lit("{}")))
-
-
-def _is_extra(schema: StructType, options: Mapping[str, str], key: Column, text: Column) -> Column:
-    """Whether `schema` lacks this field of an object, or a field that is nested in it."""
-    nested = [
-        (key == field.name) & _has_extra(field.dataType, options, text)
-        for field in schema.fields
-        if "struct<" in field.dataType.simpleString()
-    ]
-    return text.isNotNull() & reduce(or_, nested, ~key.isin(schema.names))
-
-
-def _has_extra(kind: DataType, options: Mapping[str, str], text: Column) -> Column:
-    if isinstance(kind, ArrayType):
-        items = f.from_json(text, "array<string>", options)
-        return f.exists(items, partial(_has_extra, kind.elementType, options))
-    fields = f.from_json(text, "map<string,string>", options)
-    if isinstance(kind, MapType):
-        return f.exists(f.map_values(fields), partial(_has_extra, kind.valueType, options))
-    return f.size(f.map_filter(fields, partial(_is_extra, kind, options))) > 0
-
-
-def from_access_log(lines: DataFrame) -> DataFrame:
+def _access_log(lines: DataFrame) -> DataFrame:
     """Reads the common and combined formats into the same columns as an uploaded log (`tabular/logs.py`)."""
     line = f.col("value")
     lines = lines.select("_metadata", f.regexp_replace(line, r"\A\s+|(?<!\s)\s++\z", "").alias("value"))
@@ -170,8 +112,10 @@ def from_access_log(lines: DataFrame) -> DataFrame:
         (_unescaped(values[name]) if kind == "string" else values[name].cast(kind)).alias(name)
         for name, kind in (access_logs.COLUMNS | access_logs.OPTIONAL_COLUMNS).items()
     ]
-    extra = f.when(values["extra"].isNotNull(), f.to_json(f.struct(f.trim(values["extra"]).alias("extra"))))
-    return _parsed(entries, f.struct(*columns), f.when(f.col("time").isNull(), line), extra)
+    malformed, extra = f.when(f.col("time").isNull(), line), f.trim(values["extra"])
+    return entries.select(
+        "_metadata", f.struct(*columns).alias("row"), malformed.alias("malformed"), extra.alias("extra")
+    )
 
 
 def _groups(text: Column, pattern: str, count: int) -> Column:
@@ -193,9 +137,3 @@ def percent_decoded(text: Column) -> Column:
     """Decodes each `%hh`. Unlike `url_decode`, keeps `+` and any other `%`."""
     text = f.regexp_replace(text, r"%(?!\p{XDigit}{2})", "%25")
     return f.url_decode(f.replace(text, f.lit("+"), f.lit("%2B")))
-
-
-def _parsed(frame: DataFrame, row: Column, malformed: Column, extra: Column) -> DataFrame:
-    return frame.select(
-        "_metadata", row.alias("row"), malformed.alias("malformed"), extra.cast("string").alias("extra")
-    )

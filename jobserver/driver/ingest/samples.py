@@ -180,6 +180,17 @@ def _notations(
     for field, _ in typed:
         is_number = isinstance(field.dataType, NumericType)
         possible = set(MARKS) if is_number else {"dmy", "mdy", "ymd"}
+        if (
+            is_number
+            and assumes_point
+            and "comma" in news
+            and not (proved[field.name] or stored[field.name] == "comma")
+        ):
+            yield (
+                field.name,
+                "either",
+            )  # one cell such as "1,2" must not turn 52.123 in another column into 52123
+            continue
         found = possible & {proved[field.name]} or possible & news
         unknown = "either" if is_number and not assumes_point else ""
         yield field.name, found.pop() if len(found) == 1 else stored[field.name] or unknown

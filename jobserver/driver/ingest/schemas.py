@@ -5,23 +5,22 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Sequence
-from contextlib import closing
 from typing import Any
 from urllib.parse import unquote
 
-from py4j.protocol import Py4JJavaError
 from pyspark.sql import functions as f
 from pyspark.sql.types import StructType
 
 from jobserver.driver.ingest.dialects import is_set
+from jobserver.driver.ingest.folder import InputFolder
 from jobserver.driver.ingest.records import CORRUPT
 from jobserver.driver.ingest.source import Source
+from jobserver.driver.masking import SECRETS
 from jobserver.driver.threads.jobthreads import current
 from jobserver.model.derived import StatementRefused
-from jobserver.pyspark_compat import handles
 from jobserver.tabular.errors import UnreadableFile
 
-_FILES, _BYTES, _RECORDS, _NOTES = 100, 2**23, 10_000, 10
+_FILES, _BYTES, _RECORDS, _NOTES, _PAGE = 100, 2**23, 10_000, 10, 4096
 _LOAD_ADVICE = re.compile(r"[.;] [^.;]*options? '(?!decimal|dates|encoding|quote).*(?=\.$)")
 """Matches the end of a note that recommends an option which only the loader has."""
 
@@ -40,10 +39,11 @@ def inferred(session: Any, source: Source, urls: Sequence[str]) -> StructType:
         raise StatementRefused(
             f"The schema cannot be inferred, because {source.path} has no {source.format} records yet. "
             "Add a file, or an option such as schema => 'at timestamp, site string'."
+            + "".join(f" {note}" for note in notes[:1])
         )
     if attempt := current():
         for note in list(dict.fromkeys(notes))[-_NOTES:]:
-            attempt.warn(_LOAD_ADVICE.sub("", note))
+            attempt.warn(SECRETS.text(_LOAD_ADVICE.sub("", note)))
     return schema
 
 
@@ -53,8 +53,12 @@ def _sampled(session: Any, source: Source, paths: list[str], notes: list[str]) -
 
     if not (is_set(source, "allowComments") or is_set(source, "allowUnquotedFieldNames")):
         size = _BYTES // len(paths)
-        heads = {path: _head(session, path, size) for path in paths}
-        samples = {path: Sample.of(head, source, is_cut=len(head) == size) for path, head in heads.items()}
+        found = InputFolder(session, source, StructType(), ()).heads(paths, size)
+        heads = {path: head.data for path, head in sorted(found.items()) if not isinstance(head, str)}
+        notes += [f"Cannot read {path}: {error}" for path, error in found.items() if isinstance(error, str)]
+        # Half of a CSV row that is being written could turn a column into text. Writers flush at least a page.
+        least = _PAGE if source.format == "csv" else size
+        samples = {path: Sample.of(head, source, is_cut=len(head) >= least) for path, head in heads.items()}
         if (schema := schema_of(session, source, samples, notes)).names or source.format == "csv":
             return schema
     # Spark rewrites what only it can parse as standard JSON.
@@ -70,17 +74,3 @@ def _read(session: Any, source: Source, paths: list[str]) -> Any:
     fixed = {"mode": "PERMISSIVE", "columnNameOfCorruptRecord": CORRUPT, "ignoreCorruptFiles": "false"}
     exact = {"__globPaths__": "false", "recursiveFileLookup": "true", "mergeSchema": "true"}
     return session.read.format(source.format).options(**{**source.options, **fixed, **exact}).load(paths)
-
-
-def _head(session: Any, path: str, size: int) -> bytes:
-    hadoop, settings = (
-        handles.jvm(session).org.apache.hadoop,
-        handles.java_context(session).hadoopConfiguration(),
-    )
-    file = hadoop.fs.Path(path)
-    codec = hadoop.io.compress.CompressionCodecFactory(settings).getCodec(file)
-    try:
-        with closing(file.getFileSystem(settings).open(file)) as stream:
-            return bytes((codec.createInputStream(stream) if codec else stream).readNBytes(size))
-    except Py4JJavaError as error:
-        raise UnreadableFile(f"Cannot read {path}: {error.java_exception.getMessage()}") from None

@@ -10,20 +10,23 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from checkpoint import layout, relocation
 from checkpoint.errors import CheckpointError
 from checkpoint.records import Definition, NamedObject, Retention, StreamBatch
-from jobserver.driver.catalog.statements import Origin
-from jobserver.driver.ingest import definition, source
+from jobserver.driver.catalog.statements import Derived, Origin
+from jobserver.driver.ingest import column_changes, definition, source
 from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
 from jobserver.driver.ingest.query import TableQuery
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects import build_settings, columns, frames
-from jobserver.driver.objects.appends import LOCK_TIMEOUT
+from jobserver.driver.objects.commits import LOCK_TIMEOUT
+from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.objects.tables import Alteration, ComputeAlteration
 from jobserver.driver.spark.root import Spark
 from jobserver.model.derived import DerivedKind, Description, StatementRefused
 from jobserver.model.derived_statements import Alter, Create, Refresh
@@ -40,9 +43,20 @@ _CLEANED = "A full refresh loses the rows of all files that cleanSource has remo
 
 
 class StreamingTables:
-    """Implements `statements.DerivedTables`. Thread-safe, if the statements for one name run one at a time."""
+    """Implements `statements.DerivedTables`. Thread-safe, if the statements for one name run one at a time.
 
-    def __init__(self, spark: Spark, registry: Registry, folder: ContextFolder | None) -> None:
+    `check_views` gets a table and its new JSON schema, and returns the `views` whose columns grow with it, or raises.
+    """
+
+    def __init__(
+        self,
+        spark: Spark,
+        registry: Registry,
+        folder: ContextFolder | None,
+        views: Derived,
+        check_views: Callable[[str, str], list[str]],
+    ) -> None:
+        self._views, self._check_views = views, check_views
         self.keys = folder.keys if folder else None
         self.spark = spark
         self._registry = registry
@@ -94,7 +108,7 @@ class StreamingTables:
         return replace(table.problems, unread_bytes=unread_bytes, warning=warning).masked(SECRETS.text)
 
     def create(self, statement: Create, origin: Origin) -> None:
-        """An existing table keeps its rows, offsets, inferred schema and skipped files."""
+        """An existing table keeps its rows, offsets and skipped files. Its columns may be added to and widened."""
         name, before = statement.name, self.find(statement.name)
         settings = build_settings.for_definition(self.spark, origin.session)
         table = before or StreamingTable("", {}, _new_id(), "", origin.job_id)
@@ -111,17 +125,19 @@ class StreamingTables:
             )
         if before is None or query.source.format == source.KAFKA or "schema" in query.source.options:
             query.inspect_source()
+            if before is not None and _same_schema_options(source.parse(before.query), query.source):
+                query.table = replace(query.table, schema=before.schema)  # with the changes of ALTER TABLE
         elif query.source.partition_columns not in (None, list(before.partitions)):
             raise StatementRefused(
                 f"The partition columns of {name} ({', '.join(before.partitions) or 'none'}) cannot change, because "
                 "they are part of its stored schema. Drop the table, and create it again."
             )
+        else:
+            column_changes.infer_again(query)
         empty = query.checked_empty_frame()
         schema = self._storable_schema(empty)
         if before is not None and (record := self._registry.record(name)) is not None:
-            if columns.difference(record.schema or "", schema):
-                _check_columns(record, TableQuery(self.spark, before, origin.attempt), query)
-            schema = self._registry.appends.check(name)
+            schema = column_changes.for_query(record, TableQuery(self.spark, before, origin.attempt), query)
         retention, skipped = definition.apply(table.skipped, statement.properties, schema)
         cleans_in = self.folder.context_id if self.folder and query.source.cleaning != "off" else None
         was_cleaning = before is not None and source.parse(before.query).cleaning != "off"
@@ -131,8 +147,46 @@ class StreamingTables:
         if before is None:
             self._start_from_scratch(name, table, empty, retention)
             return
+        if columns.difference(self._registry.commits.check(name), schema):
+            self._change_columns(name, partial(column_changes.widened, query, schema), table, origin)
+        else:
+            self.update(name, table.id, lambda now: replace(table, problems=now.problems))
         self._set_retention(name, retention)
-        self.update(name, table.id, lambda now: replace(table, problems=now.problems))
+
+    def alter_columns(self, name: str, compute: ComputeAlteration, origin: Origin) -> None:
+        self._change_columns(name, compute, None, origin)
+
+    def _change_columns(
+        self, name: str, compute: ComputeAlteration, given: StreamingTable | None, origin: Origin
+    ) -> None:
+        """Commits the columns together with the definition that fills them, which is derived unless it is `given`."""
+        analyzed, views = partial(TableQuery, self.spark, attempt=origin.attempt), list[str]()
+
+        def alteration(held: LiveVersion, record: NamedObject) -> Alteration:
+            new, now = compute(held, record), self._existing(name)[0]
+            if not columns.difference(record.schema or "", new.schema):
+                return new
+            views.extend(self._check_views(name, new.schema))
+            if new.renamed:
+                return new
+            column_changes.check_digits(held.value, new.schema)
+            table = given or column_changes.for_columns(record, new.schema, analyzed(now), analyzed)
+            return (
+                new
+                if table == now
+                else replace(new, definition=replace(_restarted(table), problems=now.problems).stored())
+            )
+
+        with self._turns[name]:
+            token = self._existing(name)[0].stream
+            self._registry.tables.alter(name, alteration)
+            if not self.is_current(
+                name, token
+            ):  # the old stream must not read what arrives after the statement
+                self._stop(name)
+                self._start_deadlines[name] = time.monotonic() + START_TIME
+        for view in views:
+            self._views.refresh(Refresh(DerivedKind.VIEW, view), origin)
 
     def refresh(self, statement: Refresh, origin: Origin) -> None:
         name = statement.name
@@ -150,7 +204,7 @@ class StreamingTables:
             origin.attempt.warn(_CLEANED)
         table = replace(_restarted(table), id=prefix + _new_id()[:8], problems=Problems(), kafka_ids={})
         empty = TableQuery(self.spark, table, origin.attempt).checked_empty_frame(
-            self._registry.appends.check(name)
+            self._registry.commits.check(name)
         )
         self._start_from_scratch(name, table, empty, retention)
 
@@ -160,7 +214,7 @@ class StreamingTables:
         if statement.clears_problems:
             self.update(name, table.id, lambda now: replace(now, problems=Problems()))
             return
-        schema = self._registry.appends.check(name)
+        schema = self._registry.commits.check(name)
         retention, skipped = definition.apply(table.properties(retention), statement.properties, schema)
         self._set_retention(name, retention)
         if skipped != table.skipped:
@@ -265,7 +319,7 @@ class StreamingTables:
 
     def _set_retention(self, name: str, retention: Retention | None) -> None:
         if retention != self._existing(name)[1]:
-            self._registry.appends.set_retention(name, retention, LOCK_TIMEOUT)
+            self._registry.rewrites.set_retention(name, retention, LOCK_TIMEOUT)
 
     def _storable_schema(self, frame: Any) -> str:
         try:
@@ -275,14 +329,8 @@ class StreamingTables:
         return str(handles.java_frame(frame).schema().json())
 
 
-def _check_columns(table: NamedObject, old: TableQuery, new: TableQuery) -> None:
-    filled = new.filled_columns(table)
-    wrong = [name for name, fits in filled.items() if not fits]
-    if wrong := wrong or sorted(old.filled_columns(table).keys() - filled.keys()):
-        raise StatementRefused(
-            f"The columns of {table.name} cannot change with this statement, but its query adds, omits or changes "
-            f"{', '.join(wrong)}. Use ALTER TABLE first."
-        )
+def _same_schema_options(old: source.Source, new: source.Source) -> bool:
+    return all(old.options.get(name) == new.options.get(name) for name in ("schema", "partitionColumns"))
 
 
 def _new_id() -> str:

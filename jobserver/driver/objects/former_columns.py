@@ -29,10 +29,8 @@ def noted(old: NamedObject, new: NamedObject, renamed: Mapping[str, str]) -> Nam
                 f"streams into {old.name} may still use the name {new_name} for the column {other}; choose another name"
             )
     before, after = (columns.nested_fields(each.schema or "") for each in (old, new))
-    if old.definition and any(after.get(name, fields) != fields for name, fields in before.items()):
-        raise ValueError(
-            f"the nested fields of the streaming table {old.name} cannot be added, renamed or dropped; add a column instead"
-        )
+    if old.definition and any(fields - after.get(name, fields) for name, fields in before.items()):
+        raise ValueError(f"the nested fields of the streaming table {old.name} cannot be renamed or dropped")
     gone: dict[str, str | None] = dict.fromkeys(_names(old) - _names(new))
     gone |= {name.lower(): new_name for name, new_name in renamed.items()}
     earlier = {name: now and gone.get(now.lower(), now) for name, now in details.former_columns.items()}

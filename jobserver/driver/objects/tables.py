@@ -15,7 +15,7 @@ from typing import Any
 from checkpoint.appends import segments_of, with_files_replaced
 from checkpoint.contents import Changes, Operation
 from checkpoint.manifest import Created
-from checkpoint.records import VIEW, Kind, NamedObject, Retention, TableDetails
+from checkpoint.records import VIEW, Definition, Kind, NamedObject, Retention, TableDetails
 from jobserver.driver.objects import columns, former_columns, retention
 from jobserver.driver.objects.appends import Appends
 from jobserver.driver.objects.commits import (
@@ -65,6 +65,11 @@ class Alteration:
     table: TableDetails | None
     frame: Any
     renamed: Mapping[str, str]
+    definition: Definition | None = None
+    """The new definition of a streaming table whose columns change."""
+
+
+ComputeAlteration = Callable[[LiveVersion, NamedObject], Alteration]
 
 
 class Tables:
@@ -201,7 +206,7 @@ class Tables:
             with self._written(name, no_rows, record.schema or "") as written:
                 self._commits.overwrite(record, written, Operation.TRUNCATE)
 
-    def alter(self, name: str, compute: Callable[[LiveVersion, NamedObject], Alteration]) -> None:
+    def alter(self, name: str, compute: ComputeAlteration) -> None:
         """Changes the columns or the details. Appends wait while files are rewritten, because they have the old columns."""
         self._commits.check(name)
         self._commits.current(name)  # makes an async version read its files
@@ -212,6 +217,7 @@ class Tables:
                 self._commits.amend(replace(old, table=new.table), Operation.ALTER)
                 return
             record = replace(old, schema=new.schema, table=new.table, retention=_retention_after(old, new))
+            record = replace(record, definition=new.definition or old.definition)
             with _refusing():
                 record = former_columns.noted(old, record, new.renamed)
             if new.frame is not None:

@@ -11,6 +11,7 @@ from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.derived import DerivedFrames
+from jobserver.driver.objects.widening import merged, parsed
 from jobserver.driver.views.spark_plans import SparkViewEngine
 from jobserver.driver.views.threads import detail
 from jobserver.model import sql_definitions
@@ -19,22 +20,40 @@ _ORDINARY = ViewDetails("", "", None, None, ["spark_catalog", "default"], mode="
 """Like a snapshot, an ordinary view works as long as Spark can analyze it."""
 
 
-def check_views(derived: DerivedFrames, engine: SparkViewEngine, table: str, schema: str) -> None:
-    """Raises AppendRefused if a view that works now would fail once `table` has this JSON schema."""
-    for view, definition in _readers(derived, table):
-        try:
-            before = engine.columns(definition, {})
-        except AnalysisException:
-            continue
-        try:
-            after = engine.columns(definition, {table.lower(): schema})
-            problem = ViewDetails.of(definition).mode != "snapshot" and columns.difference(before, after)
-        except AnalysisException as error:
-            problem = detail(error)
-        if problem:
-            raise AppendRefused(
-                f"This change of {table} would break the {view}. Replace or drop that view first. Cause: {problem}"
-            )
+def check_views(derived: DerivedFrames, engine: SparkViewEngine, table: str, schema: str) -> list[str]:
+    """Raises AppendRefused if a view that works now would fail once `table` has this JSON schema.
+
+    The columns of materialized views may grow with those of a streaming table. Returns these views, to refresh in this order.
+    """
+    schemas, changed, may_grow = {table.lower(): schema}, [table], derived.definition(table) is not None
+    for source in changed:
+        for view, definition in _readers(derived, source):
+            try:
+                before = engine.columns(definition, {})
+            except AnalysisException:
+                continue
+            try:
+                after = engine.columns(definition, schemas)
+            except AnalysisException as error:
+                raise _broken(table, view, detail(error)) from None
+            if ViewDetails.of(definition).mode != "snapshot" and (
+                problem := columns.difference(before, after)
+            ):
+                if (
+                    not may_grow
+                    or definition.details.get("history")
+                    or merged(parsed(before), parsed(after))[1]
+                ):
+                    raise _broken(table, view, problem)
+                changed.append(view.removeprefix(f"{VIEW} "))
+                schemas[changed[-1].lower()] = after
+    return [name for at, name in enumerate(changed) if at and name not in changed[at + 1 :]]
+
+
+def _broken(table: str, view: str, cause: str) -> AppendRefused:
+    return AppendRefused(
+        f"This change of {table} would break the {view}. Replace or drop that view first. Cause: {cause}"
+    )
 
 
 def _readers(derived: DerivedFrames, table: str) -> Iterator[tuple[str, Definition]]:

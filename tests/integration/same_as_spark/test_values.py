@@ -105,6 +105,14 @@ def test_timestamps_keep_their_text_in_the_default_zone(rows):
     assert rows("select timestamp'+10000-01-01 00:00:00'") == [["+10000-01-01 00:00:00"]]
 
 
+def test_a_year_that_python_cannot_represent_keeps_its_text(rows):
+    for day in ("+58136-03-02", "-0044-03-15", "1500-03-01"):
+        time = f"{day} 09:00:00.120000"
+        assert rows(f"select date'{day}', array(timestamp_ntz'{time}'), map(date'{day}', 1)") == [
+            [day, [time], {day: 1}]
+        ]
+
+
 @pytest.mark.parametrize("zone", ["Europe/Amsterdam", "PST", "America/New_York", "+05:17"])
 def test_timestamps_keep_their_text_in_the_zone_of_the_session(cell, job, zone):
     query, expected = all_times()

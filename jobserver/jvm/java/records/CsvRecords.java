@@ -2,6 +2,7 @@
 package jobserver;
 
 import com.univocity.parsers.common.TextParsingException;
+import com.univocity.parsers.csv.CsvFormat;
 import com.univocity.parsers.csv.CsvParser;
 import com.univocity.parsers.csv.CsvParserSettings;
 import java.io.IOException;
@@ -35,6 +36,9 @@ final class CsvRecords extends Records {
         tokens.setNullValue(null);
         tokens.setLineSeparatorDetectionEnabled(false);
         tokens.setInputBufferSize(1 << 14);
+        if (this.csv.escape() == this.csv.quote()) {
+            ((CsvFormat) tokens.getFormat()).setCharToEscapeQuoteEscaping((char) 0xffff); // the default, NUL, would be dropped from cells
+        }
         this.tokenizer = new CsvParser(tokens);
         Object[] marks = {Integer.valueOf(this.csv.quote()), Integer.valueOf(this.csv.escape()), Pattern.quote(this.csv.delimiter())};
         String cell = "(?: *Q(?:[^QE]++|E[QE]|[^Q])*+Q(?:(?!%3$s) )*|(?! *Q)(?:(?!%3$s)[^\\n])*+)";

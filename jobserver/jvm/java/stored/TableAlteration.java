@@ -11,6 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 import org.apache.spark.sql.Dataset;
+import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.catalyst.parser.CatalystSqlParser$;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.Project;
@@ -44,12 +45,23 @@ public final class TableAlteration extends TableEdit {
 
     private final List changes;
     private final Map members;
+    private volatile boolean checksDigits;
 
     /** `changes` are Spark's. `members` replace those of the stored description. */
     TableAlteration(NamedRelation target, List changes, Map members) {
         super(target, "ALTER");
         this.changes = changes;
         this.members = members;
+    }
+
+    /** Allows bigint to double, for a caller that checks the stored values. */
+    public void allowDoubles() {
+        this.checksDigits = true;
+    }
+
+    /** The rows with the added and widened fields of a JSON schema. */
+    public static Dataset widened(SparkSession session, LogicalPlan rows, String schema) {
+        return Plans.frame(session, rows).to((StructType) DataType.fromJson(schema));
     }
 
     /** Computes `rows` and the arguments, from the plan, the JSON schema and the stored description of the current version. */
@@ -106,7 +118,7 @@ public final class TableAlteration extends TableEdit {
             DataType from = ((StructField) ((scala.Tuple2) found.get())._2()).dataType(),
                     to = ((UpdateColumnType) change).newDataType();
             String types = from.catalogString() + " to " + to.catalogString();
-            if (!from.equals(to) && types.matches(LOSSY)) {
+            if (!from.equals(to) && types.matches(LOSSY) && !(this.checksDigits && types.equals("bigint to double"))) {
                 throw NamedRelation.refuse("Changing the column " + column + " from " + types
                         + " could change its values. Use CREATE OR REPLACE TABLE with a CAST.");
             }

@@ -29,7 +29,7 @@ class Registry:
 
     def __init__(self):
         self.stored = StreamingTable(QUERY, {}, "id", "token", "job", skipped={"skip.1": f"{URL}/a"}).stored()
-        self.derived, self.appends, self.resets = self, Mock(), 0
+        self.derived, self.commits, self.resets = self, Mock(), 0
 
     def definition(self, name):
         return self.stored
@@ -54,7 +54,7 @@ def registry(monkeypatch):
 
 
 def new_driver(registry):
-    return tables.StreamingTables(None, registry, None)
+    return tables.StreamingTables(None, registry, None, None, None)
 
 
 def attempt(job_id, number=1):
