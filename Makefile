@@ -280,13 +280,20 @@ format: setup
 	$(BIN)/ruff check --fix .
 	$(BIN)/python -m scripts.jvm_format
 
-bench: setup $(if $(filter first_requests dashboard dashboard_relative connect,$(or $(BENCH),dashboard)),.venv-sail/.set-up)
+bench: setup $(if $(filter first_requests dashboard dashboard_relative connect,$(or $(BENCH),dashboard)),.venv-sail/.set-up) \
+		$(if $(filter small_inserts,$(BENCH)),.venv-clickhouse/.set-up)
 	$(BIN)/python -m benchmarks --page docs/performance.md --page README.md $(BENCH)
 
 # Sail is a baseline of these benchmarks. Its client cannot be installed beside pyspark.
 .venv-sail/.set-up: | $(STAMP)
 	$(BIN)/python -m venv .venv-sail
 	.venv-sail/bin/python -I -m pip install --quiet pysail==0.7.2 'pyspark-client==4.1.*' 'pandas<3'
+	@touch $@
+
+# ClickHouse is the baseline of small inserts. It would add NumPy and pandas, which change what PySpark does.
+.venv-clickhouse/.set-up: | $(STAMP)
+	$(BIN)/python -m venv .venv-clickhouse
+	.venv-clickhouse/bin/python -I -m pip install --quiet chdb==4.6.0 chdb-core==26.12.0
 	@touch $@
 
 # Builds the wheels of the server and the client in dist/. Setuptools would otherwise include the files of an earlier build.

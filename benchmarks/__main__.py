@@ -75,6 +75,8 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "appends_delta": ("appends", {"run": "run_delta"}),
     "appends_dashboard": ("appends_dashboard", {}),
     "appends_history": ("appends_history", {}),
+    "small_inserts": ("small_inserts", {}),
+    "small_inserts_sustained": ("small_inserts", {"run": "run_sustained"}),
     "table_dashboard": ("tables", {"run": "run_dashboard"}),
     "stored_queries": ("stored_queries", {}),
     "table_changes": ("tables", {"run": "run_changes"}),

@@ -222,14 +222,21 @@ class LocalFiles:
         An existing folder is synced too, once per process, because another process may have created it without syncing it.
         """
         self._check_root()
-        if f"{folder}/" in self._synced and folder.is_dir():
+        if self._is_synced(folder):
             return
+        has_parent = self._is_synced(folder.parent)
         folder.mkdir(parents=True, exist_ok=True)
-        self._sync_upwards(folder)
+        if has_parent:
+            _sync(folder.parent)
+        else:
+            self._sync_upwards(folder)
         with self._lock:
             if len(self._synced) >= MAX_SYNCED_FOLDERS:
                 self._synced.clear()
-            self._synced.add(f"{folder}/")
+            self._synced |= {f"{folder}/", f"{folder.parent}/"}
+
+    def _is_synced(self, folder: Path) -> bool:
+        return f"{folder}/" in self._synced and folder.is_dir()
 
     def _sync_upwards(self, folder: Path) -> None:
         """Syncs all ancestors of the folder up to the root, so that its path is durable."""

@@ -136,7 +136,7 @@ class Accelerator:
                 self._pending[held.serial] = held
                 self._start_once()
         if java is not None:
-            _register(java, held)
+            _register(self._spark.context, java, held)
         elif not self._compiles:
             self._started.wait(START_TIMEOUT)
 
@@ -198,7 +198,7 @@ class Accelerator:
 
         The JVM reports the queries of all attempts together, so this call also updates the other running attempts.
         """
-        if attempt.query.cached or attempt.query.shaped:
+        if attempt.query.cached or attempt.query.shaped or attempt.query.planned_insert:
             return
         if self._java is None:
             if attempt.query.frames and (reason := self._reason_unavailable()):
@@ -276,7 +276,7 @@ class Accelerator:
             for group in self._excluded:
                 java.exclude(group, True)
             for held in self._pending.values():
-                _register(java, held)
+                _register(context, java, held)
             self._pending.clear()
             self._strategy.set(java)
             self._rule.set(java.lakes())
@@ -320,12 +320,12 @@ class Accelerator:
         }
 
 
-def _register(java: Any, held: FrameVersion) -> None:
+def _register(context: Any, java: Any, held: FrameVersion) -> None:
     version = (held.name, held.serial, handles.java_frame(held.value), held.version)
     if held.record is None or not held.record.segments:
         java.register(*version)
         return
-    frames = [handles.java_frame(segment.frame) for segment in held.segments]
+    frames = java_classes.list_of(context, [handles.java_frame(segment.frame) for segment in held.segments])
     rows = "\n".join(str(segment.rows) for segment in held.record.segments)
     java.registerSegments(*version, "\n".join(held.record.ancestors), frames, rows)
 

@@ -32,7 +32,7 @@ class LiveSegment:
     """A folder of a DataFrame's Parquet files, shared by all versions in memory that contain its rows.
 
     * `frame` reads only this segment, in stored order. `size` is in bytes. `rows` may be None before the first append.
-    * `users`: the `serial` of each version that shares the segment. `cached`: the segment is known to have a cache.
+    * `users`: the `serial` of each version that shares the segment. `cached`: it is known to have a cache, or needs none.
     * `earliest`: the earliest time in each column that has been examined so far, in Unix seconds.
     * `is_tail`: a small append may replace it (`small_appends.py`). Guarded by the name's build lock.
     """

@@ -151,7 +151,7 @@ class SmallAppends:
             return
         held, record = self._commits.loaded(record), self._commits.counted(record)
         kept, parts = segments_of(record), [one.rows for one in accepted]
-        if queue.commits > MIN_RUN:
+        if is_burst := queue.commits > MIN_RUN:
             self._in_burst(each.id for each in kept)
             if kept[-1].key == queue.tail_id and held.segments[-1].is_tail:
                 kept, parts = kept[:-1], queue.tail + parts
@@ -160,6 +160,7 @@ class SmallAppends:
             if (written := self._storage.segments.write_small(pending, parts)) is not None:
                 if any(one.is_killed for one in accepted):
                     return
+                written.live.cached = is_burst  # it is replaced or merged too soon for a cache to pay
                 written.live.is_tail = (
                     written.segment.rows < TAIL_ROWS and sum(each.size for each in parts) < TAIL_BYTES
                 )

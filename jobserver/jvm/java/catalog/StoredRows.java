@@ -75,7 +75,7 @@ public final class StoredRows {
     /** The plan that reads the folder or file at `url`. Lists the files, but opens none. `revision` is as in `DataSegment`. */
     public Object relation(String url, StructType schema, String checksums, String revision) throws Exception {
         Path path = new Path(url);
-        FileSystem files = path.getFileSystem(this.session.sessionState().newHadoopConf());
+        FileSystem files = path.getFileSystem(this.session.sparkContext().hadoopConfiguration());
         VectorBuilder roots = new VectorBuilder();
         roots.$plus$eq(files.makeQualified(path));
         InMemoryFileIndex index = new InMemoryFileIndex(

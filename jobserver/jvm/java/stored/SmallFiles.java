@@ -46,6 +46,7 @@ public final class SmallFiles {
         final Target file = new Target();
         final ParquetWriter.Builder builder = new Builder(file)
                 .withConf(this.conf)
+                .withDictionaryEncoding(false) // slow, and compaction soon rewrites the file
                 .withPageSize(PAGE_BYTES)
                 .withCompressionCodec(CompressionCodecName.fromConf(this.conf.get("parquet.compression")));
         SQLConf.withExistingConf(this.settings, new scala.runtime.AbstractFunction0() {

@@ -4,6 +4,7 @@ package jobserver;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.math.BigDecimal;
+import java.time.ZoneId;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
@@ -17,15 +18,20 @@ import org.apache.spark.sql.catalyst.expressions.Literal$;
 import org.apache.spark.sql.catalyst.parser.CatalystSqlParser$;
 import org.apache.spark.sql.catalyst.plans.logical.LocalRelation;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.util.DateTimeUtils;
+import org.apache.spark.sql.internal.SQLConf;
+import org.apache.spark.sql.types.DataTypes;
+import org.apache.spark.sql.types.TimestampType;
+import org.apache.spark.unsafe.types.UTF8String;
 
 final class ValueLists {
     private static final ObjectMapper JSON = new ObjectMapper();
     private static final Literal$ LITERALS = Literal$.MODULE$;
 
-    /** A value and what follows it. A `~` stands for whitespace. Spark's parser reads each `other` literal. */
+    /** A value and what follows it. A `~` stands for whitespace. Spark's parser reads most `other` literals. */
     static final Pattern VALUE = Pattern.compile(("(?is)~(?:(?<integer>-?\\d{1,18})|(?<decimal>-?\\d{1,18}\\.\\d{1,18})"
                     + "|'(?<string>[^'\\\\]*+)'|(?<word>true|false|null)|(?<marker>\\?|:[a-z_]\\w*+)"
-                    + "|(?<other>-?[\\d.]++(?:e[-+]?\\d++)?[a-z]{0,2}"
+                    + "|(?<other>timestamp~'(?<time>\\d[^'\\\\]*+)'|-?[\\d.]++(?:e[-+]?\\d++)?[a-z]{0,2}"
                     + "|(?:date~|timestamp(?:_[nl]tz)?~|x)?(?:'(?:[^'\\\\]++|\\\\.)*+')++))"
                     + "~(?:,|(?<row>\\)~(?:,~\\(|(?<end>;?~\\z))))")
             .replace("~", "[ \t\r\n]*+"));
@@ -71,6 +77,10 @@ final class ValueLists {
         } else if (value.start("word") >= 0) {
             String word = value.group("word");
             return LITERALS.apply(word.equalsIgnoreCase("null") ? null : (Object) Boolean.valueOf(word));
+        } else if (value.end("time") == value.end("other") - 1 && SQLConf.get().timestampType() instanceof TimestampType) {
+            ZoneId zone = DateTimeUtils.getZoneId(SQLConf.get().sessionLocalTimeZone());
+            Object micros = DateTimeUtils.stringToTimestamp(UTF8String.fromString(value.group("time")), zone).get();
+            return new Literal(micros, DataTypes.TimestampType);
         }
         return CatalystSqlParser$.MODULE$.parseExpression(value.group("other"));
     }
