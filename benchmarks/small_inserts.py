@@ -66,8 +66,10 @@ class Events:
 def run(effort: Effort) -> Section:
     """Alternates with ClickHouse from one client, and with inserts that need a Spark job from many clients."""
     events, goals = Events(), (Goal(0.5, 2, GoalBasis.RATIO),)
-    theirs = {size: Series(f"{size} rows, ClickHouse with fsync") for size in SIZES}
-    ours = {size: Series(f"{size} rows, over REST", goals=goals, baseline=theirs[size]) for size in SIZES}
+    theirs = {size: Series(f"{size}-row insert, ClickHouse with fsync") for size in SIZES}
+    ours = {
+        size: Series(f"{size}-row insert, over REST", goals=goals, baseline=theirs[size]) for size in SIZES
+    }
     jobs = Series(f"time per insert, {CLIENTS} clients, a Spark job for each")
     shared = Series(
         f"time per insert, {CLIENTS} clients", goals=(Goal(0.5, 1 / 20, GoalBasis.RATIO),), baseline=jobs

@@ -33,7 +33,7 @@ _QUERIES = {
     TABLE_QUERY: "select id, 1 as n from drill_log where id > :after",
     VIEW_QUERY: "select id, n from drill_log_counts where id > :after",
 }
-_CLIENTS = (APPEND, INSERT, INSERT, INSERT, TABLE_QUERY, TABLE_QUERY, VIEW_QUERY, VIEW_QUERY)
+_CLIENTS = (APPEND, *[INSERT] * 4, TABLE_QUERY, TABLE_QUERY, VIEW_QUERY, VIEW_QUERY)
 
 
 class AppendLog:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from dataclasses import replace
 from random import Random
 from types import SimpleNamespace
 
@@ -10,7 +11,7 @@ import pytest
 
 from jobserver.drills.checker import JobSeen, Operation
 from jobserver.drills.linearizability import Append, Read, violations
-from jobserver.drills.replica_workload import APPEND, TABLE_QUERY, VIEW_QUERY, AppendLog
+from jobserver.drills.replica_workload import APPEND, INSERT, TABLE_QUERY, VIEW_QUERY, AppendLog
 from jobserver.model.drills import Verdict
 
 APPENDS = {1: Append(0, 1), 2: Append(2, 10), 3: Append(2)}
@@ -124,3 +125,9 @@ def test_an_earlier_attempt_may_have_stored_its_row_but_the_last_one_must():
     history = [append(1, attempt=2)]
     verdicts = [log_with(rows).check(history)[0].verdict for rows in ([102], [101, 102], [101], [102, 103])]
     assert verdicts == [Verdict.OK, Verdict.OK, Verdict.FAILED, Verdict.FAILED]
+
+
+def test_an_insert_must_be_stored_exactly_once():
+    history = [replace(append(1), kind=INSERT, result={"rows": []})]
+    verdicts = [log_with(rows).check(history)[0].verdict for rows in ([101], [], [101, 101])]
+    assert verdicts == [Verdict.OK, Verdict.FAILED, Verdict.FAILED]
