@@ -18,6 +18,7 @@ from jobserver.model.errors import LocalPartFailed
 from jobserver.settings import load
 from tests.fakes.s3_proxy import ignore_precondition, proxied
 from tests.integration.harness import file_table_jobs
+from tests.integration.harness.accelerated_writes import check_accelerated_write
 from tests.integration.harness.live_cluster import Live
 from tests.minio import ACCESS_KEY, BUCKET, SECRET_KEY, Minio
 from tests.s3.conftest import ClusterOnMinio
@@ -95,6 +96,10 @@ def files(live: Live):
 def test_concurrent_and_failed_writes_leave_whole_tables(live: Live, context: str) -> None:
     code = live.upload(Path(file_table_jobs.__file__).read_text())
     assert live.ended(live.start(code, "job:run", context), 400)["result"] == list(file_table_jobs.TABLES)
+
+
+def test_spark_reads_what_the_accelerator_has_stored(live: Live, context: str) -> None:
+    check_accelerated_write(live, context)
 
 
 def test_a_killed_driver_leaves_whole_tables(live: Live, context: str, tmp_path: Path) -> None:

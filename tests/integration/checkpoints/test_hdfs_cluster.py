@@ -26,6 +26,7 @@ from jobserver.local.hdfs import LocalHdfs
 from jobserver.local.processes import end_all, session_of
 from tests.integration.checkpoints.test_hdfs_store import corrupt_block, refusal_in_the_end
 from tests.integration.harness import file_table_jobs
+from tests.integration.harness.accelerated_writes import check_accelerated_write
 from tests.integration.harness.live_cluster import Live
 
 pytestmark = [pytest.mark.spark, pytest.mark.spark35_all, pytest.mark.rank(5)]
@@ -92,6 +93,11 @@ def context(live: Live) -> str:
 def test_concurrent_and_failed_writes_leave_whole_tables(live: Live, context: str) -> None:
     code = live.upload(Path(file_table_jobs.__file__).read_text())
     assert live.ended(live.start(code, "job:run", context), 400)["result"] == list(file_table_jobs.TABLES)
+
+
+@pytest.mark.extended("test_stored_edge_values_equal_those_that_spark_writes")
+def test_spark_reads_what_the_accelerator_has_stored(live: Live, context: str) -> None:
+    check_accelerated_write(live, context)
 
 
 @pytest.mark.extended("test_the_next_driver_has_the_old_or_the_new_rows_of_each_interrupted_overwrite")
