@@ -120,6 +120,9 @@ def test_a_recreated_topic_stops_the_stream_until_a_full_refresh(live, kafka, ad
     live.until(lambda: live.sql("SHOW STREAMING TABLES")[0][3], lambda error: message in (error or ""))
     live.until(live.streams, lambda streams: streams[topic]["problems"]["ambiguous"] == 1)
     if topic == "stopped":
+        live.until(
+            live.streams, lambda streams: "could not start" in streams[topic]["problems"]["messages"][0]
+        )
         holds(live, topic, range(10))
     live.sql(f"REFRESH STREAMING TABLE {topic} FULL")
     holds(live, topic, range(100, 115))

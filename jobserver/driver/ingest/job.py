@@ -35,6 +35,7 @@ CHECK_INTERVAL = 0.5
 """How often the job reads the progress of its query, in seconds."""
 FAILURE_TIMEOUT = 60.0
 """How long a query may take to end after its source has failed, in seconds."""
+NOT_STARTED = "The stream could not start. SHOW STREAMING TABLES has its error."
 MAX_CAUSE = 600
 """The maximum length of the cause in an error, in characters."""
 
@@ -66,8 +67,13 @@ class StreamJob:
         if table is not None and table.stream == self._token:
             self._attempt.leaving.append(self._clean_up)
             self._attempt.streams.table_id = table.id
-            with self._tables.filling(self._token):
-                self._stream(TableQuery(self._tables.spark, table, self._attempt))
+            try:
+                with self._tables.filling(self._token):
+                    self._stream(TableQuery(self._tables.spark, table, self._attempt))
+            except JobFailed:
+                if not self._attempt.streams.has_queries:  # no failed query would raise an alert
+                    self._tables.observe(self._token, None, NOT_STARTED)
+                raise
         return json.dumps({"table": self._name})
 
     def _stream(self, query: TableQuery) -> None:
