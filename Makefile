@@ -176,7 +176,7 @@ bench-lake:
 	@$(MAKE) --no-print-directory bench $(LAKE) BENCH="$(or $(ONLY),failover_delta appends_delta dashboard_delta table_changes_delta) $(BENCH)"
 
 # The Kafka and Cassandra recipes of docs/data-sources.md, against real servers. Cassandra needs Java 17. The first run downloads
-# 200 MB of jars. One part: PART="-k kafka"
+# 200 MB of jars, and unpacks Debian's nginx and logrotate for the test of rotated logs. One part: PART="-k kafka"
 sources: setup
 	$(LONG_PYTEST) tests/sources $(PART)
 

@@ -119,7 +119,7 @@ def run_latency(effort: Effort) -> Section:
 
 
 def run_backlog(effort: Effort) -> Section:
-    files, lines = effort.times(20, 4), effort.times(490_000, 100_000)
+    files, lines = effort.times(20, 4), effort.times(490_000, 50_000)
     theirs = Series("a plain Spark stream into Parquet")
     ours = Series("a streaming table", goals=RATIO, baseline=theirs)
     with _table() as table, Plain(table.bench.folder) as plain:
@@ -148,7 +148,7 @@ def run_backlog(effort: Effort) -> Section:
 
 def run_history(effort: Effort) -> Section:
     with cluster(1, "cold") as bench:
-        tables = {count: _Table(bench, f"files{count}") for count in (1000, effort.times(1_000_000, 20_000))}
+        tables = {count: _Table(bench, f"files{count}") for count in (1000, effort.times(1_000_000, 4000))}
         for count, table in tables.items():
             _pass_files(table, count, count // effort.times(BATCHES, 4))
         for lines in range(2, effort.times(SETTLING, 3) + 2):
@@ -177,7 +177,9 @@ def _costs(table: _Table, count: int, rows: int, effort: Effort) -> list[Series]
     table.wait_for(rows)
     heap = bench.run(table.context, "jvm_heap", {})
     python = table.driver().memory_info().rss
-    [offsets] = bench.folder.glob(f"**/{bench.context(table.context)['id']}/streaming")
+    [offsets] = Path(bench.checkpoint_root.removeprefix("file://")).glob(
+        f"*/{bench.context(table.context)['id']}/streaming"
+    )
     sizes = {
         "JVM heap": heap,
         "memory of the driver's Python process": python,
@@ -197,7 +199,7 @@ def _costs(table: _Table, count: int, rows: int, effort: Effort) -> list[Series]
 
 
 def run_idle(effort: Effort) -> Section:
-    count, window = effort.times(50_000, 5000), effort.times(60, 10)
+    count, window = effort.times(50_000, 5000), effort.times(60, 6)
     without = Series("the driver after the stream was stopped", "% of a core")
     idle = Series(
         f"the driver with an idle stream beside {count:,} files", without.unit, (Goal(0.5, 5.0),), without
