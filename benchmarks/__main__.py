@@ -87,6 +87,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "table_changes_delta": ("tables", {"run": "run_changes", "lake": "delta"}),
     "table_failover": ("tables", {"run": "run_failover"}),
     "views": ("views", {}),
+    "view_changes": ("view_changes", {}),
     "backups": ("backups", {}),
     "file_loads": ("file_loads", {}),
     "named_objects": ("named_objects", {}),

@@ -89,7 +89,7 @@ class _Context:
             Accelerator(spark, spark, spark, spark),
             SegmentPool(),
         )
-        hooks = RegistryHooks(spark, spark, nullcontext, spark, lambda _serials: None, spark)
+        hooks = RegistryHooks(spark, spark, nullcontext, spark, lambda _serials: None, spark, spark, spark)
         self.registry: Registry = Registry(storage, journal, hooks, SEALERS, BACKGROUND)
         self.registry.start()
 

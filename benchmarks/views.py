@@ -62,7 +62,7 @@ def run(effort: Effort) -> Section:
     arrival = Series("from a file's arrival to the view", goals=(Goal(0.95, 3.0),), baseline=streamed)
     with cluster(1, "cold") as bench:
         bench.create_context(CONTEXT, {f"launcher.{key}": value for key, value in _MEMORY.items()})
-        client = _Client(bench)
+        client = Client(bench)
         _, of_small = _current_results(client, "small", small, warm_up, times)
         append, of_large = _current_results(client, "large", large, warm_up // 2, times)
         summary = client.query("select unix_timestamp(hour), site, n, mean from large_hourly")
@@ -87,7 +87,7 @@ def run(effort: Effort) -> Section:
     )
 
 
-class _Client:
+class Client:
     """Runs SQL statements on one connection."""
 
     def __init__(self, bench: BenchCluster) -> None:
@@ -119,7 +119,7 @@ def _appended(turns: range) -> str:
 
 
 def _current_results(
-    client: _Client, table: str, rows: int, warm_up: int, times: int
+    client: Client, table: str, rows: int, warm_up: int, times: int
 ) -> tuple[Series, Series]:
     """Times appends, and the query of the summary that follows each of them. Every result must include the new rows."""
     append = Series(f"appending {BATCH:,} rows to {rows:,}")
@@ -140,7 +140,7 @@ def _current_results(
     return append, result
 
 
-def _appends(client: _Client, rows: int, warm_up: int, times: int) -> list[Series]:
+def _appends(client: Client, rows: int, warm_up: int, times: int) -> list[Series]:
     """Alternates between two equal tables. The views are read after every fifth append, so that they are in use."""
     alone = Series("an append to a table without views")
     viewed = Series(
@@ -179,7 +179,7 @@ def _recompute(
         raise Refused("the view differs from the summary that plain PySpark has computed")
 
 
-def _streaming_table(client: _Client, folder: Path) -> Query:
+def _streaming_table(client: Client, folder: Path) -> Query:
     folder.mkdir()
     source = f"read_files('{folder}', format => 'json', schema => 'at timestamp, site string, ms int')"
     client.query(f"create streaming table arrived as select * from stream {source}")

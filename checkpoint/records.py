@@ -26,8 +26,15 @@ _LIVE = b',"live":{'
 """Marks the JSON line of an object with segments, stream batches or a retention period. It cannot occur inside a string."""
 _DERIVED = b'{"definition":{'
 """Begins the JSON line of an object with a definition, because the keys are sorted. It cannot occur inside a string."""
-_TABLE = (b',"table":{"created_by":', b',"revised":{', b',"follows":{"', b',{"position":"', b"'encrypted:v1:")
-"""Mark the JSON line of an object with table details, revised segments, followed views, positions or encrypted credentials."""
+_TABLE = (
+    b',"table":{"created_by":',
+    b',"revised":{',
+    b',"follows":{"',
+    b',"history":"',
+    b',{"position":"',
+    b"'encrypted:v1:",
+)
+"""Mark the JSON line of an object with table details, revised segments, followed views, a history, positions or credentials."""
 
 VIEW = "materialized view"
 """The `Definition.kind` of a materialized view."""

@@ -15,10 +15,11 @@ class ViewDetails:
 
     * `id` identifies the statement that created the view, and `created_by` its job.
     * `current_schema` has the catalog and the schema in which the query's names are resolved.
-    * `mode` is `incremental`, `full` or `snapshot`, and `reason` explains it. `last_refresh` is the method that last ran.
+    * `mode` is `incremental`, `groups`, `full` or `snapshot`, and `reason` explains it. `last_refresh` is the last method.
     * `state` describes the stored state of an aggregation, if the view has one.
     * `follows` has the digests of the ordinary views and SQL functions that the rows reflect, and is empty for a snapshot.
       It is None if release 0.4.0 created the view, which is then a snapshot if it uses any.
+    * `history` names the table with the contribution of expired rows, if the view has its own retention. It never changes.
     """
 
     id: str
@@ -31,6 +32,7 @@ class ViewDetails:
     state: str | None = None
     last_refresh: str | None = None
     follows: Mapping[str, str] | None = None
+    history: str | None = None
 
     @classmethod
     def of(cls, view: Definition) -> ViewDetails:
@@ -40,6 +42,7 @@ class ViewDetails:
     def stored_in(self, view: Definition) -> Definition:
         """The definition with these details. It keeps the keys that later releases have added."""
         details = {**view.details, **asdict(self)}
-        if self.follows is None:
-            del details["follows"]
+        for key in ("follows", "history"):
+            if details[key] is None:
+                del details[key]
         return replace(view, details=details)

@@ -61,6 +61,8 @@ def assemble_context(
     runtime.accelerator.configure(settings)
     hooks = RegistryHooks(
         catch_up_view=lambda name: views.catch_up(name),
+        compute_view=lambda stored: views.compute(stored),
+        keep_expired=lambda *expired: views.histories.keeping(*expired),
         recompute_view=lambda name: views.start_recompute(name),
         removing=lambda name: statements.removing(name),
         damage_reported=lambda reports: catalog.notice(reports),
@@ -81,7 +83,10 @@ def assemble_context(
     shared = shared_session(settings, spark)
     inputs = ActiveInputs(registry, journal, shares_session=shared is not None)
     engine = SparkViewEngine(
-        spark, folder, lambda: sessions.restore_catalog() if sessions.catalog_waits else None
+        spark,
+        folder,
+        runtime.accelerator,
+        lambda: sessions.restore_catalog() if sessions.catalog_waits else None,
     )
     views: Views = Views(registry, engine)
     tables = StreamingTables(spark, registry, folder, views, partial(check_views, registry.derived, engine))

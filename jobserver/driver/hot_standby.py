@@ -91,7 +91,7 @@ class HotStandby:
                 )
                 self.follower = standby
                 if is_replica:
-                    views = ComputedViews(SparkViewEngine(self._spark, folder))
+                    views = ComputedViews(SparkViewEngine(self._spark, folder, self._accelerator))
                     java = self._runtime.names.java.definitions()
                     java.replicate(handles.java_session(self._spark.root), self._spark.context.pythonExec)
                     self._runtime.replicate(

@@ -53,9 +53,9 @@ class Description:
     """The definition and the state of a derived DataFrame.
 
     * `created_by`: the ID of the job that created it.
-    * `mode`: `incremental`, `full` or `snapshot` for a view, and `streaming` for a table. `reason` explains the mode.
+    * `mode`: `incremental`, `groups`, `full` or `snapshot` for a view, and `streaming` for a table. `reason` explains the mode.
     * `stream`: identifies the run of a table's stream. Each new token gets one job.
-    * `last_refresh`: whether a view's last refresh was `incremental` or `full`.
+    * `last_refresh`: whether a view's last refresh was `incremental`, `groups` or `full`.
     """
 
     kind: DerivedKind

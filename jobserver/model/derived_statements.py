@@ -24,10 +24,14 @@ _UNITS = {"second": 1, "minute": 60, "hour": 3600, "day": 86400, "week": 604800}
 _REPLACING = {DerivedKind.VIEW: "replace", DerivedKind.TABLE: "refresh"}
 _FORMS = {
     "create materialized view": "CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [COMMENT 'text'] "
-    "[SCHEDULE EVERY n unit | SCHEDULE CRON 'expression' [AT TIME ZONE 'zone']] AS query",
+    "[SCHEDULE EVERY n unit | SCHEDULE CRON 'expression' [AT TIME ZONE 'zone']] "
+    "[TBLPROPERTIES ('retention' = 'period')] [DISCARD HISTORY] AS query",
     "create streaming table": "CREATE [OR REFRESH] STREAMING TABLE [IF NOT EXISTS] name [COMMENT 'text'] "
     "[TBLPROPERTIES ('key' = 'value', ...)] AS query",
-    "alter materialized view": "CREATE OR REPLACE MATERIALIZED VIEW name AS query",
+    "alter materialized view": "ALTER MATERIALIZED VIEW name SET TBLPROPERTIES ('retention' = 'period') "
+    "| UNSET TBLPROPERTIES ('retention') [DISCARD HISTORY]. To change the query, use CREATE OR REPLACE MATERIALIZED VIEW",
+    "refresh materialized view": "REFRESH MATERIALIZED VIEW name [FULL [DISCARD HISTORY]]",
+    "drop materialized view": "DROP MATERIALIZED VIEW [IF EXISTS] name [DISCARD HISTORY]",
     "alter streaming table": "ALTER STREAMING TABLE name SET TBLPROPERTIES ('key' = 'value', ...) "
     "| UNSET TBLPROPERTIES ('key', ...) | CLEAR PROBLEMS. To change columns or the name, use ALTER TABLE",
     "refresh": "REFRESH {} name [FULL]",
@@ -54,6 +58,7 @@ class Create:
     comment: str | None = None
     schedule: ScheduleClause | None = None
     properties: Mapping[str, str] = field(default_factory=dict)
+    discards_history: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +66,7 @@ class Refresh:
     kind: DerivedKind
     name: str
     full: bool = False
+    discards_history: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +76,7 @@ class Alter:
     kind: DerivedKind
     name: str
     properties: Mapping[str, str | None]
+    discards_history: bool = False
     clears_problems: bool = False
 
 
@@ -78,6 +85,7 @@ class Drop:
     kind: DerivedKind
     name: str
     if_exists: bool = False
+    discards_history: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,16 +157,20 @@ def _create(text: Reader, kind: DerivedKind, *, replaces: bool) -> Create:
     keeps = not replaces and text.accept("if", "not", "exists")
     existing = Existing.REPLACE if replaces else Existing.KEEP if keeps else Existing.FAIL
     name, comment, schedule, properties = text.name(), None, None, dict[str, str]()
-    while not text.accept("as"):
+    while not (discards := _discards(text, kind, "as")) and not text.accept("as"):
         if comment is None and text.accept("comment"):
             comment = text.string()
         elif schedule is None and kind is DerivedKind.VIEW and text.accept("schedule"):
             schedule = _schedule(text)
-        elif not properties and kind is DerivedKind.TABLE and text.accept("tblproperties"):
+        elif not properties and text.accept("tblproperties"):
             properties = _properties(text, with_values=True)
         else:
             raise text.unexpected()
-    return Create(kind, name, text.rest(), existing, comment, schedule, properties)
+    return Create(kind, name, text.rest(), existing, comment, schedule, properties, discards)
+
+
+def _discards(text: Reader, kind: DerivedKind, *following: str) -> bool:
+    return kind is DerivedKind.VIEW and text.accept("discard", "history", *following)
 
 
 def _other(text: Reader, verb: str, kind: DerivedKind) -> Statement:
@@ -167,18 +179,19 @@ def _other(text: Reader, verb: str, kind: DerivedKind) -> Statement:
             return Show(kind, text.string() if text.accept("like") else "*")
         case "drop":
             if_exists = text.accept("if", "exists")
-            return Drop(kind, text.name(), if_exists)
+            return Drop(kind, text.name(), if_exists, _discards(text, kind))
         case "refresh":
-            return Refresh(kind, text.name(), text.accept("full"))
+            name, full = text.name(), text.accept("full")
+            return Refresh(kind, name, full, full and _discards(text, kind))
         case "describe":
             return Describe(kind, text.name())
     name = text.name()
-    if kind is DerivedKind.TABLE and text.accept("clear", "problems"):
+    if text.accept("clear", "problems"):
         return Alter(kind, name, {}, clears_problems=True)
-    if kind is DerivedKind.TABLE and text.accept("set", "tblproperties"):
+    if text.accept("set", "tblproperties"):
         return Alter(kind, name, _properties(text, with_values=True))
     if kind is DerivedKind.TABLE and text.accept("unset", "tblproperties"):
-        return Alter(kind, name, dict.fromkeys(_properties(text, with_values=False)))
+        return Alter(kind, name, dict.fromkeys(_properties(text, with_values=False)), _discards(text, kind))
     raise text.unexpected()
 
 

@@ -269,7 +269,7 @@ def ignore(*_):
 
 NO_REGISTRY = CommitHooks(None, ignore, None)
 """The hooks of a journal that commits no named objects."""
-NO_VIEWS = RegistryHooks(None, None, nullcontext, ignore, ignore, None)
+NO_VIEWS = RegistryHooks(None, None, nullcontext, ignore, ignore, None, None, lambda *_: nullcontext(()))
 """The hooks of a registry without views, a catalog or queries."""
 
 

@@ -11,9 +11,10 @@ from types import SimpleNamespace
 
 from jobserver.driver.objects.held import LiveSegment
 from jobserver.driver.objects.options import ObjectOptions
-from jobserver.driver.views.plans import Analysis, Computed, first_unseen
+from jobserver.driver.views.plans import Analysis, Computed, ComputedVersion
 from jobserver.driver.views.views import Views
 from jobserver.model.derived import DerivedKind
+from jobserver.model.derived_statements import Create, Refresh
 from tests.fakes.named_objects import NO_VIEWS
 from tests.fakes.segments import Frame, Table
 
@@ -34,37 +35,49 @@ class FakePlan:
             dict.fromkeys(sources, "uses ORDER BY" if self._operation == "sorted" else None),
             state="sum" if self._operation == "total" else None,
             other_input="reads the clock" if self._operation == "clock" else None,
+            history=schema if self._operation in ("even", "total") else None,
         )
 
     def accepts(self, inputs):
         return True
 
-    def write(self, pending, inputs, *, with_state):
-        self._write(pending, [row for held in inputs.values() for row in self._engine.storage.rows(held)], [])
+    def write(self, pending, update):
+        self._engine.storage.write(pending, Frame(self._updated(pending.name, update)))
 
-    def write_increment(self, pending, inputs, increment, view):
-        source, read = inputs[increment.source], self._engine.storage._read
-        first, skipped = first_unseen(source.record.segments, increment.seen)
-        state = read([LiveSegment(view.paths[0], None, 0)]) if self.analysis.state else []
-        self._write(pending, read(source.segments[first:])[skipped:], state)
+    def compute(self, update, view, stamp):
+        rows, read = self._updated(view.name, update), {view.name: [stamp]}
+        if update.only_adds_rows:
+            return Computed(
+                Frame(self._engine.storage.rows(view) + rows, read=read), len(rows), rows, files={"": rows}
+            )
+        return Computed(
+            Frame(rows, read=read), len(rows), state=rows if update.with_state else None, files={"": rows}
+        )
 
-    def compute(self, inputs, increment, view):
-        storage = self._engine.storage
-        if increment is None:
-            rows = self._apply(view.name, [row for held in inputs.values() for row in storage.rows(held)], [])
-            return Computed(Frame(rows), len(rows), len(rows))
-        new = storage.rows(inputs[increment.source])[increment.seen :]
-        new += increment.in_memory.rows if increment.in_memory else []
-        rows = self._apply(view.name, new, storage.rows(view) if self.analysis.state else [])
-        if self.analysis.state:
-            return Computed(Frame(rows), len(rows), len(rows))
-        return Computed(Frame(storage.rows(view) + rows), len(rows), len(rows), Frame(rows))
+    def load_state(self, view):
+        return Computed(
+            state=self._engine.storage._read([LiveSegment(view.paths[0], None, 0)])
+            if self.analysis.state
+            else None
+        )
+
+    def write_expired(self, pending, inputs, source, segments, keep_from):
+        rows = [row for row in self._engine.storage._read(segments) if row < keep_from[1]]
+        self._engine.storage.write(pending, Frame(self._apply(pending.name, rows, [])))
 
     def close(self):
         """There are no connections."""
 
-    def _write(self, pending, rows, state):
-        self._engine.storage.write(pending, Frame(self._apply(pending.name, rows, state)))
+    def _updated(self, name, update):
+        rows_of, change = self._engine.storage.rows, update.change
+        if change is None:
+            return self._apply(name, [row for held in update.inputs.values() for row in rows_of(held)], [])
+        source = update.inputs[change.source]
+        rows = (
+            rows_of(source.extends) + source.added if isinstance(source, ComputedVersion) else rows_of(source)
+        )
+        old = update.previous or self.load_state(update.view)
+        return self._apply(name, rows[change.seen :], old.state or old.files.get("", []))
 
     def _apply(self, name, rows, state):
         self._engine.processed.append((name, len(rows)))
@@ -94,6 +107,12 @@ class FakeEngine:
     def analyze(self, definition):
         return FakePlan(self, definition.query, self.schema)
 
+    def write(self, pending, rows):
+        self.storage.write(pending, Frame(rows.files[""]))
+
+    def write_empty(self, pending):
+        self.storage.write(pending, Frame([]))
+
     def enter(self, group, pool):
         """There are no Spark jobs."""
 
@@ -108,27 +127,35 @@ class TableWithViews(Table):
         hooks = replace(
             NO_VIEWS,
             catch_up_view=lambda name: self.views.catch_up(name),
+            compute_view=lambda stored: self.views.compute(stored),
+            keep_expired=lambda *expired: self.views.histories.keeping(*expired),
             recompute_view=lambda name: self.views.start_recompute(name),
         )
         super().__init__(*arguments, hooks=hooks, **options)
         self.engine = FakeEngine(self.storage)
-        self.views = Views(self.registry, self.engine)
+        self._due = []
+        self.views = Views(self.registry, self.engine, lambda _, work: self._due.append(work))
 
     def put(self, name, rows, **options):
         self.registry.replace(name, lambda: Frame(list(rows)), ObjectOptions(**options), 10)
 
-    def create(self, name, query, schedule=None):
+    def create(self, name, query, schedule=None, **properties):
         """Creates or replaces a view."""
-        statement = SimpleNamespace(
-            kind=DerivedKind.VIEW, name=name, query=query, comment=None, schedule=schedule
-        )
+        statement = Create(DerivedKind.VIEW, name, query, schedule=schedule, properties=properties)
         self.views.create(statement, SimpleNamespace(session=None, job_id="job"))
 
-    def refresh(self, name):
-        self.views.refresh(SimpleNamespace(name=name), None)
+    def refresh(self, name, **options):
+        self.views.refresh(Refresh(DerivedKind.VIEW, name, **options), None)
 
     def read(self, name):
         return self.storage.rows(self.registry.find_frame(name))
+
+    def store(self, *names):
+        """Reads these views, and then runs the writes that all readers have left to the background."""
+        for name in names:
+            self.read(name)
+        while self._due:
+            self._due.pop(0)()
 
     def work(self):
         """The writes since the last call."""

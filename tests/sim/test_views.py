@@ -50,6 +50,14 @@ def create(name: str) -> Step:
 def read(name: str) -> Step:
     def step(table: TableWithViews) -> None:
         assert table.read(name) == defined_rows(table, name), f"the view {name} is wrong"
+        table.registry.find_stored(name)  # unlike the write in the background, this reports a failure
+
+    return step
+
+
+def read_history(total: int) -> Step:
+    def step(table: TableWithViews) -> None:
+        assert table.storage.rows(table.registry.find_stored("kept")) == [total], "the history is wrong"
 
     return step
 
@@ -60,6 +68,7 @@ def batch(number: int, *rows: int, complete: bool = False) -> Step:
 
 STEPS: list[Step] = [
     *map(create, VIEWS),
+    lambda table: table.create("kept", "total events", retention="forever"),
     batch(0, 10, 11),
     *map(read, ("total", "outer", "sorted")),
     *(batch(number, 10 + 2 * number, 11 + 2 * number) for number in range(1, 8)),
@@ -70,6 +79,7 @@ STEPS: list[Step] = [
     read("outer"),
     lambda table: table.registry.rewrites.set_retention(table.name, Retention("at", 30), 10),
     lambda table: table.maintenance.expire(table.name, 50),
+    read_history(sum([1, 2, 3, *range(10, 26), 41])),
     *map(read, ("total", "outer")),
     batch(9, 60, 61, complete=True),
     read("total"),
@@ -77,6 +87,7 @@ STEPS: list[Step] = [
     TableWithViews.sweep,
     batch(10, 70),
     *map(read, VIEWS),
+    read_history(sum([1, 2, 3, *range(10, 20), 60, 61, 70])),
 ]
 
 

@@ -14,8 +14,18 @@ from tests.differential.report import EQUAL, Kind, Report, Verdict, different
 from tests.differential.sides import PATIENCE, Sides
 from tests.differential.ways import Outcome, Ways
 from tests.views.definitions import View, random_views
-from tests.views.sequences import ONLY_APPENDS, STEPS, Action, Compact, Expire, Kill, Replace, Write
-from tests.views.tables import TABLES, has_expired, is_extreme, query_of, random_rows
+from tests.views.sequences import (
+    ONLY_APPENDS,
+    STEPS,
+    Action,
+    ChangeRows,
+    Compact,
+    Expire,
+    Kill,
+    Replace,
+    Write,
+)
+from tests.views.tables import TABLES, has_expired, is_extreme, literal, query_of, random_rows
 
 PARTS = ("modes", "views", "refreshes")
 """The parts of the report."""
@@ -33,7 +43,8 @@ class Comparison:
         self._views = {view.name: view for view in random_views(self._random, self._prefix, count)}
         self._rows = {table: random_rows(self._random, table, 6) for table in TABLES}
         self._step = f"seed {seed}, creation"
-        self._seed = seed
+        self._seed, self._days = seed, 7
+        self._expired: list[Any] = []
         self._current: set[str] = set()
 
     def run(self, steps: Sequence[str], settings: dict[str, str]) -> None:
@@ -53,16 +64,18 @@ class Comparison:
         for table, rows in self._rows.items():
             error = self._ways.name(self._prefix + table, query_of(table, rows))
             assert error is None, error
-            self._define(self._prefix + table, query_of(table, rows))
+            self._set_rows(table, rows)
         for view in self._views.values():
-            self._define(view.name, view.query)
-            self._check_mode(view, self._sql(f"CREATE MATERIALIZED VIEW {view.name} AS {view.query}"))
+            self._define(
+                view.name, view.query.replace("events", "unexpired") if view.has_history else view.query
+            )
+            clause = "TBLPROPERTIES ('retention' = 'forever') " * view.has_history
+            self._check_mode(view, self._sql(f"CREATE MATERIALIZED VIEW {view.name} {clause}AS {view.query}"))
         self._compare("rest")
 
     def _check_mode(self, view: View, created: Outcome) -> None:
         said = dict(zip(created["names"], created["rows"][0], strict=True))
-        allowed = ("incremental",) if view.incremental else ("incremental", "full")
-        verdict = EQUAL if said["mode"] in allowed else different(f"expected {allowed}", said)
+        verdict = EQUAL if said["mode"] in view.modes else different(f"expected {view.modes}", said)
         self._report.add("modes", said["mode"], f"{self._step}: {view.query}", verdict)
 
     def _check_refreshes(self, names: set[str]) -> None:
@@ -78,10 +91,8 @@ class Comparison:
                 and not view.source.views
                 and not (may_overflow and _LARGE_SUM.search(view.query))
             ):
-                said = objects[view.name]["derived"]["last_refresh"]
-                verdict = (
-                    EQUAL if said == "incremental" else different("expected an incremental refresh", said)
-                )
+                mode, said = (objects[view.name]["derived"][key] for key in ("mode", "last_refresh"))
+                verdict = EQUAL if said == mode else different(f"expected the mode {mode}", said)
                 self._report.add("refreshes", said, f"{self._step}: {view.query}", verdict)
 
     # Actions
@@ -92,6 +103,8 @@ class Comparison:
                 verb = "OVERWRITE" if overwrite else "INTO"
                 self._sql(f"INSERT {verb} {self._prefix}{table} {query_of(table, rows)}")
                 self._set_rows(table, [*([] if overwrite else self._rows[table]), *rows])
+            case ChangeRows(site, values):
+                self._change_rows(site, values)
             case Compact(rows):
                 before = self._events().get("segments", 1)
                 for row in rows:
@@ -99,9 +112,11 @@ class Comparison:
                 self._await_events(lambda events: events.get("segments", 1) < before + len(rows))
             case Expire():
                 kept = [row for row in self._rows["events"] if not has_expired(row)]
-                self._set_retention("retention=7d&column=at")
+                self._days += 1  # only a new period is applied at once
+                self._set_retention(f"retention={self._days}d&column=at")
                 self._await_events(lambda events: events["rows"] == len(kept))
                 self._set_retention("retention=none")
+                self._expired += filter(has_expired, self._rows["events"])
                 self._set_rows("events", kept)
             case Kill(delay):
                 reads = json.dumps([f"SELECT * FROM {name}" for name in self._views])
@@ -112,6 +127,19 @@ class Comparison:
                 self._sides.kill_driver(self._context)
             case Replace(view):
                 self._replace(view)
+
+    def _change_rows(self, site: object, values: Any) -> None:
+        table, rows, where = f"{self._prefix}events", self._rows["events"], f"WHERE site <=> {literal(site)}"
+        if values:
+            casts = (
+                f"`{name}` = CAST({literal(one)} AS {TABLES['events'][name].type})"
+                for name, one in values.items()
+            )
+            self._sql(f"UPDATE {table} SET {', '.join(casts)} {where}")
+            self._set_rows("events", [{**row, **values} if row["site"] == site else row for row in rows])
+        else:
+            self._sql(f"DELETE FROM {table} {where}")
+            self._set_rows("events", [row for row in rows if row["site"] != site])
 
     def _replace(self, view: View) -> None:
         """If the new definition overflows, the statement fails and the old definition stays."""
@@ -126,6 +154,8 @@ class Comparison:
 
     def _set_rows(self, table: str, rows: list[Any]) -> None:
         self._rows[table] = rows
+        if table == "events":
+            self._define(f"{self._prefix}unexpired", query_of(table, [*self._expired, *rows]))
         self._define(self._prefix + table, query_of(table, rows))
 
     def _set_retention(self, query: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random
@@ -31,6 +32,16 @@ _AGGREGATES: Mapping[str, Mapping[str, str | None]] = {
     "decimal": {**_ORDERED, "sum({})": None, "avg({})": None},
     "large": {**_ORDERED, "sum({})": None},
 }
+_DISTINCT = {"count(DISTINCT {})": "integer", "approx_count_distinct({})": "integer"}
+_SKETCH = {"hll_sketch_estimate(hll_sketch_agg({}))": "integer"}
+_FURTHER_AGGREGATES = {
+    **dict.fromkeys(("time", "decimal"), _DISTINCT),
+    "key": {"count(DISTINCT {})": "integer", "count_if({} > 1)": "integer"},
+    "flag": {"count_if({})": "integer", "bool_and({})": None, "bool_or({})": None},
+    "text": {**_DISTINCT, **_SKETCH, "max_by(length({0}), {0})": "integer", "bool_or({} = 'a')": "flag"},
+    "integer": {**_DISTINCT, **_SKETCH, "median({})": "rounded", "bit_or({})": None},
+}
+_UNMERGEABLE = re.compile(r"\(DISTINCT|approx_count_distinct|max_by|median")
 _CONDITIONS = {
     "time": ("{} > TIMESTAMP'1990-03-02'", "year({}) = 1990"),
     "text": ("{} <> 'b'", "{} IN ('a', 'north')", "{} = 'absent'"),
@@ -52,7 +63,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """`template` has the place `{rows}` for the filtered source. If `incremental` is false, the server may choose either mode."""
+    """`template` has the place `{rows}` for the filtered source. If `incremental` is false, the server may choose any mode."""
 
     name: str
     source: Source
@@ -61,6 +72,13 @@ class View:
     columns: Columns
     incremental: bool
     grows: bool = False
+    has_history: bool = False
+
+    @property
+    def modes(self) -> tuple[str, ...]:
+        if not self.incremental:
+            return "incremental", "groups", "full"
+        return ("groups", "full") if _UNMERGEABLE.search(self.template) else ("incremental",)
 
     @property
     def query(self) -> str:
@@ -68,7 +86,7 @@ class View:
 
 
 def random_views(random: Random, prefix: str, count: int) -> list[View]:
-    """Views over the tables `events` and `sites`. `prefix` starts every name. The first five cover the main shapes."""
+    """Views over the tables `events` and `sites`. `prefix` starts every name. The first six cover the main shapes."""
     events, sites = f"{prefix}events", f"{prefix}sites"
     table = Source(events, _EVENTS)
     joins = [
@@ -84,12 +102,26 @@ def random_views(random: Random, prefix: str, count: int) -> list[View]:
     def add(shape: Callable[[Random, str, Source], View], source: Source) -> None:
         views.append(shape(random, f"{prefix}view{len(views)}", source))
 
+    def add_with_history(shape: Callable[[Random, str, Source], View]) -> None:
+        """Omits the columns with extreme values, because an overflow would keep all rows from expiring."""
+        add(
+            shape,
+            Source(
+                events, {name: role for name, role in _EVENTS.items() if name not in ("ms", "big", "huge")}
+            ),
+        )
+        views[-1] = replace(views[-1], has_history=True)
+
     add(_totals, table)
     add(_projection, table)
     add(_grouping, joins[0])
     add(_grouping, _source_of(views[1]))
     add(_recomputed, _source_of(views[2]))
+    add_with_history(_grouping)
     while len(views) < count:
+        if random.random() < 0.25:
+            add_with_history(random.choice([_projection, _grouping, _grouping, _grouping]))
+            continue
         source = random.choice([table, random.choice(joins), _source_of(random.choice(views))])
         add(random.choice([_projection, _grouping, _grouping, _grouping, _recomputed]), source)
     return views
@@ -173,7 +205,8 @@ def _aggregate(random: Random, columns: Columns) -> tuple[str, str]:
     if random.random() < 0.15:
         return "count(*)", "integer"
     text, role = _expression(random, columns)
-    template, result = _one(random, _AGGREGATES[role])
+    is_further = role in _FURTHER_AGGREGATES and random.random() < 0.4
+    template, result = _one(random, (_FURTHER_AGGREGATES if is_further else _AGGREGATES)[role])
     return template.format(text), result or role
 
 

@@ -8,7 +8,7 @@ from random import Random
 
 from checkpoint.compaction import MIN_RUN
 from tests.views.definitions import View, with_other_filter
-from tests.views.tables import Row, extreme_event, random_rows
+from tests.views.tables import EXPIRED, Row, extreme_event, random_rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,6 +18,14 @@ class Write:
     table: str
     rows: Sequence[Row]
     overwrite: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeRows:
+    """Sets `values` in the rows of `events` that have this `site`. Without values, deletes those rows."""
+
+    site: object
+    values: Row | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,11 +54,22 @@ class Replace:
     view: View
 
 
-Action = Write | Compact | Expire | Kill | Replace
+Action = Write | ChangeRows | Compact | Expire | Kill | Replace
 
 
 def _write(random: Random, table: str, least: int, *, overwrite: bool = False) -> Write:
     return Write(table, random_rows(random, table, random.randint(least, 8)), overwrite)
+
+
+def _change(random: Random, *columns: str) -> ChangeRows:
+    old, new = random_rows(random, "events", 2)
+    return ChangeRows(old["site"], {name: new[name] for name in columns})
+
+
+def _late(random: Random) -> Write:
+    return Write(
+        "events", [{**row, "at": f"{EXPIRED}-03-01 10:20:00"} for row in random_rows(random, "events", 3)]
+    )
 
 
 STEPS: Mapping[str, Callable[[Random, Sequence[View]], Sequence[Action]]] = {
@@ -72,12 +91,19 @@ STEPS: Mapping[str, Callable[[Random, Sequence[View]], Sequence[Action]]] = {
     "compact": lambda random, _: [Compact(random_rows(random, "events", MIN_RUN + 2))],
     "expire": lambda _random, _: [Expire()],
     "append and expire": lambda random, _: [_write(random, "events", 1), Expire()],
+    "expire and append late rows": lambda random, _: [Expire(), _late(random)],
+    "expire late rows": lambda random, _: [Expire(), _late(random), Expire()],
+    "delete": lambda random, _: [_change(random)],
+    "update": lambda random, _: [_change(random, "site", "at", "price")],
+    "update and append": lambda random, _: [_change(random, "paid", "score"), _write(random, "events", 1)],
     "kill": lambda _random, _: [Kill()],
     "append and kill": lambda random, _: [_write(random, "events", 1), Kill(random.uniform(0, 1.5))],
-    "replace a view": lambda random, views: [Replace(with_other_filter(random, random.choice(views)))],
+    "replace a view": lambda random, views: [
+        Replace(with_other_filter(random, random.choice([each for each in views if not each.has_history])))
+    ],
 }
-ONLY_APPENDS = ("append", "append an extreme row", "compact", "append and kill")
-"""The steps that an incremental view must process without being recomputed."""
+ONLY_APPENDS = ("append", "append an extreme row", "compact")
+"""The steps that a view must process in its reported mode. After a kill, it may also repeat changes that it had not stored."""
 
 
 def random_steps(random: Random) -> list[str]:

@@ -80,10 +80,10 @@ def query_of(table: str, rows: Sequence[Row]) -> str:
     """A query that returns these rows."""
     columns = TABLES[table]
     casts = ", ".join(f"CAST(`{name}` AS {column.type}) AS `{name}`" for name, column in columns.items())
-    values = ", ".join(f"({', '.join(_literal(row.get(name)) for name in columns)})" for row in rows or [{}])
+    values = ", ".join(f"({', '.join(literal(row.get(name)) for name in columns)})" for row in rows or [{}])
     names = ", ".join(f"`{name}`" for name in columns)
     return f"SELECT {casts} FROM VALUES {values} AS given({names}){'' if rows else ' WHERE false'}"
 
 
-def _literal(value: object) -> str:
+def literal(value: object) -> str:
     return "NULL" if value is None else "'{}'".format(str(value).replace("'", "\\'"))

@@ -27,6 +27,7 @@ from jobserver.driver.jobs.environment import JobNamedObjects
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.objects.versions import is_computed
 from jobserver.driver.orders import JobFailed
 from jobserver.driver.queries.inputs import ActiveInputs, confined_definition, confined_versions
 from jobserver.driver.spark.root import Spark
@@ -302,7 +303,7 @@ class Names:
         finally:
             found.pop(request.name(), None)  # so that the later statements of a script read the new version
             for word, version in list(found.items()):
-                if version.record is not None and version.record.definition is not None:
+                if is_computed(version) or (version.record and version.record.definition):
                     found.pop(word, None)  # the write may have changed a source of this view
 
     def _note_use(self, request: requests.CatalogUse, attempts: list[RunningAttempt]) -> str | None:

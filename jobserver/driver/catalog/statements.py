@@ -6,7 +6,7 @@ import json
 import re
 import threading
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, Protocol, cast
@@ -70,11 +70,19 @@ class Derived(Protocol):
     def refresh(self, statement: Refresh, origin: Origin) -> None:
         """Recomputes an existing view, or restarts the stream of an existing table."""
 
+    def alter(self, statement: Alter, origin: Origin) -> None:
+        """Changes the properties of an existing DataFrame."""
+
+
+class DerivedViews(Derived, Protocol):
+    def changing(self, name: str, new: None) -> AbstractContextManager[None]:
+        """Surrounds the removal of a view. Raises ValueError if that would discard its history."""
+
+    def discardable(self, name: str) -> AbstractContextManager[None]:
+        """Surrounds a statement with DISCARD HISTORY."""
+
 
 class DerivedTables(Derived, Protocol):
-    def alter(self, statement: Alter, origin: Origin) -> None:
-        """Changes the properties of an existing table."""
-
     def alter_columns(self, name: str, compute: ComputeAlteration, origin: Origin) -> None:
         """Executes ALTER TABLE for an existing table, which may then need a new job."""
 
@@ -111,6 +119,7 @@ class Statements:
         self._lock = threading.Lock()
         self._turns: WeakValueDictionary[str, threading.RLock] = WeakValueDictionary()
         self._kinds = kinds
+        self._views = cast(DerivedViews, kinds.get(DerivedKind.VIEW))
         self.upkeep = PendingUpkeep(journal, self.describe)
 
     def describe(self, name: str) -> Description | None:
@@ -139,13 +148,18 @@ class Statements:
             raise StatementRefused(f"Only a running job or statement can change a {statement.kind}.")
         if attempt.rebuilds is not None:
             return []  # the job's original run has executed the statement
-        with self._turn(statement.name):
+        permit = self._views.discardable(statement.name) if statement.discards_history else nullcontext()
+        with self._turn(statement.name), permit:
             statement = replace(statement, name=self._spelling(statement.name))
             if isinstance(statement, Drop):
                 return [[statement.name, self._drop(statement, attempt)]]
             self._change(statement, Origin(session, attempt.ref.job_id, attempt))
             found = self._existing(statement.kind, statement.name)
-            return [[statement.name, found.kind, found.mode, SECRETS.text(found.reason)]]
+            reason = SECRETS.text(found.reason)
+            if warning := self._registry.derived.retention_warning(statement.name):
+                attempt.warn(warning)
+                reason += f" {warning}"
+            return [[statement.name, found.kind, found.mode, reason]]
 
     def show_create(self, lower_name: str) -> Rows:
         """The result of SHOW CREATE TABLE. Raises StatementRefused."""
@@ -180,9 +194,11 @@ class Statements:
 
     @contextmanager
     def removing(self, name: str) -> Iterator[None]:
-        """Surrounds every removal of a named object, so that its stream and its schedule end with it."""
+        """Surrounds every removal of a named object, so that its stream, its schedule and its history end with it."""
         if (found := self.describe(name)) is None or not (found.schedule or found.stream):
-            yield
+            has_history = found and found.kind is DerivedKind.VIEW and found.properties
+            with self._views.changing(name, None) if has_history else nullcontext():
+                yield
             return
         with self._turn(name.lower()), self.upkeep.after(name, found.created_by):
             yield
@@ -194,6 +210,8 @@ class Statements:
             self._existing(statement.kind, name)
         elif not self._must_create(statement, origin):
             return
+        if isinstance(statement, Refresh) and statement.full and statement.kind is DerivedKind.TABLE:
+            self._registry.derived.check_return(name)
         kind, needed = self._kinds[statement.kind], bool(schedule) or statement.kind is DerivedKind.TABLE
         with self.upkeep.after(name, origin.job_id, needed=needed):
             if isinstance(statement, Create):
@@ -201,7 +219,7 @@ class Statements:
             elif isinstance(statement, Refresh):
                 kind.refresh(statement, origin)
             else:
-                cast(DerivedTables, kind).alter(statement, origin)
+                kind.alter(statement, origin)
 
     def _must_create(self, statement: Create, origin: Origin) -> bool:
         name, before = statement.name, self.describe(statement.name)

@@ -212,30 +212,35 @@ class Commits:
         rows_since: tuple[str, str] | None,
         changes: Changes,
     ) -> LiveVersion:
-        """Commits a new version and makes it visible to readers."""
+        """Commits a new version, together with those in `changes.put`, and makes them visible to readers in one step."""
         old = self._versions.stored.get(
             next(iter(changes.remove), record.name)
         )  # a rename removes the old name
         # Maintenance begins a lineage only when it deletes expired rows.
         record = renumbered(old, record, Operation.DELETE if rows_since else changes.operation, time.time())
         held = self._storage.segments.open(record, written)
-        held.rows_since = rows_since
+        # An overwrite that has read expired rows must not bring them back once they are in the history of a view.
+        held.rows_since, made = None if changes.put else rows_since, [held]
         try:
+            made += map(self._storage.segments.open, changes.put)
             refuse_if_killed(record.name)
-            self.journal.commit(replace(changes, put=[record]))
+            self.journal.commit(replace(changes, put=[record, *changes.put]))
         except BaseException:
-            self._background.submit(partial(self._storage.discard, held))
+            for each in made:
+                self._background.submit(partial(self._storage.discard, each))
             raise
         try:
-            self._storage.segments.announce(held)
+            for each in made:
+                self._storage.segments.announce(each)
         finally:  # memory must agree with the manifest
             with self._versions.lock:
                 if (previous := self._versions.held(record.name)) is not None:
                     held.uses, held.used_at = previous.uses, previous.used_at
-                self._versions.publish([held])
+                self._versions.publish(made)
                 for name in changes.remove:
                     self._versions.forget(name, free=True)
-        self._changed(record.name)
+        for each in made:
+            self._changed(each.name)
         return held
 
     def amend(self, record: NamedObject, operation: Operation | None = None) -> None:

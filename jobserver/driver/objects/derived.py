@@ -10,11 +10,12 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
+from hashlib import sha256
 from typing import Any, TypeVar
 
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Definition, Position, Retention
-from checkpoint.replicated import followed_by, is_at, live_sources
+from checkpoint.replicated import followed_by, is_at, live_sources, with_sources
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.commits import AppendRefused, Commits, refuse_view
@@ -25,6 +26,7 @@ from jobserver.driver.objects.records import held_of
 from jobserver.driver.objects.retention import resolved
 from jobserver.driver.objects.versions import Versions
 from jobserver.model.sql_definitions import SqlDefinition, have_changed
+from sparkjobserver.api import ObjectDamaged
 
 T = TypeVar("T")
 
@@ -56,6 +58,7 @@ class DerivedFrames:
         self.sql_definitions: Mapping[str, SqlDefinition] = {}
         self.saved_sql_definitions: Mapping[str, SqlDefinition] = self.sql_definitions
         self._catch_up, self.recompute = hooks.catch_up_view, hooks.recompute_view
+        self._compute = hooks.compute_view
 
     def definition(self, name: str) -> Definition | None:
         """The committed definition of an object. Never waits."""
@@ -71,7 +74,7 @@ class DerivedFrames:
         return have_changed(followed_by(self._versions.stored.get(name)), self.sql_definitions.get)
 
     def is_stale(self, name: str) -> bool:
-        """Whether `name` is a view that must be refreshed before it is read. Does no I/O."""
+        """Whether `name` is a view whose stored rows are not current. Does no I/O."""
         if (record := self._versions.stored.get(name)) and self.is_redefined(name):
             return True
         if not (sources := live_sources(record)):
@@ -82,8 +85,45 @@ class DerivedFrames:
                 for source, position in sources.items()
             )
 
-    def read(self, name: str, find: Callable[[], T]) -> T:
-        """Calls `find`, after refreshing `name` if it is a stale view. Raises ViewFailed or CheckpointError."""
+    def is_current(self, held: LiveVersion) -> bool:
+        """False for the rows of a view that are stale or have been replaced."""
+        if held.record is None or held.record.definition is None:
+            return True
+        with self._versions.lock:
+            return self._versions.held(held.name) is held and not self.is_stale(held.name)
+
+    def read(self, name: str, find: Callable[[], T]) -> T | LiveVersion:
+        """Calls `find`, and replaces a stale view with its current rows. Raises ViewFailed or CheckpointError."""
+        self._versions.await_commits([name.lower()])
+        try:
+            found = find()
+        except ObjectDamaged:
+            if not self.is_stale(name):
+                raise
+            return self.read_stored(name, find)
+        if not isinstance(found, LiveVersion) or not (
+            live_sources(found.record) or followed_by(found.record)
+        ):
+            return found
+        return found if self.is_current(found) else self._compute(found) or self.read_stored(found.name, find)
+
+    def stamp(self, name: str) -> str:
+        """Has the form of a version's ID, and identifies the rows of all tables that a view reads now."""
+        with self._versions.lock:
+            views = list(filter(live_sources, with_sources([name], self._versions.stored.get)))
+            tables = {source for view in views for source in live_sources(view)} - {
+                view.name for view in views
+            }
+            found: list[object] = []
+            for table in sorted(tables):
+                held, record = self._versions.held(table), self._versions.stored.get(table)
+                found.append(
+                    held.version if held and not held.record else record and (record.lineage_id, record.rows)
+                )
+        return f"0-{int(sha256(repr(found).encode()).hexdigest()[:16], 16)}"
+
+    def read_stored(self, name: str, find: Callable[[], T]) -> T:
+        """Calls `find`, after storing the current rows of `name` if it is a stale view. Raises as `read` does."""
         self._versions.await_commits([name.lower()])
         while True:
             checked = view_id(self.definition(name))
@@ -183,8 +223,51 @@ class DerivedFrames:
             if self.definition(pending.name) != before:
                 return
             self.check_sources(pending.name, after)
-            record = replace(self._versions.stored[pending.name], schema=pending.schema, definition=after)
+            old = self._versions.stored[pending.name]
+            record = replace(old, schema=pending.schema, definition=after)
+            if live_sources(old) and (old.schema, followed_by(old)) == (record.schema, followed_by(record)):
+                self._versions.hide_commit(old.name)
             self._commits.store(record, written, extends=extends)
+
+    def reset_history(self, pending: PendingSegment, retention: Retention | None) -> None:
+        """Creates or replaces the table that holds the history of a view."""
+        name, written = pending.name, self._storage.segments.seal(pending)
+        record = NamedObject(
+            name, Kind.DATAFRAME, "", "materialize", "sync", "NONE", pending.schema, retention=retention
+        )
+        with self._commits.lock(name):
+            with self._versions.lock:
+                self._versions.tell_apart(held_of(record))
+            self._admit([name])
+            self._commits.overwrite(
+                replace(record, version=self._versions.stored.get(name, record).version), written
+            )
+
+    def check_return(self, name: str, version: str = "") -> None:
+        """Raises AppendRefused if rows that a table had in `version` (or ever) may be in the history of a view."""
+        for view in self._readers(name):
+            history = self._versions.stored.get(history_of(self.definition(view)) or "")
+            if history and history.name != name and history.rows != 0 and history.version > version:
+                raise AppendRefused(
+                    f"This could bring back expired rows of {name}, which the materialized view {view} would count twice. "
+                    f"Run REFRESH MATERIALIZED VIEW {view} FULL DISCARD HISTORY first."
+                )
+
+    def retention_warning(self, name: str) -> str | None:
+        """Names the views that lose the contribution of the rows that expire in `name`."""
+        found = [name]
+        for source in found:
+            found += [
+                one
+                for one in self._readers(source)
+                if one not in found and not history_of(self.definition(one))
+            ]
+        if not (found[1:] and (record := self._versions.stored.get(name)) and record.retention):
+            return None
+        return (
+            f"These materialized views will shrink as rows of {name} expire: {', '.join(found[1:])}. A view keeps the "
+            "contribution of expired rows if it has its own 'retention' property."
+        )
 
     def check_sources(self, name: str, definition: Definition) -> None:
         """Raises AppendRefused if a source is missing, or if `name` would depend on itself."""
@@ -217,6 +300,7 @@ class DerivedFrames:
     def rolling_back(self, older: NamedObject) -> Iterator[NamedObject]:
         """Encloses a rollback, and yields the record to commit. Raises AppendRefused for a view. Requires the build lock."""
         refuse_view(self._versions.stored.get(older.name))
+        self.check_return(older.name, older.version)
         older = replace(older, definition=self.definition(older.name))
         with self._dependencies:
             has_readers = older.is_table or self._readers(older.name)
@@ -242,7 +326,7 @@ class DerivedFrames:
                     with self._versions.lock:
                         record = self._versions.stored.get(view)
                         source = self._versions.held(name) or self._versions.stored.get(name)
-                        is_current = (
+                        is_current = version == self.stamp(view) or (
                             record is not None and record.version == version and not self.is_stale(view)
                         )
                         found.append(source.version if is_current and source else "")
@@ -265,6 +349,11 @@ class DerivedFrames:
                 raise AppendRefused(f"the named object {record.name} already exists, and is not a {kind}")
             self._versions.tell_apart(held_of(record))
         self._admit([record.name])
+
+
+def history_of(definition: Definition | None) -> str | None:
+    """`ViewDetails.history`. None for anything but a view."""
+    return ViewDetails.of(definition).history if definition is not None and definition.kind == VIEW else None
 
 
 def view_id(definition: Definition | None) -> str | None:

@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
 from checkpoint.damage import Report
 from checkpoint.manifest import NamedObject
-from jobserver.driver.objects.held import LiveVersion
+from jobserver.driver.objects.held import LiveSegment, LiveVersion, PendingSegment
+
+KeepExpired = Callable[
+    [str, Sequence[LiveSegment], tuple[str, float]], AbstractContextManager[Sequence[PendingSegment] | None]
+]
+"""Surrounds the removal of expired rows from a table's segments. Yields what to append to the histories of its views in the same
+commit, or None if the removal must wait. Raises if a view cannot keep the rows.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +36,7 @@ class RegistryHooks:
     """What the registry needs from the views, the catalog and the query router."""
 
     catch_up_view: Callable[[str], None]
-    """Waits until a stale view is refreshed."""
+    """Waits until the current rows of a stale view are stored."""
     recompute_view: Callable[[str], Future[None]]
     """Starts to recompute a view."""
     removing: Callable[[str], AbstractContextManager[object]]
@@ -40,3 +47,6 @@ class RegistryHooks:
     """Gets the serials of the current versions before dropped data is freed, because a cached plan keeps its files."""
     copy_to_file_table: Callable[[LiveVersion, NamedObject], None]
     """Durably creates a Parquet table with the name and the rows of a table."""
+    compute_view: Callable[[LiveVersion], LiveVersion | None]
+    """Gets a stored version of a view, and returns its current rows. None if they cannot be computed in memory."""
+    keep_expired: KeepExpired

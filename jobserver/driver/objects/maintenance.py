@@ -18,6 +18,7 @@ from checkpoint.manifest import NamedObject
 from checkpoint.records import Retention
 from jobserver.driver.objects.commits import Commits
 from jobserver.driver.objects.held import LiveSegment, LiveVersion, ObjectStorage, WrittenSegment
+from jobserver.driver.objects.hooks import KeepExpired
 from jobserver.driver.objects.retention import check_interval, expired_segments
 from jobserver.driver.objects.rewrites import Rewrites
 from jobserver.driver.objects.turns import Turns
@@ -45,6 +46,7 @@ class Maintenance:
         rewrites: Rewrites,
         turns: Turns,
         fill_cache: Callable[[LiveVersion], bool],
+        keep_expired: KeepExpired,
     ) -> None:
         self._versions = versions
         self._storage = storage
@@ -52,6 +54,7 @@ class Maintenance:
         self._rewrites = rewrites
         self._turns = turns
         self._fill_cache = fill_cache
+        self._keep_expired = keep_expired
         self._lock = threading.Lock()
         self._running = False
         self._due: dict[str, float] = {}
@@ -97,12 +100,19 @@ class Maintenance:
             return False
         earliest = [self._earliest(segment, retention.column) for segment in held.segments]
         keep_from, stored = (retention.column, now - retention.seconds), segments_of(record)
+        if not (due := expired_segments(earliest, retention, now)):
+            return False
         with ExitStack() as cleanup:
+            kept = cleanup.enter_context(
+                self._keep_expired(name, [held.segments[at] for at in due], keep_from)
+            )
+            if kept is None:
+                return False
+            histories = {each: self._storage.segments.seal(each) for each in kept}
             rewritten: dict[tuple[str, ...], WrittenSegment] = {
-                (stored[at].id,): self._rewrite(name, [held.segments[at]], keep_from, cleanup)
-                for at in expired_segments(earliest, retention, now)
+                (stored[at].id,): self._rewrite(name, [held.segments[at]], keep_from, cleanup) for at in due
             }
-            return bool(rewritten) and self._rewrites.swap(record, rewritten, same_rows=False)
+            return self._rewrites.swap(record, rewritten, same_rows=False, appended=histories)
 
     def _rewrite(
         self,

@@ -5,7 +5,7 @@
 * A version is committed and shown to readers in one step under the build lock, so memory and manifest always agree.
 * A replaced version is retained while an attempt pins it (`pins.py`). Its files stay while a job can read them (`references.py`).
 * After a failover, an object is loaded only when it is needed. An object with strategy `recipe` is rebuilt at that point.
-* A stale materialized view is refreshed before a reader gets it (`derived.py`).
+* The reader of a stale materialized view gets its current rows instead (`derived.py`).
 """
 
 from __future__ import annotations
@@ -127,8 +127,8 @@ class Registry:
         )
         self.conflicts = NameConflicts(self._versions, self.commits, self.derived, self._seals, hooks)
         self.maintenance = Maintenance(
-            self._versions, storage, self.commits, self.rewrites, self.turns, self._restoration.warm_now
-        )
+            self._versions, storage, self.commits, self.rewrites, self.turns, self._restoration.warm_now, hooks.keep_expired
+        )  # fmt: skip
         self.cleanup: Cleanup | None = None
         if journal:
             cleanup = self.cleanup = Cleanup(
@@ -182,7 +182,8 @@ class Registry:
 
     def find(self, name: str, timeout: float) -> LiveVersion | None:
         """Like `get`, but returns the `LiveVersion` instead of the value for a job."""
-        return self.derived.read(name, lambda: self._lookup.find(name, timeout))
+        held = self.derived.read(name, lambda: self._lookup.find(name, timeout))
+        return held and self._versions.lend(held)
 
     def find_frame(self, lower_name: str) -> LiveVersion | None:
         """Find a named DataFrame by its lower-case name. Returns None if it does not exist or is still in its first build."""
@@ -190,23 +191,21 @@ class Registry:
             name = self._versions.frame_spelt(lower_name) or lower_name
         return self.derived.read(name, lambda: self._lookup.find_frame(lower_name))
 
+    def find_stored(self, lower_name: str) -> LiveVersion | None:
+        """Like `find_frame`, but waits until the current rows of a materialized view are stored."""
+        return self.derived.read_stored(lower_name, lambda: self._lookup.find_frame(lower_name))
+
     def find_without_refresh(self, lower_name: str) -> LiveVersion | None:
         """Like `find_frame`, but None for a stale materialized view."""
         held = self._lookup.find_frame(lower_name)
-        return held if held is None or self._is_current(held) else None
-
-    def _is_current(self, held: LiveVersion) -> bool:
-        if held.record is None or held.record.definition is None:
-            return True
-        with self._versions.lock:
-            return self._versions.held(held.name) is held and not self.derived.is_stale(held.name)
+        return held if held is None or self.derived.is_current(held) else None
 
     def frame_in_memory(self, lower_name: str) -> LiveVersion | None:
         """Like `find_frame`, but None if the DataFrame would have to be restored or refreshed. Never waits."""
         with self._versions.lock:
             name = self._versions.frame_spelt(lower_name)
             held = None if name is None else self._versions.held(name)
-            if held is None or not self._is_current(held):
+            if held is None or not self.derived.is_current(held):
                 return None
             self._versions.use(held, current())
             return held
@@ -223,7 +222,9 @@ class Registry:
         with versions.lock:
             names = [name for name in map(versions.frame_spelt, lower_names) if name is not None]
             found = [
-                held for held in map(versions.held, names) if held is not None and self._is_current(held)
+                held
+                for held in map(versions.held, names)
+                if held is not None and self.derived.is_current(held)
             ]
         return found if len(found) == len(names) else None
 
@@ -283,7 +284,7 @@ class Registry:
         held = self.derived.read(name, lambda: self._lookup.find_or_lock_build(name, timeout))
         if isinstance(held, BuildLock):
             held = self._builds.build({name: build}, {name: options}, {name: held}, recipe=recipe)[0]
-        return held
+        return self._versions.lend(held)
 
     def update(
         self,
@@ -307,7 +308,10 @@ class Registry:
         """Like `update`, but returns the `LiveVersion` instead of the value for a job."""
         with self._versions.lock:
             build_lock = self._versions.build_locks.take(name, timeout)
-        return self._builds.build({name: build}, {name: options}, {name: build_lock}, recipe=recipe)[0]
+        held = self._builds.build({name: build}, {name: options}, {name: build_lock}, recipe=recipe)[0]
+        if options.expiry and (attempt := current()) and (warning := self.derived.retention_warning(name)):
+            attempt.warn(warning)
+        return held
 
     def update_together(
         self,

@@ -183,7 +183,8 @@ def _retain(registry: Registry, order: ObjectRequest) -> dict[str, Any] | None:
     except (ValueError, ObjectDamaged, CheckpointError, TimeoutError) as error:
         text = f"failed to set the retention period of named object {order.name!r}: {error}"
         raise ObjectOrderRefused(Refused.CANNOT, text) from error
-    return registry.show(order.name)
+    shown, warning = registry.show(order.name), registry.derived.retention_warning(order.name)
+    return {**shown, "warnings": [warning]} if shown and warning else shown
 
 
 def _older(older: OlderVersions, name: str) -> list[NamedObject]:

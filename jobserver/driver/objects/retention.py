@@ -71,3 +71,14 @@ def expired_segments(earliest: Sequence[float | None], retention: Retention, now
     if not any(time is not None and time < cutoff - retention.seconds * SLACK for time in earliest):
         return []
     return [index for index, time in enumerate(earliest) if time is not None and time < cutoff]
+
+
+def microseconds(column: str) -> str:
+    """SQL for a column's time in microseconds since 1970. Dates and local times are in the context's time zone."""
+    quoted = column.replace("`", "``")
+    return f"unix_micros(cast(`{quoted}` as timestamp))"
+
+
+def is_kept(column: str, cutoff: float) -> str:
+    """SQL for whether a row stays if those before the Unix time `cutoff` are removed. Never null."""
+    return f"coalesce({microseconds(column)} >= {round(cutoff * 1e6)}, true)"

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 
-from checkpoint.appends import segments_of
+from checkpoint.appends import segments_of, with_segments
+from checkpoint.contents import Changes
 from checkpoint.manifest import NamedObject
 from checkpoint.records import DataSegment, Retention
 from jobserver.driver.objects import columns, retention
@@ -17,7 +19,7 @@ from jobserver.driver.objects.commits import (
     refuse_view,
     with_nullable_columns,
 )
-from jobserver.driver.objects.held import WrittenSegment
+from jobserver.driver.objects.held import PendingSegment, WrittenSegment
 from jobserver.driver.objects.integrity import Integrity
 from jobserver.driver.objects.versions import Versions
 
@@ -62,13 +64,14 @@ class Rewrites:
         rewritten: Mapping[tuple[str, ...], WrittenSegment],
         *,
         same_rows: bool,
+        appended: Mapping[PendingSegment, WrittenSegment] = {},
     ) -> bool:
         """Replaces segments with rewritten ones. Each key of `rewritten` lists the IDs of the consecutive segments to replace.
 
         Rows that were appended since `record` was read are kept. Returns False and changes nothing if the segments to replace
-        are gone, or if `same_rows` is false and the retention period has changed.
+        are gone, or if `same_rows` is false and the retention period has changed. The same commit adds `appended` to others.
         """
-        with self._commits.locked(record.name, LOCK_TIMEOUT) as now:
+        with self._commits.locked(record.name, LOCK_TIMEOUT) as now, ExitStack() as locks:
             if (
                 columns.difference(now.schema or "", record.schema or "")
                 or now.lineage_id != record.lineage_id
@@ -78,14 +81,28 @@ class Rewrites:
             segments = _swapped(segments_of(now), {ids: each.segment for ids, each in rewritten.items()})
             if segments is None or not (same_rows or now.retention == record.retention):
                 return False
+            others = [
+                self._extended(pending, each, locks)
+                for pending, each in appended.items()
+                if each.segment.rows
+            ]
             self._commits.publish(
                 with_nullable_columns(now),
                 segments,
                 list(rewritten.values()),
                 extends=same_rows,
                 same_data=True,
+                changes=Changes(put=others),
             )
             return True
+
+    def _extended(self, pending: PendingSegment, written: WrittenSegment, locks: ExitStack) -> NamedObject:
+        record = self._commits.counted(locks.enter_context(self._commits.locked(pending.name, LOCK_TIMEOUT)))
+        if difference := columns.difference(record.schema or "", pending.schema):
+            raise AppendRefused(f"the columns of {pending.name} have changed: {difference}")
+        locks.callback(self._commits.journal.release, version := self._commits.journal.next_version())
+        segments = [each for each in (*segments_of(record), written.segment) if each.rows]
+        return with_segments(changed_now(record), version, segments, extends=True)
 
 
 def _swapped(

@@ -26,6 +26,7 @@ from jobserver.driver.objects import caching
 from jobserver.driver.objects.held import LiveSegment, LiveVersion, PendingSegment, SmallRows, WrittenSegment
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.objects.records import SAMPLE, held_of
+from jobserver.driver.objects.retention import is_kept, microseconds
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.small_files import encode, java_schema
 from jobserver.driver.spark.stored_rows import concatenate, count_rows, read_rows, tables_read, write_rows
@@ -170,13 +171,12 @@ class SparkSegmentStorage:
         frames, schema = [each.frame for each in segments], self._java_schema(pending.schema)
         rows = concatenate(self.spark.root, schema, f"{pending.url}+input", frames, MERGED_FILE_BYTES)
         if keep_from is not None:
-            column, cutoff = keep_from
-            rows = rows.where(f"coalesce({_microseconds(column)} >= {round(cutoff * 1e6)}, true)")
+            rows = rows.where(is_kept(*keep_from))
         self.write(pending, rows)
 
     def earliest(self, segment: LiveSegment, column: str) -> float | None:
         self._in_background()
-        ((least,),) = segment.frame.selectExpr(f"min({_microseconds(column)})").collect()
+        ((least,),) = segment.frame.selectExpr(f"min({microseconds(column)})").collect()
         return None if least is None else least / 1e6
 
     def adopt(self, held: LiveVersion) -> None:
@@ -239,9 +239,3 @@ class SparkSegmentStorage:
 def small_rows(java: Any) -> SmallRows | None:
     """Wraps the JVM's `SmallRows`, which may be None."""
     return None if java is None else SmallRows(java, *map(int, java.sizes().split()))
-
-
-def _microseconds(column: str) -> str:
-    """SQL for a column's time in microseconds since 1970. Dates and local times are in the context's time zone."""
-    quoted = column.replace("`", "``")
-    return f"unix_micros(cast(`{quoted}` as timestamp))"

@@ -19,6 +19,7 @@ from checkpoint.records import NamedObject
 from checkpoint.replicated import live_sources
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.commits import LOCK_TIMEOUT, AppendRefused, changed_now
+from jobserver.driver.objects.derived import history_of
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.objects.retention import inherit
@@ -46,6 +47,7 @@ class Undo:
             past = next((each for each in self.history(name) if number_of(each.version) == number), None)
             if past is None:
                 raise AppendRefused(f"{name} has no version {number}; DESCRIBE HISTORY lists its versions")
+            self.registry.derived.check_return(name, past.record.version)
             self._publish(past, _restored(past.record, now), Changes(operation=Operation.RESTORE))
 
     def undrop(self, name: str) -> None:
@@ -62,8 +64,11 @@ class Undo:
         """Erases all but the current version of a table and of its views. Returns what still holds older rows."""
         views, left = self.registry.derived.dependents(name), []
         for view in views:
+            history = self.registry.record(history_of(self.registry.derived.definition(view)) or "")
+            if history and history.rows and history.name != name:
+                left.append(f"the table {history.name} keeps the contribution of expired rows")
             if live_sources(self.registry.record(view)):
-                self.registry.find(view, LOCK_TIMEOUT)  # refreshes it
+                self.registry.find_stored(view.lower())
             else:
                 left.append(f"the snapshot view {view} keeps its rows until it is refreshed")
         folders = self._folders([name, *views])

@@ -23,6 +23,8 @@ from jobserver.model import AttemptRef
 
 FORGOTTEN_KEPT = 8
 """How many objects an attempt may keep pinned after `forget` has removed them. The limit is applied at each fetch."""
+COMPUTED = "computed-"
+"""Begins the ID of the rows that a stale materialized view has in memory."""
 COMMIT_TIMEOUT = 60.0
 """How long a reader waits for a commit that a replica may have seen, in seconds."""
 
@@ -129,7 +131,12 @@ class Versions:
         with self.lock:
             for name in names:
                 if (build_lock := self.build_locks.of(name)) is not None:
-                    build_lock.committing = True
+                    build_lock.committing = not build_lock.is_hidden
+
+    def hide_commit(self, name: str) -> None:
+        """Lets readers ignore the caller's commit, because it only stores the rows that they would compute for a view."""
+        if (build_lock := self.build_locks.of(name)) is not None:
+            build_lock.is_hidden = True
 
     def commits_of(self, words: Collection[str]) -> dict[str, BuildLock]:
         """Other threads' commits to the DataFrames with these lower-case names, or to their sources. Takes `lock`."""
@@ -176,6 +183,14 @@ class Versions:
         if pinned:
             for old in self._take_unused():
                 self._discard(old)
+
+    def lend(self, held: LiveVersion) -> LiveVersion:
+        """The version to hand to a job. For computed rows, a copy that is freed like a replaced version. Takes `lock`."""
+        if is_computed(held):
+            with self.lock:
+                self.use(held := replace(held, users=set()), current())
+                self._retire(held)
+        return held
 
     def bring_in(self, held: LiveVersion) -> None:
         self._held[held.name] = held
@@ -329,6 +344,10 @@ class Versions:
         return (self.stored[name].kind if held is None else held.kind) == Kind.DATAFRAME
 
 
+def is_computed(held: LiveVersion) -> bool:
+    return held.version.startswith(COMPUTED)
+
+
 def has_outgrown_record(held: LiveVersion) -> bool:
     """Whether the manifest's usage count for this version is out of date. That count is rounded down to a power of two."""
     return held.record is not None and rank_of(held.uses) > held.record.used
@@ -349,6 +368,7 @@ class BuildLock:
     updating: bool = False
     makes_frame: bool = False
     committing: bool = False
+    is_hidden: bool = False
     error: Exception | None = None
 
     @property

@@ -1,7 +1,6 @@
-"""Computes the rows of stale materialized views in a replica's memory. Writes nothing, and does not depend on Spark.
+"""Gives a replica's queries the current rows of stale materialized views (`views/computed.py`). Does not depend on Spark.
 
-The rows depend only on the records of one manifest. Each stored version of a view keeps its latest result, which is freed with
-that version. A result has no record and never reaches the registry, so a replica that is activated refreshes the view as usual.
+The rows depend only on the records of one manifest. They never reach the registry, even if the replica is activated.
 """
 
 from __future__ import annotations
@@ -19,37 +18,17 @@ from checkpoint.manifest import NamedObject
 from checkpoint.records import Definition, Position
 from checkpoint.replicated import followed_by, is_at, is_stale, live_sources, replicated_frames
 from jobserver.driver.objects import columns
-from jobserver.driver.objects.derived import view_id
+from jobserver.driver.objects.derived import history_of, view_id
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.threads.jobthreads import RunningAttempt, add_alias, being_killed
-from jobserver.driver.views.plans import Inputs, ViewEngine, ViewPlan, increment_of
+from jobserver.driver.views.computed import ComputedRows
+from jobserver.driver.views.plans import Inputs, ViewEngine, ViewPlan, sources_of
 from jobserver.driver.views.threads import holding, run
 from jobserver.model import AttemptRef
 
 Records = Mapping[str, NamedObject]
 Catalog = Mapping[str, Any]
 """The result of `SavedCatalog.for_spark`."""
-MAX_KEPT_BYTES = 128 * 2**20
-"""The heap for the results of all views. Beyond it, the oldest ones are dropped, and computed again when a query needs them."""
-
-
-@dataclass(frozen=True, slots=True)
-class _Rows:
-    """The current rows of a DataFrame. If they extend its stored rows, `added` is the DataFrame of those in memory."""
-
-    held: LiveVersion
-    position: Position
-    size: int = 0
-    added: Any = None
-
-
-@dataclass(frozen=True, slots=True)
-class _Result:
-    """The rows of a view as of `manifest`, in which its sources have these positions."""
-
-    manifest: str
-    positions: Mapping[str, Position]
-    rows: _Rows
 
 
 @dataclass(slots=True)
@@ -69,7 +48,8 @@ class ComputedViews:
         self._lock = threading.Lock()
         self._turns: WeakValueDictionary[frozenset[str], threading.Lock] = WeakValueDictionary()
         self._definitions: dict[tuple[str, str | None], _Definition] = {}
-        self._results: WeakKeyDictionary[LiveVersion, _Result] = WeakKeyDictionary()
+        self._computed = ComputedRows()
+        self._manifests: WeakKeyDictionary[LiveVersion, str] = WeakKeyDictionary()
 
     def turn(self, objects: Records, words: Collection[str]) -> AbstractContextManager[None]:
         """Queries of the same stale views take turns to pin a manifest, so that one computation serves all that are waiting."""
@@ -81,40 +61,27 @@ class ComputedViews:
 
     def current(self, base: Base, pinned: Inputs, word: str, oldest: str, catalog: Catalog) -> LiveVersion:
         """A version as of the manifest `oldest` or later. Raises ViewFailed, CheckpointError or InterruptedError."""
-        result = self._results.get(pinned[word])
-        return (
-            result.rows if result and result.manifest >= oldest else self._rows(base, pinned, word, catalog)
-        ).held
+        latest = self._computed.latest(pinned[word])
+        if latest and latest.version and self._manifests.get(latest.version, "") >= oldest:
+            return latest.version
+        return self._rows(base, pinned, word, catalog)
 
-    def _rows(self, base: Base, pinned: Inputs, word: str, catalog: Catalog) -> _Rows:
+    def _rows(self, base: Base, pinned: Inputs, word: str, catalog: Catalog) -> LiveVersion:
         objects, stored = base.objects, pinned[word]
         record = objects[stored.name]
-        unchanged = _Rows(stored, Position(record.lineage_id, record.rows))
         if not is_stale(objects, record.name):
-            return unchanged
-        sources, now = {}, {}
+            return stored
+        inputs, now = {}, {}
         for name, seen in live_sources(record).items():
-            rows = sources[name.lower()] = self._rows(base, pinned, name.lower(), catalog)
-            now[name] = seen if rows.held.record and is_at(objects[name], seen) else rows.position
-        if now == live_sources(record):  # the views among its sources have gained no rows
-            return unchanged
-        result = self._results.get(stored)
-        if result is None or result.positions != now:
-            work = partial(
-                self._compute, self._definition(objects, record), record, pinned, sources, now, catalog
+            held = inputs[name.lower()] = self._rows(base, pinned, name.lower(), catalog)
+            at = (
+                seen if is_at(objects[name], seen) else Position(objects[name].lineage_id, objects[name].rows)
             )
-            rows = run(self._engine, record.name, work).result()
-            self._keep(stored, result := _Result(base.name or "", now, rows))
-        return result.rows
-
-    def _keep(self, stored: LiveVersion, result: _Result) -> None:
-        with self._lock:
-            self._results.pop(stored, None)
-            total = result.rows.size
-            for other, older in reversed(list(self._results.items())):
-                if (total := total + older.rows.size) > MAX_KEPT_BYTES:
-                    del self._results[other]
-            self._results[stored] = result
+            now[name] = at if held.record else Position(held.version)
+        work = partial(self._compute, self._definition(objects, record), record, stored, inputs, now, catalog)
+        rows = run(self._engine, record.name, work).result()
+        self._manifests[rows] = base.name or ""
+        return rows
 
     def _definition(self, objects: Records, record: NamedObject) -> _Definition:
         with self._lock:
@@ -129,15 +96,14 @@ class ComputedViews:
         self,
         known: _Definition,
         record: NamedObject,
-        pinned: Inputs,
-        sources: Mapping[str, _Rows],
+        stored: LiveVersion,
+        inputs: Inputs,
         now: Mapping[str, Position],
         catalog: Catalog,
         group: str,
         is_cancelled: Callable[[], bool],
-    ) -> _Rows:
+    ) -> LiveVersion:
         assert record.definition is not None
-        stored, inputs = pinned[record.name.lower()], {word: rows.held for word, rows in sources.items()}
         with holding(known.lock, is_cancelled):
             if (
                 known.plan is None
@@ -149,16 +115,8 @@ class ComputedViews:
                     plan.close()
                     raise ValueError("its query no longer has the same sources and columns")
                 known.plan, known.follows = plan, followed_by(record)
-            if increment := increment_of(record.definition, now, known.plan.analysis):
-                inputs[increment.source] = pinned[increment.source]
-                increment = replace(increment, in_memory=sources[increment.source].added)
-            result = known.plan.compute(inputs, increment, stored)
-        held = LiveVersion(
-            stored.name, stored.kind, stored.version, result.frame, stored.options, strategy="none", schema=stored.schema
-        )  # fmt: skip
-        if result.added is None or record.rows is None:
-            return _Rows(held, Position(f"computed {held.serial}"), result.size)
-        return _Rows(held, Position(record.lineage_id, record.rows + result.count), result.size, result.added)
+            after = replace(record.definition, positions=now)
+            return self._computed.current(known.plan, stored, record, after, inputs, is_cancelled)
 
     def _analyze(self, definition: Definition, inputs: Inputs, catalog: Catalog, group: str) -> ViewPlan:
         """Spark finds only the DataFrames of the attempt that has the thread's job group, so the analysis gets its own."""
@@ -173,10 +131,12 @@ class ComputedViews:
 
 def _fits(plan: ViewPlan, view: NamedObject, inputs: Inputs) -> bool:
     """Whether a plan reads only `inputs`, and has the view's stored columns. A REFRESH can change both since the analysis."""
-    found = plan.analysis
+    assert view.definition is not None
+    found, history = plan.analysis, history_of(view.definition)
     return (
         found.other_input is None
-        and found.obstacles.keys() == inputs.keys()
+        and set(sources_of(view.definition, found)) == inputs.keys()
+        and not (history and columns.difference(found.history or "", inputs[history].schema or ""))
         and plan.accepts(inputs)
         and columns.difference(view.schema or "", found.schema) is None
     )

@@ -128,6 +128,7 @@ def tables_read(root: Any, frame: DataFrame, name: str, parent: str) -> list[str
 def install_segment_caches(root: Any) -> None:
     """Add the extensions that plan scans of stored rows and read their caches. Call it before the driver's first query."""
     extensions = handles.java_session(root).extensions()
+    java_classes.new(root.sparkContext, "ComputedScans", extensions)
     java_classes.new(root.sparkContext, "SortedScans", extensions)
     strategy = java_classes.new(root.sparkContext, "LateStrategy", extensions)
     strategy.set(java_classes.new(root.sparkContext, "SegmentCaches"))

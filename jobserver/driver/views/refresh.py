@@ -2,14 +2,12 @@
 
 A refresh reads one version of each source, writes one segment, and commits it with the positions of those versions in one
 manifest. A crash before that commit leaves only files that no manifest references.
-
-If a faster method fails, the definition runs as it was written. Overflows therefore have Spark's own result or error.
 """
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Collection
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -19,11 +17,18 @@ from checkpoint.records import Definition
 from checkpoint.replicated import followed_by
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
-from jobserver.driver.objects.held import PendingSegment
+from jobserver.driver.objects.held import LiveVersion, PendingSegment
 from jobserver.driver.objects.named_objects import Registry
-from jobserver.driver.views.plans import Inputs, ViewEngine, ViewPlan, increment_of, mode_of
-
-log = logging.getLogger(__name__)
+from jobserver.driver.views.computed import ComputedRows, Result, by_fastest_method, records_of
+from jobserver.driver.views.plans import (
+    Inputs,
+    Update,
+    ViewEngine,
+    ViewPlan,
+    history_schema,
+    mode_of,
+    sources_of,
+)
 
 MAX_ANALYSES = 4
 """How often a refresh analyzes its definition if the columns of a source change again after each analysis."""
@@ -34,7 +39,7 @@ class Refresh:
     """One refresh of the view `name`. `plan` may come from an earlier refresh, and is replaced if it no longer fits.
 
     `is_cancelled` tells whether the caller has stopped waiting. All methods raise Spark's errors and those of the commit.
-    `before_read` gets the sources, and raises if waiting for them would never end.
+    `before_read` gets the sources, and raises if waiting for them would never end. `find` returns a current source.
     """
 
     registry: Registry
@@ -44,25 +49,47 @@ class Refresh:
     plan: ViewPlan
     is_cancelled: Callable[[], bool]
     before_read: Callable[[Collection[str]], None]
+    computed: ComputedRows
+    find: Callable[[str], LiveVersion | None]
 
     def create(self) -> None:
         """Computes and commits the first version of a definition."""
         derived = self.registry.derived
         rollbacks = derived.rollbacks
-        inputs, after = self._read_sources()
+        inputs, after = self.read_sources()
         derived.check_sources(self.name, after)
-        self._recompute(inputs, after, partial(derived.create, rollbacks=rollbacks))
+        self._write(Update(inputs), after, partial(derived.create, rollbacks=rollbacks))
 
     def recompute(self) -> None:
         """Computes all rows again. The columns may change. Does nothing if the view is replaced or dropped meanwhile."""
-        self._recompute(*self._read_sources(), self._renew)
+        inputs, after = self.read_sources()
+        self._write(Update(inputs), after)
 
     def catch_up(self, view: NamedObject) -> None:
         """Applies the sources' changes to the committed `view`. Raises ValueError if its columns or sources would change."""
-        inputs, after = self._read_sources()
+        inputs, after = self.read_sources()
+        if self._is_redefined(view, after):
+            self._write(Update(inputs), after)
+        elif after.positions != self.definition.positions:
+            stored = self.registry.held(self.name)
+            stored = stored if stored and stored.version == view.version else None
+            self._write(self.computed.update_of(self.plan, stored, view, after, inputs), after)
+
+    def compute(self, stored: LiveVersion, view: NamedObject) -> LiveVersion | None:
+        """Like `catch_up`, in memory. None if only `catch_up` can apply the change. Raises TooLarge."""
+        stamp = self.registry.derived.stamp(self.name)
+        inputs, after = self.read_sources()
+        if self._is_redefined(view, after):
+            return None
+        if after.positions == self.definition.positions:
+            return stored
+        return self.computed.current(self.plan, stored, view, after, inputs, self.is_cancelled, stamp)
+
+    def _is_redefined(self, view: NamedObject, after: Definition) -> bool:
+        """Whether an ordinary view or a function has changed. Raises ValueError if a change needs a REFRESH statement."""
         is_redefined = self.plan.analysis.follows != followed_by(view)
         if after.positions == self.definition.positions and not is_redefined:
-            return
+            return False
         if is_redefined and (other := self.plan.analysis.other_input):
             raise ValueError(
                 f"its query now {other}. To make the view a snapshot, run REFRESH MATERIALIZED VIEW {self.name}"
@@ -81,51 +108,49 @@ class Refresh:
                 f"the columns of its query have changed: {difference}. To accept the new columns, run "
                 f"REFRESH MATERIALIZED VIEW {self.name}"
             )
-        increment = increment_of(self.definition, after.positions, analysis)
-        if increment is None or is_redefined:
-            self._recompute(inputs, after, self._renew)
-            return
-        with self.registry.derived.segment(self.name, analysis.schema) as pending:
-            if self._succeeds(lambda: self.plan.write_increment(pending, inputs, increment, view)):
-                self._renew(pending, _noted(after, "incremental"), extends=analysis.state is None)
-                return
-        self._recompute(inputs, after, self._renew)
+        return is_redefined
 
-    def close(self) -> None:
-        self.plan.close()
-
-    def _recompute(
-        self, inputs: Inputs, after: Definition, commit: Callable[[PendingSegment, Definition], None]
+    def _write(
+        self,
+        update: Update,
+        after: Definition,
+        create: Callable[[PendingSegment, Definition], None] | None = None,
     ) -> None:
-        derived, schema, after = self.registry.derived, self.plan.analysis.schema, _noted(after, "full")
-        if ViewDetails.of(after).state is not None:
-            with derived.segment(self.name, schema) as pending:
-                if self._succeeds(lambda: self.plan.write(pending, inputs, with_state=True)):
-                    commit(pending, after)
-                    return
-        with derived.segment(self.name, schema) as pending:
-            self.plan.write(pending, inputs, with_state=False)
-            commit(pending, replace(ViewDetails.of(after), state=None).stored_in(after))
+        derived = self.registry.derived
 
-    def _renew(self, pending: PendingSegment, after: Definition, *, extends: bool = False) -> None:
-        self.registry.derived.renew(pending, self.definition, after, extends=extends)
+        def write(step: Update, definition: Definition) -> tuple[PendingSegment, Definition, bool]:
+            pending = folders.enter_context(derived.segment(self.name, self.plan.analysis.schema))
+            self.plan.write(pending, step)
+            return pending, definition, step.only_adds_rows
 
-    def _succeeds(self, write: Callable[[], None]) -> bool:
-        try:
-            write()
-        except Exception as error:
-            # Spark's errors have no common class. The message is not logged, because it may quote hidden rows.
-            if isinstance(error, CheckpointError) or self.is_cancelled():
-                raise
-            log.info("recomputing materialized view %r after a %s", self.name, type(error).__name__)
-            return False
-        return True
+        with ExitStack() as folders:
+            pending, after, extends = by_fastest_method(
+                self.plan, update, after, write, self.is_cancelled, CheckpointError
+            )
+            if create:
+                create(pending, after)
+            else:
+                derived.renew(pending, self.definition, after, extends=extends)
+        stored = self.registry.held(self.name)
+        if stored and stored.record and stored.record.definition == after:
+            with suppress(Exception):  # the refresh is committed, and a reader loads a missing state itself
+                self.computed.keep(
+                    stored, Result(after, records_of(update.inputs), self.plan.load_state(stored.record))
+                )
 
-    def _read_sources(self) -> tuple[Inputs, Definition]:
+    def _find_all(self) -> dict[str, LiveVersion | None]:
+        """Reads the history before and after the tables, because rows may move into it meanwhile."""
+        history = ViewDetails.of(self.definition).history
+        while True:
+            found = {word: self.find(word) for word in sources_of(self.definition, self.plan.analysis)}
+            if history is None or self.find(history) is found[history]:
+                return found
+
+    def read_sources(self) -> tuple[Inputs, Definition]:
         """The current versions of the sources, and the definition of a view that reflects them."""
         for _ in range(MAX_ANALYSES):
             self.before_read(self.plan.analysis.obstacles)
-            found = {word: self.registry.find_frame(word) for word in self.plan.analysis.obstacles}
+            found = self._find_all()
             inputs = {word: held for word, held in found.items() if held is not None}
             if len(inputs) == len(found) and self.plan.accepts(inputs):
                 return inputs, self._reflecting(inputs)
@@ -139,10 +164,18 @@ class Refresh:
             analysis = replace(
                 analysis, other_input=f"uses the {min(analysis.follows)}, which can be replaced"
             )
-        mode, reason = mode_of(analysis, scheduled=details.schedule is not None)
+        if details.history is not None:
+            records = {word: self.registry.record(held.name) for word, held in inputs.items()}
+            needed = history_schema(self.definition, analysis, records)
+            if difference := columns.difference(needed, inputs[details.history].schema or ""):
+                raise ValueError(
+                    f"the table {details.history} no longer fits the query: {difference}. Alter that table, or run "
+                    f"REFRESH MATERIALIZED VIEW {self.name} FULL DISCARD HISTORY"
+                )
+        mode, reason = mode_of(analysis, inputs, scheduled=details.schedule is not None)
         if details.follows is not None:
             details = replace(details, follows={} if mode == "snapshot" else analysis.follows)
-        state = analysis.state if mode == "incremental" else None
+        state = analysis.state if mode in ("incremental", "groups") else None
         return replace(
             replace(details, mode=mode, reason=reason, state=state).stored_in(self.definition),
             positions={
@@ -150,7 +183,3 @@ class Refresh:
                 for held in inputs.values()
             },
         )
-
-
-def _noted(definition: Definition, method: str) -> Definition:
-    return replace(ViewDetails.of(definition), last_refresh=method).stored_in(definition)

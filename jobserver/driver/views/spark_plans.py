@@ -8,45 +8,47 @@ Spark does not list.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from functools import partial, reduce
+from typing import Any, cast
 
 from pyspark.sql import DataFrame
+from pyspark.sql.types import StructType
 
 from checkpoint.manifest import NamedObject
-from checkpoint.records import Definition, checksums_of
+from checkpoint.records import DataSegment, Definition, checksums_of
 from checkpoint.replicated import MAX_COMPUTED_ROWS
 from checkpoint.view_details import ViewDetails
+from jobserver.driver.accelerator.accelerator import Accelerator
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects import build_settings, frames
 from jobserver.driver.objects.held import LiveSegment, LiveVersion, PendingSegment
 from jobserver.driver.objects.journal import ContextFolder
+from jobserver.driver.objects.retention import is_kept
 from jobserver.driver.spark import session_upkeep
 from jobserver.driver.spark.root import Spark, cancel_group
 from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.spark.stored_rows import LOSSLESS_TIMES, concatenate, read_rows, write_rows
-from jobserver.driver.views.plans import Analysis, Computed, Increment, Inputs, first_unseen
+from jobserver.driver.threads.jobthreads import RunningAttempt
+from jobserver.driver.views.changes import first_unseen
+from jobserver.driver.views.plans import (
+    Analysis,
+    Computed,
+    ComputedVersion,
+    Increment,
+    Inputs,
+    Rewrite,
+    TooLarge,
+    Update,
+)
+from jobserver.model import AttemptRef
 from jobserver.pyspark_compat import handles
 
-SINGLE_TASK_BYTES = 8 * 2**20
-"""An update that reads at most this many bytes of new rows and state runs as one task, without a shuffle."""
+SMALL_BYTES = 8 * 2**20
+"""New rows in files of up to this size are processed by one task, without a shuffle. Such a state is kept in memory."""
 STATE_FOLDER = "_state"
-_STATE = "STATE"
-"""The input name of the stored state (`ViewState.STORED`)."""
 _TASK_BYTES = 128 * 2**20
-_ONE_TASK = {
-    "spark.sql.adaptive.enabled": "false",
-    "spark.sql.codegen.aggregate.map.twolevel.enabled": "false",
-    "parquet.enable.dictionary": "false",
-}
-"""Features that cost a small update without joins more time than they save. All are on by default."""
-_COLLECTING = {
-    "spark.jobserver.maxCollectSize": "64m",
-    "spark.sql.execution.topKSortFallbackThreshold": str(MAX_COMPUTED_ROWS),
-}
-"""Limits the heap that a replica uses for the rows of one view. A final top-k sort would collect them without that limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +57,7 @@ class SparkViewEngine:
 
     spark: Spark
     folder: ContextFolder | None
+    accelerator: Accelerator
     restore_catalog: Callable[[], None] = lambda: None
 
     def environment(self, session: Any) -> tuple[dict[str, str], list[str]]:
@@ -76,7 +79,14 @@ class SparkViewEngine:
             frames.check_schema(self.spark, java.schema(), session)
             fields = json.loads(java.description())
             row_per_group = fields.pop("row_per_group")
-            plan = SparkViewPlan(self, session, java, Analysis(**fields), row_per_group)
+            plan = SparkViewPlan(
+                self,
+                session,
+                java,
+                Analysis(**fields),
+                row_per_group,
+                java_classes.named(self.spark.context, "LocalRows"),
+            )
             return plan
         finally:
             if plan is None or plan.analysis.other_input is None:  # no later step needs a catalog
@@ -96,10 +106,31 @@ class SparkViewEngine:
         return build_settings.session_with(self.spark, {**definition.settings, **lossless})
 
     def _analyzed(self, session: Any, definition: Definition, assumed: dict[str, str] | None) -> Any:
-        schema = ViewDetails.of(definition).current_schema
+        details = ViewDetails.of(definition)
         return java_classes.new(
-            self.spark.context, "ViewPlan", session, definition.query, schema, json.dumps(assumed)
-        )
+            self.spark.context, "ViewPlan", session, definition.query, details.current_schema, json.dumps(assumed),
+            details.history,
+        )  # fmt: skip
+
+    def write(self, pending: PendingSegment, rows: Computed) -> None:
+        for subfolder, local in rows.files.items():
+            self.write_frame(pending, self.frame(local).coalesce(1), subfolder)
+
+    def write_empty(self, pending: PendingSegment) -> None:
+        schema = StructType.fromJson(json.loads(pending.schema))
+        self.write_frame(pending, self.spark.root.createDataFrame([], schema).limit(0))
+
+    def write_frame(self, pending: PendingSegment, frame: DataFrame, subfolder: str = "") -> None:
+        assert self.folder is not None, "no folder is reserved without a checkpoint"
+        try:
+            write_rows(frame, f"{pending.url}/{subfolder}".rstrip("/"), only_attempt=True, mode="append")
+        except Exception:
+            self.folder.check()  # if the store is unavailable, raise its error instead of Spark's
+            raise
+
+    def frame(self, plan: Any, session: Any = None) -> DataFrame:
+        root = self.spark.root
+        return DataFrame(self.spark.java.rows_of(session or handles.java_session(root), plan), root)
 
     def enter(self, group: str, pool: str | None) -> None:
         context = self.spark.java.scala_context
@@ -108,146 +139,187 @@ class SparkViewEngine:
 
     def cancel(self, group: str) -> None:
         cancel_group(self.spark, group)
+        self.accelerator.cancel(RunningAttempt(AttemptRef(group, 1), group, ""))
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class SparkViewPlan:
-    """Implements `plans.ViewPlan`. `session` has the view's settings, and `java` is its `ViewPlan` in the JVM."""
+    """Implements `plans.ViewPlan`. `session` has the view's settings, `java` is its `ViewPlan`, and `local` is `LocalRows`."""
 
     engine: SparkViewEngine
     session: Any
     java: Any
     analysis: Analysis
     row_per_group: bool
+    local: Any
+    _has_large_state: bool = False
     _schemas: dict[str, str | None] = field(default_factory=dict)
 
     def accepts(self, inputs: Inputs) -> bool:
+        inputs = {word: inputs[word] for word in self.analysis.obstacles}
         if any(self._schemas.setdefault(word, held.schema) != held.schema for word, held in inputs.items()):
             return False  # the JVM ignores metadata, such as the length of a CHAR column
         return all(self.java.accepts(word, plan_of(held.value)) for word, held in inputs.items())
 
-    def write(self, pending: PendingSegment, inputs: Inputs, *, with_state: bool) -> None:
-        rows = {word: held.value for word, held in inputs.items()}
-        if not with_state:
-            self._write(pending.url, self._bound(rows).all())
-            return
-        sizes = [held.record.size if held.record and held.segments else None for held in inputs.values()]
-        is_small = len(sizes) == 1 and sizes[0] is not None and sizes[0] <= SINGLE_TASK_BYTES
-        self._write_update(pending, inputs, self._bound(rows).update(None, is_small), is_small)
+    def write(self, pending: PendingSegment, update: Update) -> None:
+        rows = self._updated(update, in_memory=False)
+        if update.with_state and not self.row_per_group:
+            self.engine.write_frame(pending, self.engine.frame(rows, self.session), STATE_FOLDER)
+            rows = self._read_state(f"{pending.url}/{STATE_FOLDER}")
+        if update.with_state:
+            rows = self._bound(update.inputs).result(rows, self.row_per_group)
+        self.engine.write_frame(pending, self.engine.frame(rows, self.session))
 
-    def write_increment(
-        self, pending: PendingSegment, inputs: Inputs, increment: Increment, view: NamedObject
-    ) -> None:
-        rows, is_small = self._increment(inputs, increment, view)
-        self._write_update(pending, inputs, self._bound(rows).update(increment.source, is_small), is_small)
-
-    def compute(self, inputs: Inputs, increment: Increment | None, view: LiveVersion) -> Computed:
-        assert view.record is not None
-        spark, is_small = self.engine.spark, False
-        if increment is None:
-            plan = self._bound({word: held.value for word, held in inputs.items()}).all()
+    def compute(self, update: Update, view: LiveVersion, stamp: str) -> Computed:
+        state = None
+        if update.with_state:
+            state = self._if_small(update.view, partial(self._updated, update, in_memory=True))
+            groups = state or self._updated(update, in_memory=False)
+            rows = self._collect(
+                self._bound(update.inputs).result(groups, bool(state) and self.row_per_group)
+            )
+            files = (
+                {} if state is None else {"": rows} if self.row_per_group else {STATE_FOLDER: state, "": rows}
+            )
         else:
-            rows, is_small = self._increment(inputs, increment, view.record)
-            plan = self._bound(rows).refreshed(increment.source, is_small)
-        with self._setting(_COLLECTING | (_ONE_TASK if is_small and len(inputs) == 1 else {})):
-            query = spark.java.rows_of(self.session, plan).limit(MAX_COMPUTED_ROWS + 1).queryExecution()
-            local = self.java.collect(query, plan_of(view.value).schema())
-        if (count := local.data().size()) > MAX_COMPUTED_ROWS:
-            raise ValueError(f"it has more than {MAX_COMPUTED_ROWS} rows to keep in memory")
-        frame = DataFrame(spark.java.rows_of(handles.java_session(spark.root), local), spark.root)
-        size = self.java.heapSize(local)
-        if increment is None or self.analysis.state is not None:
-            return Computed(frame, count, size)
-        return Computed(view.value.union(frame), count, size, frame)
+            files = {"": (rows := self._updated(update, in_memory=True))}
+        size = self.local.heapSize(rows) * 2 + (self.local.heapSize(state) if state else 0)
+        rows, added = self.local.leading(rows, plan_of(view.value)), None
+        if update.only_adds_rows:
+            rows, added = self.local.union(plan_of(view.value), rows), self.engine.frame(rows)
+        frame = self.engine.frame(self.local.marked(rows, f"{view.name}/{stamp}"))
+        return Computed(frame, size, added, state, files)
+
+    def load_state(self, view: NamedObject) -> Computed:
+        if view.definition is None or ViewDetails.of(view.definition).state is None:
+            return Computed()
+        state = self._if_small(view, lambda: self._collect(self._stored_state(view)))
+        return Computed(size=self.local.heapSize(state), state=state) if state else Computed()
+
+    def write_expired(
+        self,
+        pending: PendingSegment,
+        inputs: Inputs,
+        source: str,
+        segments: Sequence[LiveSegment],
+        keep_from: tuple[str, float],
+    ) -> None:
+        expired = self._read(inputs[source], segments).where(f"NOT {is_kept(*keep_from)}")
+        rows = self._bound(inputs, {source: expired}).expired(source)
+        self.engine.write_frame(pending, self.engine.frame(rows, self.session))
 
     def close(self) -> None:
         if self.analysis.other_input is not None:
             session_upkeep.release(self.engine.spark, self.session)
 
-    def _increment(
-        self, inputs: Inputs, increment: Increment, view: NamedObject
-    ) -> tuple[dict[str, DataFrame], bool]:
-        """The inputs of an incremental update, and whether they are small enough for one task."""
-        rows = {word: held.value for word, held in inputs.items()}
-        source, new, size = inputs[increment.source], increment.in_memory, 0
-        if new is None or (source.record and source.record.rows != increment.seen):
-            stored, size = self._new_rows(source, increment.seen)
-            new = stored if new is None else stored.union(new)
-        rows[increment.source] = new
-        if self.analysis.state is not None:
-            prefix = "" if self.row_per_group else f"{STATE_FOLDER}/"
-            files = [
-                replace(entry, name=entry.name.removeprefix(prefix))
-                for entry in view.files
-                if entry.name.startswith(prefix)
-            ]
-            url = self._folder.url(f"{view.paths[0]}/{prefix}".rstrip("/"))
-            rows[_STATE], size = self._state(url, checksums_of(files)), size + view.size
-        return rows, size <= SINGLE_TASK_BYTES
+    def _updated(self, update: Update, *, in_memory: bool) -> Any:
+        """The plan of the new state if the update has one, and otherwise that of all rows or of the added ones."""
+        inputs, change, java = update.inputs, update.change, self.java
+        run = self._collect if in_memory else lambda plan: plan
+        if change is None:
+            return run(self._bound(inputs).groups() if update.with_state else self._bound(inputs).all())
+        if not update.with_state:
+            added = self._of_new_rows(java.added, inputs, cast(Increment, change), in_memory=in_memory)
+            return run(self.local.union(update.previous.files[""], added)) if update.previous else added
+        old = update.previous.state if update.previous else run(self._stored_state(update.view))
+        if isinstance(change, Rewrite):
+            changed = {word: self._files(inputs[word], files) for word, files in change.files.items()}
+            found = (self._collect(self._bound(inputs, changed).keys(word)) for word in changed)
+            keys = reduce(self.local.union, found)
+        elif self.analysis.unmergeable:
+            keys = self._of_new_rows(java.keys, inputs, change, in_memory=True)
+        else:
+            return run(java.merged(old, self._of_new_rows(java.added, inputs, change, in_memory=in_memory)))
+        new = java.affected(self._bound(inputs).groups(), keys, True)
+        return run(self.local.union(run(java.affected(old, keys, False)), run(new)))
 
-    def _write_update(self, pending: PendingSegment, inputs: Inputs, update: Any, is_small: bool) -> None:
-        is_final = self.analysis.state is None or self.row_per_group
-        url = pending.url if is_final else f"{pending.url}/{STATE_FOLDER}"
-        with self._setting(_ONE_TASK if is_small and len(inputs) == 1 else {}):
-            self._write(url, update)
-        if is_final:
-            return
-        rows = {word: held.value for word, held in inputs.items()} | {_STATE: self._state(url)}
-        self._write(pending.url, self._bound(rows).fromState(), mode="append")
+    def _of_new_rows(
+        self, step: Callable[[str], Any], inputs: Inputs, change: Increment, *, in_memory: bool
+    ) -> Any:
+        """The accelerator has a copy of the new rows, so it needs neither the checkpoint store nor an executor."""
+        source = inputs[change.source]
+        if in_memory and source.record is not None:
+            self._bound(inputs)
+            plan = self.java.optimized(step(change.source))
+            if (rows := self.engine.accelerator.collect_after(plan, source.value, change.seen)) is not None:
+                return self.local.of(plan.schema(), rows)
+        self._bound(inputs, {change.source: self._new_rows(source, change.seen)})
+        return self._collect(step(change.source)) if in_memory else step(change.source)
 
-    @contextmanager
-    def _setting(self, settings: Mapping[str, str]) -> Iterator[None]:
-        conf = self.session.conf()
-        usual = {key: conf.get(key, None) for key in settings}
+    def _if_small(self, view: NamedObject | None, collect_state: Callable[[], Any]) -> Any:
+        if self._has_large_state or (
+            view and (view.size > SMALL_BYTES or (view.rows or 0) > MAX_COMPUTED_ROWS)
+        ):
+            return None
         try:
-            for key, value in settings.items():
-                conf.set(key, value)
-            yield
-        finally:
-            for key, old in usual.items():
-                conf.unset(key) if old is None else conf.set(key, old)
+            return collect_state()
+        except TooLarge:
+            self._has_large_state = True
+            return None
 
-    def _new_rows(self, source: LiveVersion, seen: int) -> tuple[DataFrame, int]:
-        """The rows of `source` after the first `seen`, and the size of their segments in bytes."""
+    def _collect(self, plan: Any) -> Any:
+        if (rows := self.java.collect(plan, MAX_COMPUTED_ROWS)) is None:
+            raise TooLarge
+        return rows
+
+    def _new_rows(self, source: LiveVersion, seen: int) -> DataFrame:
+        """The rows of `source` after the first `seen`."""
+        if isinstance(source, ComputedVersion) and source.extends:
+            return self._new_rows(source.extends, seen).union(source.added)
         assert source.record is not None
+        if source.record.rows == seen:
+            return cast(DataFrame, source.value.limit(0))
         first, skipped = first_unseen(source.record.segments, seen)
-        segments, schema = source.segments[first:], plan_of(source.value).schema()
-
-        def read(parts: Sequence[LiveSegment], task_bytes: int) -> DataFrame:
-            location = f"{parts[0].url}+{len(parts)}+new"
-            return concatenate(
-                self.engine.spark.root, schema, location, [each.frame for each in parts], task_bytes
+        segments = source.segments[first:]
+        if skipped:  # a single task reads the segment in its stored order, so the IDs count its rows from 0
+            rows = self._read(source, segments[:1], 2**60).where(
+                f"monotonically_increasing_id() >= {skipped}"
             )
+            rows = rows.union(self._read(source, segments[1:])) if segments[1:] else rows
+        else:
+            rows = self._read(source, segments)
+        return rows.coalesce(1) if sum(each.size for each in segments) <= SMALL_BYTES else rows
 
-        size = sum(each.size for each in segments)
-        if not skipped:
-            return read(segments, _TASK_BYTES), size
-        # A single task reads the segment in its stored order, so the IDs count its rows from 0.
-        rows = read(segments[:1], 2**60).where(f"monotonically_increasing_id() >= {skipped}")
-        return rows.union(read(segments[1:], _TASK_BYTES)) if segments[1:] else rows, size
+    def _read(
+        self, source: LiveVersion, parts: Sequence[LiveSegment], task_bytes: int = _TASK_BYTES
+    ) -> DataFrame:
+        schema, location = plan_of(source.value).schema(), f"{parts[0].url}+{len(parts)}+new"
+        return concatenate(
+            self.engine.spark.root, schema, location, [each.frame for each in parts], task_bytes
+        )
 
-    def _state(self, url: str, checksums: str = "") -> DataFrame:
-        return read_rows(self.engine.spark.root, self.java.stateSchema(), url, checksums)
+    def _files(self, source: LiveVersion, files: Sequence[DataSegment]) -> DataFrame:
+        """Fails if a cleanup has deleted one of them. With a revision, only the listed files of a folder are read."""
+        root, schema = self.engine.spark.root, plan_of(source.value).schema()
+        parts = (
+            read_rows(root, schema, self._url(each.path_in(source.name)), each.checksums, each.listing)
+            for each in files
+        )
+        rows = reduce(lambda one, other: one.union(other), parts)
+        return rows.coalesce(1) if sum(each.size for each in files) <= SMALL_BYTES else rows
 
-    def _bound(self, rows: Mapping[str, DataFrame]) -> Any:
-        for word, frame in rows.items():
-            self.java.bind(word, plan_of(frame))
+    def _stored_state(self, view: NamedObject | None) -> Any:
+        assert view is not None
+        prefix = "" if self.row_per_group else f"{STATE_FOLDER}/"
+        files = [
+            replace(each, name=each.name.removeprefix(prefix))
+            for each in view.files
+            if each.name.startswith(prefix)
+        ]
+        return self._read_state(self._url(f"{view.paths[0]}/{prefix}".rstrip("/")), checksums_of(files))
+
+    def _read_state(self, url: str, checksums: str = "") -> Any:
+        """Has its own location, because the accelerator would take the view's folder for the view's columns."""
+        root, schema = self.engine.spark.root, self.java.stateSchema()
+        return plan_of(
+            concatenate(root, schema, f"{url}+state", [read_rows(root, schema, url, checksums)], _TASK_BYTES)
+        )
+
+    def _bound(self, inputs: Inputs, instead: Mapping[str, DataFrame] = {}) -> Any:
+        for word, held in inputs.items():
+            self.java.bind(word, plan_of(instead.get(word, held.value)))
         return self.java
 
-    def _write(self, url: str, plan: Any, mode: str = "overwrite") -> None:
-        spark = self.engine.spark
-        try:
-            write_rows(
-                DataFrame(spark.java.rows_of(self.session, plan), spark.root),
-                url,
-                only_attempt=True,
-                mode=mode,
-            )
-        except Exception:
-            self._folder.check()  # if the store is unavailable, raise its error instead of Spark's
-            raise
-
-    @property
-    def _folder(self) -> ContextFolder:
-        assert self.engine.folder is not None, "no folder is reserved without a checkpoint"
-        return self.engine.folder
+    def _url(self, path: str) -> str:
+        assert self.engine.folder is not None, "there are no views without a checkpoint"
+        return self.engine.folder.url(path)

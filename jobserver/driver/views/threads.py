@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 import uuid
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, wait
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from functools import partial
 from typing import TypeVar
@@ -20,6 +21,8 @@ T = TypeVar("T")
 
 KILL_CHECK_INTERVAL = 0.1
 """How often a caller that waits for a refresh checks whether its job is being killed, in seconds."""
+_threads = ThreadPoolExecutor(sys.maxsize, "view-refresh")
+"""A new thread needs a new connection to the JVM. There is no limit, because a refresh waits for those of its sources."""
 
 
 def new_group() -> str:
@@ -39,7 +42,7 @@ def start(engine: ViewEngine, name: str, group: str, pool: str | None, work: Cal
         except Exception as error:  # noqa: BLE001 - Spark's errors have no common class; the reader gets them all
             outcome.set_exception(ViewFailed(name, detail(error)))
 
-    threading.Thread(target=in_thread, name="view-refresh", daemon=True).start()
+    _threads.submit(in_thread)
     return outcome
 
 

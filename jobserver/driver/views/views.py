@@ -1,41 +1,55 @@
-"""The materialized views of a context: their statements, and the refreshes that readers wait for. Does not depend on Spark.
+"""The materialized views of a context: their statements, their readers and their stored rows. Does not depend on Spark.
 
-* A view is refreshed when it is read, so a write does no work for its views, and a failing view affects only its readers.
-* A view has one refresh at a time. A reader shares the outcome of any refresh that began after the reader arrived.
+* A view is computed when it is read, so a write does no work for its views, and a failing view affects only its readers.
+* The reader gets rows in memory (`computed.py`), which are stored in the background. Reading and storing share no lock.
+* A view has one computation and one stored refresh at a time. A caller shares the outcome of any that began after it arrived.
 """
 
 from __future__ import annotations
 
+import logging
 import threading
+import time
 import uuid
-from collections.abc import Callable, Collection, Iterator
+import weakref
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import Future
-from contextlib import closing, contextmanager
-from dataclasses import asdict, dataclass, field
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
+from typing import TypeVar
 
 from checkpoint.errors import CheckpointError
 from checkpoint.records import VIEW, Definition
-from checkpoint.replicated import live_sources
+from checkpoint.replicated import live_sources, with_sources
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.catalog.statements import Origin
+from jobserver.driver.objects.cleanup import Scheduler, start_timer
 from jobserver.driver.objects.derived import view_id
+from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.named_objects import Registry
-from jobserver.driver.threads.jobthreads import being_killed, current
-from jobserver.driver.views.plans import ViewEngine, ViewPlan
+from jobserver.driver.threads.jobthreads import RunningAttempt, being_killed, current, work_for
+from jobserver.driver.views.computed import ComputedRows
+from jobserver.driver.views.history import COLUMN, RETENTION, Histories, table_for
+from jobserver.driver.views.plans import TooLarge, ViewEngine, ViewPlan, sources_of
 from jobserver.driver.views.refresh import Refresh
 from jobserver.driver.views.threads import detail, holding, new_group, run, start
-from jobserver.model import derived_statements
+from jobserver.model import AttemptRef, derived_statements
 from jobserver.model.derived import DerivedKind, Description, ScheduleClause, StatementRefused, ViewFailed
 from jobserver.model.sql_definitions import have_changed
 
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+STORE_DELAY, STORE_PAUSE, MAX_STORE_DELAY = 1.0, 10, 30.0
+"""Computed rows are stored after so many seconds, or after so many times the duration of the last write, up to the maximum."""
+
 
 @dataclass(slots=True)
-class _View:
-    """What this driver knows of one definition. Only the holder of `lock` changes it.
+class _Refreshes:
+    """The computations or the stored refreshes of one definition. Only the holder of `lock` changes it.
 
-    `begun` counts the refreshes, `ended` is the number of the last one that has an outcome, and `error` is that outcome.
-    `reading` has the sources of the running refresh, once they are known.
+    `begun` counts them, `ended` is the number of the last one that has an outcome, and `error` or `rows` is that outcome.
     """
 
     lock: threading.Lock = field(default_factory=threading.Lock)
@@ -43,15 +57,42 @@ class _View:
     begun: int = 0
     ended: int = 0
     error: str | None = None
-    reading: Collection[str] = ()
+    rows: Callable[[], LiveVersion | None] = lambda: None
+
+    def has_ended_after(self, begun: int) -> bool:
+        """Whether a caller can share an outcome. Raises RuntimeError if that is a failure."""
+        if self.ended > begun and self.error is not None:
+            raise RuntimeError(self.error)
+        return self.ended > begun
+
+
+@dataclass(slots=True)
+class _View:
+    """What this driver knows of one definition.
+
+    `reading` has the sources of each running refresh, once they are known. `due` is held while a stored one is scheduled.
+    """
+
+    computing: _Refreshes = field(default_factory=_Refreshes)
+    storing: _Refreshes = field(default_factory=_Refreshes)
+    due: threading.Lock = field(default_factory=threading.Lock)
+    delay: float = STORE_DELAY
+    error: str | None = None
+    reading: dict[object, Collection[str]] = field(default_factory=dict)
 
 
 class Views:
-    """Implements `statements.Derived` for materialized views, and refreshes them for the readers of `registry`. Thread-safe."""
+    """Implements `statements.DerivedViews`, and keeps views current for the readers of `registry`. Thread-safe."""
 
-    def __init__(self, registry: Registry, engine: ViewEngine) -> None:
+    def __init__(self, registry: Registry, engine: ViewEngine, later: Scheduler = start_timer) -> None:
         self._registry = registry
         self._engine = engine
+        self._later = later
+        self._computed = ComputedRows()
+        self.histories = Histories(
+            registry, engine, lambda name, view: self._refresh_of(name, view, None, being_killed)
+        )
+        self.changing, self.discardable = self.histories.changing, self.histories.discardable
         self._views: dict[tuple[str, str | None], _View] = {}
         self._recomputing: dict[str, Future[None]] = {}
         self._starting = threading.Lock()
@@ -60,11 +101,16 @@ class Views:
         definition = self._registry.derived.definition(name)
         if definition is None or definition.kind != VIEW:
             return None
-        details, view = ViewDetails.of(definition), self._views.get((name, view_id(definition)))
+        latest, view = (
+            self._computed.latest(self._registry.held(name)),
+            self._views.get((name, view_id(definition))),
+        )
+        details = ViewDetails.of(latest.definition if latest else definition)
         return Description(
             DerivedKind.VIEW, definition.query, details.created_by, details.comment,
             sources=tuple(sorted(definition.positions)), mode=details.mode, reason=details.reason,
-            error=view.error if view else None, last_refresh=details.last_refresh,
+            error=(view.error if view else None) or self.histories.error(definition),
+            properties=self.histories.properties(definition), last_refresh=details.last_refresh,
             schedule=ScheduleClause(**details.schedule) if details.schedule else None,
         )  # fmt: skip
 
@@ -75,33 +121,149 @@ class Views:
             uuid.uuid4().hex, origin.job_id, statement.comment, schedule, schema, follows={}
         )
         definition = details.stored_in(Definition(VIEW, statement.query, settings))
-        with _refusing(), self._refresh_of(name, definition, None, being_killed) as refresh:
-            for source in refresh.plan.analysis.tables:
-                if self._engine.is_temporary(origin.session, source):
+        self._define(
+            name, definition, statement.properties, partial(self._engine.is_temporary, origin.session)
+        )
+
+    def alter(self, statement: derived_statements.Alter, origin: Origin) -> None:
+        self._redefine(statement.name, statement.properties)
+
+    def _redefine(self, name: str, changes: Mapping[str, str | None]) -> None:
+        old = self._registry.derived.definition(name)
+        assert old is not None
+        merged = {**self.histories.properties(old), **changes}
+        if merged.get(RETENTION) is None and COLUMN not in changes:
+            merged.pop(COLUMN, None)
+        definition = replace(ViewDetails.of(old), id=uuid.uuid4().hex).stored_in(old)
+        self._define(
+            name, definition, {key: one for key, one in merged.items() if one is not None}, lambda _: False
+        )
+
+    def _define(
+        self,
+        name: str,
+        definition: Definition,
+        properties: Mapping[str, str],
+        is_temporary: Callable[[str], bool],
+    ) -> None:
+        with _refusing():
+            definition = replace(ViewDetails.of(definition), history=table_for(name, properties)).stored_in(
+                definition
+            )
+            with (
+                self._refresh_of(name, definition, None, being_killed) as refresh,
+                self.changing(name, definition),
+            ):
+                for source in filter(is_temporary, refresh.plan.analysis.tables):
                     raise StatementRefused(
                         f"{source} is both a table and a temporary view, which a materialized view cannot "
                         "read. Drop the temporary view first."
                     )
-            refresh.create()
-        self._view(name, definition).plan = _reusable(refresh.plan)
+                self.histories.prepare(refresh, properties)
+                refresh.create()
+        self._view(name, definition).computing.plan = _reusable(refresh.plan)
         for key in list(self._views):
             if view_id(self._registry.derived.definition(key[0])) != key[1]:
                 self._views.pop(key, None)
 
     def refresh(self, statement: derived_statements.Refresh, origin: Origin) -> None:
         with _refusing():
-            self._refresh(statement.name, being_killed, recompute=True)
+            if statement.full:
+                self.histories.check_discardable(statement.name)
+            if statement.discards_history:
+                self._redefine(statement.name, {})
+            else:
+                self._refresh(statement.name, being_killed, recompute=True)
+
+    def compute(self, stored: LiveVersion) -> LiveVersion | None:
+        """Implements `RegistryHooks.compute_view`. A kill cancels the computation."""
+        name, attempt = stored.name, current()
+        if any(
+            self._registry.derived.is_redefined(each.name)
+            for each in with_sources([name], self._registry.record)
+        ):
+            return None
+        return self._await(name, partial(self._compute, stored, attempt.pool if attempt else ""))
 
     def catch_up(self, name: str) -> None:
-        """Waits until the view reflects the writes that were acknowledged before this call. A kill cancels the refresh."""
+        """Waits until the stored rows reflect the writes that were acknowledged before this call. A kill cancels the refresh."""
+        self._await(name, lambda _, is_cancelled: self._refresh(name, is_cancelled, recompute=False))
+
+    def _await(self, name: str, work: Callable[[str, Callable[[], bool]], T]) -> T:
         self._restore_updated_sources(name)
-        attempt = current()
-        outcome = run(
-            self._engine, name, lambda _, is_cancelled: self._refresh(name, is_cancelled, recompute=False)
-        )
+        attempt, outcome = current(), run(self._engine, name, work)
         if isinstance(error := outcome.exception(), ViewFailed) and attempt and not attempt.restricted:
             raise ViewFailed(name, error.detail, explain=True)
-        outcome.result()
+        return outcome.result()
+
+    def _compute(
+        self, stored: LiveVersion, pool: str, group: str, is_cancelled: Callable[[], bool]
+    ) -> LiveVersion | None:
+        name, record = stored.name, stored.record
+        assert record is not None
+        assert record.definition is not None
+        view = self._view(name, record.definition)
+        turn, begun = view.computing, view.computing.begun
+        with holding(turn.lock, is_cancelled), self._pinning(group, pool):
+            if turn.has_ended_after(begun) and (shared := turn.rows()) and shared.schema == stored.schema:
+                return shared
+            rows, turn.rows = None, lambda: None
+            with self._recorded(name, record.definition, turn, is_cancelled) as refresh, suppress(TooLarge):
+                rows = refresh.compute(stored, record)
+            if rows is not None:
+                turn.rows = weakref.ref(rows)
+                if view.due.acquire(blocking=False):
+                    self._later(view.delay, partial(self._store_in_background, name, view))
+            return rows
+
+    @contextmanager
+    def _pinning(self, group: str, pool: str) -> Iterator[None]:
+        """Keeps the versions that this thread finds in the accelerator, even if appends replace them meanwhile."""
+        work_for(attempt := RunningAttempt(AttemptRef(group, 1), group, pool, restricted=True))
+        try:
+            yield
+        finally:
+            work_for(None)
+            self._registry.released_by(attempt.ref)
+
+    def _store_in_background(self, name: str, view: _View) -> None:
+        """After a failure, the view is still stale, so its next reader schedules another attempt."""
+
+        def store() -> None:
+            with view.storing.lock:
+                is_stored = self._store_computed(name)
+            if not is_stored:
+                self._registry.find_stored(name)
+
+        began = time.monotonic()
+        error = start(self._engine, name, new_group(), "batch", store).exception()
+        view.delay = min(max(STORE_DELAY, STORE_PAUSE * (time.monotonic() - began)), MAX_STORE_DELAY)
+        view.due.release()
+        if error is not None:
+            log.warning(
+                "failed to store materialized view %r, whose readers compute it in memory: %s", name, error
+            )
+
+    def _store_computed(self, name: str) -> bool:
+        """Commits the latest rows in memory, if they can be stored as they are. Returns whether it has."""
+        derived, stored = self._registry.derived, self._registry.held(name)
+        result, record = self._computed.latest(stored), stored.record if stored else None
+        if not (result and record and record.definition and result.can_follow(record.definition)):
+            return False
+        with derived.segment(name, record.schema or "") as pending:
+            self._engine.write(pending, result.rows)
+            derived.renew(
+                pending, record.definition, result.definition, extends=result.rows.added is not None
+            )
+        latest, new = self._computed.latest(stored) or result, self._registry.held(name)
+        if (
+            latest.rows.state is not None
+            and new
+            and new.record
+            and new.record.definition == result.definition
+        ):
+            self._computed.keep(new, latest)
+        return True
 
     def _restore_updated_sources(self, name: str) -> None:
         """A job that updates a source holds its build lock, so the refresh's thread could not restore that source."""
@@ -123,33 +285,52 @@ class Views:
 
     def _refresh(self, name: str, is_cancelled: Callable[[], bool], *, recompute: bool) -> None:
         arrived = self._registry.derived.definition(name)
-        view = self._view(name, arrived)
-        begun = view.begun
-        with holding(view.lock, is_cancelled):
+        turn = self._view(name, arrived).storing
+        begun = turn.begun
+        with holding(turn.lock, is_cancelled):
+            if recompute:
+                turn.plan = None
+            elif turn.has_ended_after(begun):
+                return
+            else:
+                self._store_computed(name)
             record = self._registry.record(name)
             if record is None or record.definition is None or view_id(record.definition) != view_id(arrived):
                 return
-            if view.ended > begun and not recompute:
-                if view.error is not None:
-                    raise RuntimeError(view.error)
-                return
-            view.begun += 1
-            plan = None if recompute else view.plan
-            if plan and have_changed(plan.analysis.follows, self._registry.derived.sql_definitions.get):
-                plan = None
-            with (
-                _recording(view, is_cancelled),
-                self._refresh_of(name, record.definition, plan, is_cancelled) as refresh,
-            ):
+            with self._recorded(name, record.definition, turn, is_cancelled) as refresh:
                 if recompute:
                     refresh.recompute()
                 else:
                     refresh.catch_up(record)
-                view.plan = _reusable(refresh.plan)
 
+    @contextmanager
+    def _recorded(
+        self, name: str, definition: Definition, turn: _Refreshes, is_cancelled: Callable[[], bool]
+    ) -> Iterator[Refresh]:
+        """Records the outcome of a refresh. A cancellation or an unavailable store says nothing about the view."""
+        view, plan = self._view(name, definition), turn.plan
+        if plan and (
+            have_changed(plan.analysis.follows, self._registry.derived.sql_definitions.get)
+            or set(sources_of(definition, plan.analysis)) != set(map(str.lower, definition.positions))
+        ):
+            plan = None
+        turn.begun += 1
+        try:
+            with self._refresh_of(name, definition, plan, is_cancelled) as refresh:
+                if turn is view.computing:
+                    refresh.find = self._registry.find_frame
+                yield refresh
+                turn.plan = _reusable(refresh.plan)
+        except Exception as error:
+            if not (is_cancelled() or isinstance(error, CheckpointError)):
+                turn.ended, turn.error, view.error = turn.begun, detail(error), detail(error)
+            raise
+        turn.ended, turn.error, view.error = turn.begun, None, None
+
+    @contextmanager
     def _refresh_of(
         self, name: str, definition: Definition, plan: ViewPlan | None, is_cancelled: Callable[[], bool]
-    ) -> closing[Refresh]:
+    ) -> Iterator[Refresh]:
         try:
             plan = plan or self._engine.analyze(definition)
         except Exception:
@@ -157,21 +338,29 @@ class Views:
             for source in () if ViewDetails.of(definition).follows else definition.positions:
                 self._registry.find_frame(source.lower())
             raise
-        check = partial(self._check_cycle, name, definition)
-        return closing(Refresh(self._registry, self._engine, name, definition, plan, is_cancelled, check))
+        registry, reading, key = self._registry, self._view(name, definition).reading, object()
+        check = partial(self._check_cycle, name, definition, key)
+        refresh = Refresh(
+            registry, self._engine, name, definition, plan, is_cancelled, check, self._computed, registry.find_stored
+        )  # fmt: skip
+        try:
+            yield refresh
+        finally:
+            reading.pop(key, None)
+            refresh.plan.close()
 
-    def _check_cycle(self, name: str, definition: Definition, sources: Collection[str]) -> None:
+    def _check_cycle(self, name: str, definition: Definition, key: object, sources: Collection[str]) -> None:
         """A replaced ordinary view can close a cycle. The last refresh that joins it sees the sources of all others."""
         if not ViewDetails.of(definition).follows:
             return
         derived, reached = self._registry.derived, list(sources)
-        self._view(name, definition).reading = sources
+        self._view(name, definition).reading[key] = sources
         for source in reached:
             if source == name:
                 raise ValueError(f"{name} depends on itself through an ordinary view or a function")
             view = self._views.get((source, view_id(derived.definition(source))))
             stored = () if derived.is_redefined(source) else live_sources(self._registry.record(source))
-            reached += {*stored, *(view.reading if view else ())} - set(reached)
+            reached += set(stored).union(*(view.reading.values() if view else ())) - set(reached)
 
     def _view(self, name: str, definition: Definition | None) -> _View:
         return self._views.setdefault((name, view_id(definition)), _View())
@@ -180,20 +369,6 @@ class Views:
 def _reusable(plan: ViewPlan) -> ViewPlan | None:
     """A plan that reads files has listed them once, so it serves only one refresh."""
     return plan if plan.analysis.other_input is None else None
-
-
-@contextmanager
-def _recording(view: _View, is_cancelled: Callable[[], bool]) -> Iterator[None]:
-    """Records the outcome of a refresh. A cancellation or an unavailable store says nothing about the view."""
-    try:
-        yield
-    except Exception as error:
-        if not (is_cancelled() or isinstance(error, CheckpointError)):
-            view.ended, view.error = view.begun, detail(error)
-        raise
-    finally:
-        view.reading = ()
-    view.ended, view.error = view.begun, None
 
 
 @contextmanager

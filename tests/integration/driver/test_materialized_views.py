@@ -106,6 +106,7 @@ MODES = {
         "Appends to mv_facts",
     ),
     "select count(distinct k) from mv_facts": ("full", "uses count(DISTINCT ...)"),
+    "select k, median(id) from mv_facts group by k": ("groups", "uses median"),
     "select try_sum(id) from mv_facts": ("full", "uses try_sum"),
     "select count(*) from mv_facts group by session_window(at, '2 hours')": ("full", "uses session_window"),
     "select r.id from range(3) r left join mv_facts using (id)": ("full", "LEFT OUTER JOIN"),
@@ -184,6 +185,21 @@ def test_neither_the_result_cache_nor_a_repeated_shape_returns_a_stale_view(runn
         assert cached() is None
         assert rows(client(running, shape.format(next(limits)), None)) == [[count + 1]]
         assert rows(rest(running, text, None)) == [[count + 1]]
+
+
+def test_rows_in_memory_are_filtered_before_an_expression_can_fail_and_are_sorted(running):
+    running.value(JOB, "job:numbers", name="mv_ids")
+    results = run(
+        running,
+        "set spark.sql.ansi.enabled = true",
+        "create materialized view mv_counts as select id, count(*) n from mv_ids group by id",
+        "insert into mv_ids values (1), (null)",
+        "select r from (select id, 6 div id r from mv_counts) where id > 0 order by r",
+        "select id from mv_counts order by n desc, id nulls last",
+        "select n, count(*) from mv_counts group by n order by -n",
+        "insert overwrite mv_ids select id from mv_counts",
+    )
+    assert results[3:] == [[[3], [6]], [[1], [0], [2], [None]], [[2, 1], [1, 3]], []]
 
 
 def test_spark_caches_a_view_only_after_it_has_read_it(running):

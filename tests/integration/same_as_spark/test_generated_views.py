@@ -20,5 +20,5 @@ STEPS = (
 def test_generated_views_equal_their_definitions_on_plain_spark_after_every_step(live, context, tmp_path):
     report = Report(PARTS)
     with beside(live, tmp_path) as sides:
-        Comparison(sides, context, report, seed=1, count=5).run(STEPS, {})
+        Comparison(sides, context, report, seed=1, count=6).run(STEPS, {})
     assert report.passed, report.summary()

@@ -167,7 +167,7 @@ def test_an_activation_connects_the_registry_to_the_views_and_the_catalog(driver
     registry, views, catalog = context.registry, context.views, context.sessions.catalog
     views.catch_up, views.start_recompute, catalog.notice = Mock(), Mock(), Mock()
     context.statements.removing, registry.derived.is_stale = MagicMock(), lambda name: True
-    registry.find_frame("stale")
+    registry.find_stored("stale")
     registry.derived.recompute("view")
     registry.remove("dropped", free=True)
     registry.integrity._on_reports(["report"])

@@ -47,7 +47,6 @@ STATEMENTS = {
 ERRORS = {
     "create materialized view v (a int) as q": "Unexpected '('. The supported syntax is: CREATE [OR REPLACE]",
     "create materialized view v partitioned by (a) as q": "Unexpected 'partitioned'",
-    "create materialized view v tblproperties ('a' = 'b') as q": "Unexpected 'tblproperties'",
     "create materialized view v comment 'a' comment 'b' as q": "Unexpected 'comment'",
     "create or replace materialized view if not exists v as q": "Unexpected 'not'",
     "create materialized view v schedule every 1 month as q": "Unexpected 'month'",
@@ -59,8 +58,8 @@ ERRORS = {
     "create or replace streaming table t as q": "CREATE [OR REFRESH] STREAMING TABLE",
     "create streaming table t schedule every 1 hour as q": "Unexpected 'schedule'",
     "create streaming table t tblproperties (a = 1, 'a' = 2) as q": "a is given twice",
-    "alter materialized view v set tblproperties (a = 1)": "CREATE OR REPLACE MATERIALIZED VIEW",
-    "refresh materialized view v async": "REFRESH MATERIALIZED VIEW name [FULL]",
+    "drop streaming table t discard history": "Unexpected 'discard'",
+    "refresh materialized view v async": "REFRESH MATERIALIZED VIEW name [FULL [DISCARD HISTORY]]",
     "drop streaming table t; drop table u": "Unexpected ';'",
     "drop streaming table": "Unexpected end of the statement",
     "show materialized view": "SHOW MATERIALIZED VIEWS",

@@ -9,7 +9,7 @@ package jobserver;
 
 import java.util.*;
 import org.apache.spark.sql.SparkSession;
-import org.apache.spark.sql.catalyst.expressions.UnsafeRow;
+import org.apache.spark.sql.catalyst.expressions.Literal$;
 import org.apache.spark.sql.catalyst.optimizer.*;
 import org.apache.spark.sql.catalyst.plans.logical.*;
 import org.apache.spark.sql.catalyst.types.DataTypeUtils;
@@ -19,13 +19,18 @@ import org.apache.spark.sql.execution.SQLExecution$;
 import org.apache.spark.sql.internal.SQLConf$;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.StructType;
-import org.apache.spark.util.SizeEstimator;
 
 public final class ViewPlan {
     private static final String ROW_BY_ROW =
             "Project|Filter|SubqueryAlias|Generate|Expand|ResolvedHint|PipeOperator|Repartition\\w*|RebalancePartitions";
+    /** The placeholder for a state. No source has this name, because the names of sources are in lower case. */
+    private static final String STATE = "STATE";
 
+    private final SparkSession spark;
     private final SessionState session;
+    /** The name of the table with the contribution of expired rows, or null. */
+    private final String history;
+
     private final String text;
     private final Map inputs = new HashMap();
     private final Map used = new TreeMap();
@@ -41,6 +46,7 @@ public final class ViewPlan {
 
     private Aggregate aggregate;
     private ViewState state;
+    private LocalRows.Grouping merger;
     /** Whether the view has a row for each group. Its files then hold the state as extra columns. */
     private boolean rowPerGroup;
 
@@ -48,7 +54,9 @@ public final class ViewPlan {
      * Analyzes the query `text` in a new session. `schema` has the current catalog and the parts of the current schema.
      * `assumed` is `Lookup.assumed` as JSON.
      */
-    public ViewPlan(Object session, String text, List schema, String assumed) {
+    public ViewPlan(Object session, String text, List schema, String assumed, String history) {
+        this.history = history;
+        this.spark = (SparkSession) session;
         this.session = (SessionState) ((SparkSession) session).sessionState();
         this.text = text;
         this.session.analyzer(); // attaches the lookup
@@ -77,11 +85,16 @@ public final class ViewPlan {
         fields.put("follows", this.digests);
         fields.put("tables", this.sources.tables);
         fields.put("schema", this.definition.schema().json());
-        fields.put(
-                "state",
-                this.state == null
-                        ? null
-                        : this.state.stored().schema().asNullable().json());
+        if (this.state != null) {
+            boolean regroups = !AffectedGroups.tested(this.state.columns, this.state.keys.size()).isEmpty();
+            fields.put("regroups", Boolean.valueOf(regroups));
+            fields.put("keys", Integer.valueOf(this.state.keys.size()));
+            fields.put("unmergeable", this.state.unmergeable);
+            fields.put("state", regroups || this.state.unmergeable == null ? this.stateSchema().json() : null);
+        }
+        if (this.history != null && this.obstacles.containsValue(null)) {
+            fields.put("history", this.planned("expired", null).schema().asNullable().json());
+        }
         fields.put("row_per_group", Boolean.valueOf(this.rowPerGroup));
         return NamedTables.json(fields);
     }
@@ -90,82 +103,136 @@ public final class ViewPlan {
         return this.definition.schema();
     }
 
-    public Object stateSchema() {
-        return this.state.stored().schema().asNullable();
+    public StructType stateSchema() {
+        return this.stored().schema().asNullable();
     }
 
     public boolean accepts(String source, LogicalPlan input) {
         return this.sources.accepts(source, input);
     }
 
-    /** Sets the rows of a source, or the stored state, for the next plan. */
+    /** Sets the rows of a source for the next plan. */
     public void bind(String name, LogicalPlan input) {
         this.inputs.put(name, input);
     }
 
-    /** The definition as it was written. */
+    /** The definition as it was written, unless the view has a history. */
     public LogicalPlan all() {
-        return this.bound(this.definition);
-    }
-
-    /**
-     * The effect of the new rows of `source`: the rows to append, or the merged state. If `source` is null, the state of all rows.
-     * With `rowPerGroup`, the view's columns precede the state. `single` runs the last stage as one task.
-     */
-    public LogicalPlan update(String source, boolean single) {
-        return this.bound(this.planned(source, single));
-    }
-
-    /** Like `update`, with only the view's columns: the rows to append, or all rows if the view has a state. */
-    public LogicalPlan refreshed(String source, boolean single) {
-        LogicalPlan rows = this.planned(source, single);
-        if (this.state != null && !this.rowPerGroup) {
-            rows = this.above(this.simplified, rows);
+        if (this.history == null) {
+            return this.bound(this.definition);
         }
-        List columns = SessionParts.list(rows.output())
-                .subList(0, this.definition.schema().length());
-        return this.bound(new Project(NamedTables.seq(columns), rows));
+        return this.state == null ? this.groups() : this.result(ViewSources.bind(this.planned("all", null), this.inputs), false);
     }
 
-    /** Runs a query, and returns a plan that has its rows and reveals nothing else about it. */
-    public Object collect(final QueryExecution query, StructType schema) {
-        Object rows = SQLExecution$.MODULE$.withNewExecutionId(query, scala.Option.empty(), new Step() {
+    /** The state of all rows, including the history. */
+    public LogicalPlan groups() {
+        return this.bound(this.planned("all", null));
+    }
+
+    /** The rows or the state that the bound rows of `source` contribute. */
+    public LogicalPlan added(String source) {
+        return this.bound(this.planned("added", source));
+    }
+
+    /** What the history must keep of the bound rows of `source`. */
+    public LogicalPlan expired(String source) {
+        return this.bound(this.planned("expired", source));
+    }
+
+    /** The keys of the groups that the bound rows of `source`, which may be the history, belong to. */
+    public LogicalPlan keys(String source) {
+        return this.bound(this.planned("keys", source));
+    }
+
+    /** The part of a state that the collected `keys` may affect, or the rest. */
+    public LogicalPlan affected(LogicalPlan groups, LogicalPlan keys, boolean affected) {
+        return AffectedGroups.filter(groups, this.state.keys.size(), keys, affected);
+    }
+
+    /** Combines two states. */
+    public LogicalPlan merged(LogicalPlan one, LogicalPlan other) {
+        LogicalPlan both = LocalRows.union(one, other), merge = this.planned("merge", null);
+        if (both instanceof LocalRelation && this.merger != null) {
+            return this.merger.apply(both);
+        }
+        this.bind(STATE, inOneTask(both));
+        return this.bound(merge);
+    }
+
+    /** The view's rows for a state. With `withState`, which requires `rowPerGroup`, the columns of the state follow. */
+    public LogicalPlan result(LogicalPlan groups, boolean withState) {
+        boolean isLocal = true;
+        for (LogicalPlan plan = this.simplified; plan != this.aggregate; plan = child(plan, 0)) {
+            isLocal &= plan.nodeName().matches("Project|Filter|SubqueryAlias");
+        }
+        this.bind(STATE, isLocal ? groups : inOneTask(groups));
+        return this.bound(this.above(this.simplified, withState));
+    }
+
+    /** The plan for the accelerator, which also needs an active session in the calling thread. */
+    public LogicalPlan optimized(LogicalPlan plan) {
+        SparkSession.setActiveSession(this.spark);
+        if (this.obstacles.size() == 1) { // the source is read once, so the analyzer has no duplicate IDs to replace
+            plan.setAnalyzed();
+        }
+        return this.session.executePlan(plan, CommandExecutionMode.SKIP()).optimizedPlan();
+    }
+
+    /** The rows of a plan as a LocalRelation. Null if there are more than `limit`, or if they take too much of the heap. */
+    public LogicalPlan collect(final LogicalPlan plan, final int limit) {
+        LogicalPlan local = (LogicalPlan) this.withSettings(new Step() {
             Object run() throws Exception {
-                return query.executedPlan().executeCollect();
+                return LocalRows.evaluated(plan);
             }
         });
-        return CaseClasses.create(LocalRelation.class, new Object[] {
-            DataTypeUtils.toAttributes(schema), NamedTables.seq(Arrays.asList((Object[]) rows))
-        });
+        Object[] rows = local == null ? this.execute(plan, limit) : LocalRows.rowsOf(local);
+        return rows == null || rows.length > limit ? null : LocalRows.of(plan.schema(), rows);
     }
 
-    /** The approximate bytes of the rows that `collect` returned. */
-    public long heapSize(LocalRelation collected) {
-        long size = 0L;
-        for (Iterator rows = SessionParts.list(collected.data()).iterator(); rows.hasNext(); ) {
-            Object row = rows.next();
-            size += row instanceof UnsafeRow
-                    ? ((UnsafeRow) row).getSizeInBytes() + CollectLimit.ROW_OVERHEAD
-                    : SizeEstimator.estimate(row);
+    private Object[] execute(LogicalPlan plan, int limit) {
+        // A final top-k sort would collect its rows without the limit on their size.
+        Map settings = new HashMap();
+        settings.put("spark.sql.execution.topKSortFallbackThreshold", "" + limit);
+        settings.put(CollectLimit.SETTING, "64m");
+        Map current = this.session.conf().settings(), usual = new HashMap(current);
+        current.putAll(settings);
+        try {
+            final QueryExecution query = this.session.executePlan(
+                    (LogicalPlan) Limit$.MODULE$.apply(Literal$.MODULE$.apply(Integer.valueOf(limit + 1)), plan), CommandExecutionMode.SKIP());
+            return (Object[]) SQLExecution$.MODULE$.withNewExecutionId(query, scala.Option.empty(), new Step() {
+                Object run() throws Exception {
+                    return query.executedPlan().executeCollect();
+                }
+            });
+        } catch (Exception error) {
+            if (String.valueOf(error.getMessage()).matches("(?s).*max(Collect|Result)Size.*")) {
+                return null;
+            }
+            throw NamedRelation.rethrow(error);
+        } finally {
+            current.keySet().removeAll(settings.keySet());
+            current.putAll(usual);
         }
-        return size;
     }
 
-    private LogicalPlan planned(final String source, final boolean single) {
-        List key = Arrays.asList(new Object[] {source, Boolean.valueOf(single)});
+    private static LogicalPlan inOneTask(LogicalPlan rows) {
+        return rows instanceof LocalRelation ? (LogicalPlan) new Repartition(1, false, rows) : rows;
+    }
+
+    private LogicalPlan stored() {
+        return ViewSources.placeholder(STATE, NamedTables.seq(this.state.columns));
+    }
+
+    private LogicalPlan planned(final String step, final String source) {
+        List key = Arrays.asList(new Object[] {step, source});
         if (!this.updates.containsKey(key)) {
             this.updates.put(key, this.withSettings(new Step() {
                 Object run() throws Exception {
-                    return ViewPlan.this.planUpdate(source, single);
+                    return ViewPlan.this.plan(step, source);
                 }
             }));
         }
         return (LogicalPlan) this.updates.get(key);
-    }
-
-    /** The view's rows, computed from the stored state. */
-    public LogicalPlan fromState() {
-        return this.bound(this.above(this.simplified, this.state.stored()));
     }
 
     /** Forgets the inputs, which would keep their files from being deleted. */
@@ -223,7 +290,7 @@ public final class ViewPlan {
                 require(((List) reads.get(source)).size() == 1, "reads " + source + " more than once");
                 newRows(this.rows(), (String) source);
                 if (this.aggregate != null && this.state == null) {
-                    this.state = new ViewState(this.aggregate);
+                    this.state = new ViewState(this.aggregate, this.session.sqlParser());
                 }
             } catch (NotIncremental obstacle) {
                 this.obstacles.put(source, obstacle.getMessage());
@@ -235,25 +302,49 @@ public final class ViewPlan {
         return this.aggregate == null ? this.simplified : this.aggregate.child();
     }
 
-    LogicalPlan planUpdate(String source, boolean single) throws Exception {
-        LogicalPlan rows = source == null ? this.rows() : newRows(this.rows(), source);
-        if (this.state == null) {
-            return single ? (LogicalPlan) new Repartition(1, false, rows) : rows;
+    /** The plan of one of the public methods, with placeholders. */
+    LogicalPlan plan(String step, String source) {
+        if (source != null && source.equals(this.history)) {
+            return AffectedGroups.keysOf(this.kept(), this.state.keys.size());
         }
-        LogicalPlan merged = this.analyzed(this.state.merged(rows, source != null, single, this.session.sqlParser()));
-        return this.rowPerGroup ? this.above(this.simplified, merged) : merged;
+        LogicalPlan rows = source == null ? this.rows() : newRows(this.rows(), source);
+        boolean withHistory = step.equals("all") && this.history != null;
+        if (this.state == null) {
+            return withHistory ? LocalRows.union(this.kept(), rows) : rows;
+        }
+        if (step.equals("keys")) {
+            return AffectedGroups.keysOf(this.state.arguments(rows), this.state.keys.size());
+        }
+        if (step.matches("all|added") && !withHistory) {
+            return this.analyzed(this.state.groups(this.state.arguments(rows), false));
+        }
+        LogicalPlan summary = this.analyzed(this.state.summary(rows));
+        if (step.equals("expired")) {
+            return this.state.readable(summary);
+        }
+        LogicalPlan parts = withHistory ? LocalRows.union(summary, this.kept()) : ViewSources.placeholder(STATE, summary.output());
+        LogicalPlan merge = this.analyzed(this.state.groups(parts, true));
+        if (!withHistory && this.state.mergesLocally) {
+            this.merger = new LocalRows.Grouping((Aggregate) merge);
+        }
+        return merge;
     }
 
-    /** The part of `plan` from the aggregation upward, computed from `groups`, which is the state. */
-    private LogicalPlan above(LogicalPlan plan, LogicalPlan groups) {
+    private LogicalPlan kept() {
+        StructType columns = this.planned("expired", null).schema().asNullable();
+        return ViewSources.placeholder(this.history, DataTypeUtils.toAttributes(columns));
+    }
+
+    /** The part of `plan` from the aggregation upward, computed from the placeholder for the state. */
+    private LogicalPlan above(LogicalPlan plan, boolean withState) {
         boolean aggregates = plan == this.aggregate;
-        LogicalPlan input = aggregates ? groups : this.above(child(plan, 0), groups);
+        LogicalPlan input = aggregates ? this.stored() : this.above(child(plan, 0), withState);
         if (!aggregates && !(plan instanceof Project)) {
             return (LogicalPlan) plan.withNewChildren(NamedTables.seq(Collections.singleton(input)));
         }
         List columns =
                 new ArrayList(aggregates ? this.state.results : SessionParts.list(((Project) plan).projectList()));
-        if (this.rowPerGroup) {
+        if (withState) {
             columns.addAll(this.state.columns);
         }
         return new Project(NamedTables.seq(columns), input);
@@ -300,7 +391,7 @@ public final class ViewPlan {
                                                 .toUpperCase(Locale.ROOT);
     }
 
-    private static LogicalPlan child(LogicalPlan plan, int index) {
+    static LogicalPlan child(LogicalPlan plan, int index) {
         return (LogicalPlan) SessionParts.list(plan.children()).get(index);
     }
 

@@ -1,7 +1,7 @@
 /*
- * Splits the aggregation of a materialized view into a state that can be stored and merged, and results that are computed from it.
- * The state has one row per group, with its keys, counts, sums, minima and maxima. An input row is converted to the state of a
- * group that has only that row, so one aggregation merges the stored state with new rows.
+ * Splits the aggregation of a materialized view into a state that can be stored, and results that are computed from it.
+ * The state has one row per group, with its keys, counts, sums, minima, maxima and sketches, all of which can be merged.
+ * For any other function, it has the final value. The order and the types of its columns are part of the stored format.
  */
 package jobserver;
 
@@ -13,20 +13,33 @@ import org.apache.spark.sql.catalyst.plans.logical.*;
 import org.apache.spark.sql.types.*;
 
 final class ViewState {
-    /** The name of the placeholder for the stored state. No source has it, because the names of sources are in lower case. */
-    static final String STORED = "STATE";
+    /** The functions whose result does not depend on how often a value occurs. */
+    private static final String IGNORE_REPEATS = "HyperLogLogPlusPlus|CollectSet|MaxBy|MinBy";
 
     /** The attributes of the state. The keys come first. */
     final List columns = new ArrayList();
     /** The columns of the original aggregation, as expressions over `columns`. */
     final List results = new ArrayList();
 
-    private final List keys = new ArrayList();
-    /** For each column, its value for one input row, and the SQL that merges such values. */
-    private final List values = new ArrayList(), merges = new ArrayList();
+    final List keys = new ArrayList();
+    /** A function that cannot be merged, or null. */
+    String unmergeable;
+    /** Whether `LocalRows.Grouping` can merge states. */
+    boolean mergesLocally = true;
+
+    /** For each column, its expression over `inputs`, the SQL that merges its values or null, and what identifies it. */
+    private final List partials = new ArrayList(), merges = new ArrayList(), identities = new ArrayList();
+    /** The attributes that the aggregation reads, their values for an input row, and their names in a history. Keys come first. */
+    private final List inputs = new ArrayList(), values = new ArrayList(), names = new ArrayList();
+    /** The keys and the inputs of the unmergeable functions. A history has a row for each combination, unless `needsRepeats`. */
+    private final Set details = new LinkedHashSet();
+
+    private boolean needsRepeats;
+    private final ParserInterface parser;
 
     /** Throws NotIncremental. */
-    ViewState(Aggregate aggregate) {
+    ViewState(Aggregate aggregate, ParserInterface parser) {
+        this.parser = parser;
         for (Object key : SessionParts.list(aggregate.groupingExpressions())) {
             ViewPlan.require(
                     !(key instanceof NamedExpression
@@ -34,51 +47,87 @@ final class ViewState {
                     "uses session_window");
             Expression value = key instanceof Alias ? ((Alias) key).child() : (Expression) key;
             this.keys.add(value);
-            this.add(value, "%s");
+            Expression input = this.newInput(value);
+            this.details.add(input);
+            this.column(input, input, value.dataType(), null);
+            this.mergesLocally &= isPlain(value.dataType());
         }
         for (Object result : SessionParts.list(aggregate.aggregateExpressions())) {
             Expression value = this.fromState((Expression) result);
             this.results.add(result instanceof Alias ? value : (Expression) ViewSources.alias(value, result));
+            int key = this.columns.indexOf(value instanceof Alias ? ((Alias) value).child() : value);
+            if (key >= 0 && key < this.keys.size()) {
+                this.names.set(key, ((NamedExpression) result).name());
+            }
         }
         ViewPlan.require(!this.columns.isEmpty(), "has neither groups nor aggregate functions");
     }
 
-    /** The unresolved plan of the state of `rows`, merged with the stored one if `stored`. `single` avoids a shuffle. */
-    LogicalPlan merged(LogicalPlan rows, boolean stored, boolean single, ParserInterface parser) throws Exception {
-        List inputs = new ArrayList(), groups = new ArrayList(), outputs = new ArrayList();
+    /** Whether equal values have equal bytes. */
+    static boolean isPlain(DataType type) {
+        if (!(type instanceof StructType)) {
+            return type.catalogString().matches("boolean|\\w*int|decimal.*|date|timestamp(_ntz)?|string");
+        }
+        boolean plain = true;
+        for (StructField field : ((StructType) type).fields()) {
+            plain &= isPlain(field.dataType());
+        }
+        return plain;
+    }
+
+    /** The keys and the arguments for each of `rows`. */
+    LogicalPlan arguments(LogicalPlan rows) {
+        List list = new ArrayList();
+        for (int i = 0; i < this.inputs.size(); i++) {
+            list.add(ViewSources.alias(this.values.get(i), this.inputs.get(i)));
+        }
+        return new Project(NamedTables.seq(list), rows);
+    }
+
+    /** The unresolved state of `rows`, which come from `summary` if `summarized`, and otherwise from `arguments`. */
+    LogicalPlan groups(LogicalPlan rows, boolean summarized) {
+        List outputs = new ArrayList();
         for (int i = 0; i < this.columns.size(); i++) {
-            Expression input = attribute("c" + i, ((Expression) this.columns.get(i)).dataType());
-            inputs.add(ViewSources.alias(this.values.get(i), input));
-            if (i < this.keys.size()) {
-                groups.add(input);
+            String merge = summarized && !this.needsRepeats ? (String) this.merges.get(i) : null;
+            Object value = merge == null ? this.partials.get(i) : (Object) this.parsed(merge, "state_" + i);
+            outputs.add(Plans.named(value, ((Attribute) this.columns.get(i)).name()));
+        }
+        return aggregate(this.inputs.subList(0, this.keys.size()), outputs, rows);
+    }
+
+    /** As little of `rows` as is needed to combine them with further rows. That is the state if it can be merged. Unresolved. */
+    LogicalPlan summary(LogicalPlan rows) {
+        List outputs = new ArrayList(this.details);
+        for (int i = 0; i < this.columns.size(); i++) {
+            if (this.merges.get(i) != null) {
+                outputs.add(Plans.named(this.partials.get(i), "state_" + i));
             }
-            Expression merge = parser.parseExpression(((String) this.merges.get(i)).replace("%s", "c" + i));
-            outputs.add(ViewSources.alias(merge, this.columns.get(i)));
         }
-        LogicalPlan all = new Project(NamedTables.seq(inputs), rows);
-        if (stored) {
-            LogicalPlan old = ViewSources.placeholder(STORED, NamedTables.seq(this.copies()));
-            all = (LogicalPlan) CaseClasses.create(Union.class, new Object[] {
-                NamedTables.seq(Arrays.asList(new Object[] {all, old}))
-            });
+        return this.needsRepeats ? this.arguments(rows) : aggregate(this.details, outputs, this.arguments(rows));
+    }
+
+    /** A resolved summary with names that a user can recognize. */
+    LogicalPlan readable(LogicalPlan summary) {
+        List list = new ArrayList();
+        Set taken = new HashSet();
+        for (Object column : SessionParts.list(summary.output())) {
+            String name = ((Attribute) column).name();
+            name = name.startsWith("c") ? (String) this.names.get(Integer.parseInt(name.substring(1))) : name;
+            while (!taken.add(name.toLowerCase(Locale.ROOT))) {
+                name += "_";
+            }
+            list.add(Plans.named(column, name));
         }
-        if (single) {
-            all = new Repartition(1, false, all);
-        }
+        return new Project(NamedTables.seq(list), summary);
+    }
+
+    static LogicalPlan aggregate(Collection keys, List outputs, LogicalPlan rows) {
         return (LogicalPlan) CaseClasses.create(
-                Aggregate.class, new Object[] {NamedTables.seq(groups), NamedTables.seq(outputs), all});
+                Aggregate.class, new Object[] {NamedTables.seq(keys), NamedTables.seq(outputs), rows});
     }
 
-    LogicalPlan stored() {
-        return ViewSources.placeholder(STORED, NamedTables.seq(this.columns));
-    }
-
-    private List copies() {
-        List copies = new ArrayList();
-        for (Object column : this.columns) {
-            copies.add(attribute(((Attribute) column).name(), ((Expression) column).dataType()));
-        }
-        return copies;
+    static Expression withChildren(Expression parent, List children) {
+        return children.isEmpty() ? parent : (Expression) parent.withNewChildren(NamedTables.seq(children));
     }
 
     private Expression fromState(Expression expression) {
@@ -96,24 +145,34 @@ final class ViewState {
         for (Object child : SessionParts.list(expression.children())) {
             children.add(this.fromState((Expression) child));
         }
-        return children.isEmpty() ? expression : (Expression) expression.withNewChildren(NamedTables.seq(children));
+        return withChildren(expression, children);
     }
 
     private Expression measure(AggregateExpression call) {
         Expression function = call.aggregateFunction();
         List arguments = SessionParts.list(function.children());
-        ViewPlan.require(!call.isDistinct(), "uses " + function.prettyName() + "(DISTINCT ...)");
         Expression filter = (Expression) SessionParts.orNull(call.filter());
+        if (call.isDistinct()) {
+            return this.whole(call, filter, function.prettyName() + "(DISTINCT ...)", null);
+        }
         if (function instanceof Count) {
             return this.count(arguments, filter);
         }
-        if (function instanceof Min || function instanceof Max) {
-            return this.add(
-                    filtered((Expression) arguments.get(0), filter), function instanceof Min ? "min(%s)" : "max(%s)");
+        if (function instanceof CountIf) {
+            return this.count(Collections.EMPTY_LIST, filtered((Expression) arguments.get(0), filter));
         }
-        ViewPlan.require(function instanceof Sum || function instanceof Average, "uses " + function.prettyName());
+        boolean least = function instanceof Min || function instanceof BoolAnd;
+        if (least || function instanceof Max || function instanceof BoolOr) {
+            String extreme = least ? "min(%s)" : "max(%s)";
+            return this.add(filtered((Expression) arguments.get(0), filter), extreme, extreme);
+        }
+        if (!(function instanceof Sum || function instanceof Average)) {
+            return this.whole(call, filter, function.prettyName(), mergeOfSketches(function.prettyName(), arguments));
+        }
         // The second field is the evaluation mode. A null from try_sum or try_avg would be lost in a merge.
-        ViewPlan.require(!function.productElement(1).toString().contains("TRY"), "uses try_sum or try_avg");
+        if (function.productElement(1).toString().contains("TRY")) {
+            return this.whole(call, filter, "try_sum or try_avg", null);
+        }
         DeclarativeAggregate declared = (DeclarativeAggregate) function;
         List buffer = SessionParts.list(declared.aggBufferAttributes());
         DataType type = ((Expression) buffer.get(0)).dataType();
@@ -121,12 +180,61 @@ final class ViewState {
                 function instanceof Average || type instanceof DecimalType ? this.count(arguments, filter) : null;
         String merge = "sum(%s)";
         if (type instanceof DecimalType) { // without ANSI mode, an overflow is a null, which the next merge would skip
-            merge = "if(sum(c" + this.columns.indexOf(count) + ") > 0, coalesce(cast(sum(%s) as " + type.sql()
+            merge = "if(count(%s) > 0, coalesce(cast(sum(%s) as " + type.sql()
                     + "), raise_error('a sum overflowed')), null)";
         }
         Expression cast = (Expression) CaseClasses.create(Cast.class, new Object[] {arguments.get(0), type});
-        Expression sum = this.add(filtered(cast, filter), merge);
+        Expression sum = this.add(filtered(cast, filter), merge, merge);
         return function instanceof Sum ? sum : substituted(declared.evaluateExpression(), buffer, sum, count);
+    }
+
+    /** The SQL that merges the results of a function, or null. */
+    private static String mergeOfSketches(String name, List arguments) {
+        if (!name.matches("(hll|theta|tuple|kll)_(sketch|union|merge)_agg\\w*|bitmap_(construct|or)_agg|bit_(and|x?or)")) {
+            return null;
+        }
+        String call = name.replace("kll_sketch", "kll_merge").replace("sketch", "union").replace("construct", "or") + "(%s";
+        for (int i = name.startsWith("tuple_sketch") ? 2 : 1; i < arguments.size() && !name.startsWith("hll"); i++) {
+            call += ", " + ((Expression) arguments.get(i)).sql(); // the size of the sketch
+        }
+        return call + ")";
+    }
+
+    /** The column with the result of the call itself. */
+    private Expression whole(AggregateExpression call, Expression filter, String name, String merge) {
+        Expression function = call.aggregateFunction();
+        List read = new ArrayList(), parts = new ArrayList();
+        parts.add(this.onInputs(function, filter, read));
+        if (filter != null) {
+            read.add(this.input(filter));
+            parts.add(this.input(filter));
+        }
+        this.mergesLocally = false;
+        if (merge == null) {
+            this.unmergeable = name;
+            this.details.addAll(read);
+            this.needsRepeats |= read.isEmpty() || !call.isDistinct() && !function.nodeName().matches(IGNORE_REPEATS);
+            for (Object input : read) {
+                this.needsRepeats |= !isPlain(((Expression) input).dataType());
+            }
+        }
+        return this.column(call.canonicalized(), withChildren(call, parts), call.dataType(), merge);
+    }
+
+    /** Replaces the arguments that are not constant with inputs, and adds these to `read`. */
+    private Expression onInputs(Expression function, Expression filter, List read) {
+        List arguments = new ArrayList();
+        for (Object each : SessionParts.list(function.children())) {
+            Expression argument = (Expression) each;
+            if (argument instanceof SortOrder) {
+                argument = this.onInputs(argument, filter, read);
+            } else if (!argument.references().isEmpty()) {
+                argument = this.input(filtered(argument, filter));
+                read.add(argument);
+            }
+            arguments.add(argument);
+        }
+        return withChildren(function, arguments);
     }
 
     /** Spark's own formula of an average, so that its type and rounding are the same. */
@@ -138,7 +246,7 @@ final class ViewState {
         for (Object child : SessionParts.list(formula.children())) {
             children.add(substituted((Expression) child, buffer, sum, count));
         }
-        return children.isEmpty() ? formula : (Expression) formula.withNewChildren(NamedTables.seq(children));
+        return withChildren(formula, children);
     }
 
     private Expression count(List arguments, Expression filter) {
@@ -147,25 +255,53 @@ final class ViewState {
             counted = new And(counted, new IsNotNull((Expression) argument));
         }
         Expression one = new Literal(Long.valueOf(1L), DataTypes.LongType);
-        return this.add(filtered(one, counted), "coalesce(sum(%s), 0L)");
+        return this.add(filtered(one, counted), "count(%s)", "coalesce(sum(%s), 0L)");
     }
 
     private static Expression filtered(Expression value, Expression filter) {
         return filter == null ? value : (Expression) new If(filter, value, new Literal(null, value.dataType()));
     }
 
-    /** Returns the column of the state that merges `value` with the SQL `merge`, in which `%s` stands for the value. */
-    private Expression add(Expression value, String merge) {
-        for (int i = this.keys.size(); i < this.columns.size(); i++) {
-            if (merge.equals(this.merges.get(i)) && value.semanticEquals((Expression) this.values.get(i))) {
-                return (Expression) this.columns.get(i);
+    /** The column that aggregates `value` with the SQL `first`, and is merged with `merge`. `%s` stands for the argument. */
+    private Expression add(Expression value, String first, String merge) {
+        String input = ((Attribute) this.input(value)).name();
+        return this.column(first + input, this.parsed(first, input), value.dataType(), merge);
+    }
+
+    private Expression column(Object identity, Expression partial, DataType type, String merge) {
+        if (!this.identities.contains(identity)) {
+            this.identities.add(identity);
+            this.columns.add(attribute("__view_state_" + this.columns.size(), type));
+            this.partials.add(partial);
+            this.merges.add(merge);
+        }
+        return (Expression) this.columns.get(this.identities.indexOf(identity));
+    }
+
+    /** Never a key, because grouping may replace a key with an equal value, such as -0.0 with 0.0. */
+    private Expression input(Expression value) {
+        for (int i = this.keys.size(); i < this.values.size(); i++) {
+            if (value.semanticEquals((Expression) this.values.get(i))) {
+                return (Expression) this.inputs.get(i);
             }
         }
-        Expression column = attribute("__view_state_" + this.columns.size(), value.dataType());
-        this.columns.add(column);
+        return this.newInput(value);
+    }
+
+    private Expression newInput(Expression value) {
+        Expression input = attribute("c" + this.inputs.size(), value.dataType());
+        this.names.add(value instanceof Attribute ? ((Attribute) value).name() : "value_" + this.inputs.size());
+        this.inputs.add(input);
         this.values.add(value);
-        this.merges.add(merge);
-        return column;
+        return input;
+    }
+
+    private Expression parsed(String sql, String argument) {
+        try {
+            return this.parser.parseExpression(sql.replace("%s", argument));
+        } catch (Exception error) {
+            throw NamedRelation.rethrow(error);
+        }
     }
 
     private static Expression attribute(String name, DataType type) {

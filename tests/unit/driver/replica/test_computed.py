@@ -14,12 +14,12 @@ from checkpoint.epoch import list_manifests
 from checkpoint.follow import confirm
 from checkpoint.records import Retention
 from jobserver.driver.orders import JobFailed
-from jobserver.driver.replica import computed
 from jobserver.driver.replica.computed import ComputedViews
 from jobserver.driver.replica.replica import Replica
 from jobserver.driver.standby import following
 from jobserver.driver.standby.following import Standby
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
+from jobserver.driver.views import computed
 from jobserver.model import AttemptRef
 from jobserver.model.derived import ScheduleClause
 from tests.fakes.files import MemoryFiles
@@ -86,10 +86,10 @@ def test_a_view_of_a_view_gets_the_stored_and_the_computed_new_rows_but_the_quer
     owner, reader
 ):
     owner.append([5])
-    assert (reader.read("outer"), reader.work()) == ({"outer": [6]}, [("even", 1)])
+    assert (reader.read("outer"), reader.work()) == ({"outer": [6]}, [("even", 1), ("outer", 0)])
     owner.append([6])
-    assert (reader.read("outer"), reader.work()) == ({"outer": [12]}, [("even", 2), ("outer", 1)])
-    owner.read("even")
+    assert (reader.read("outer"), reader.work()) == ({"outer": [12]}, [("even", 1), ("outer", 1)])
+    owner.store("even")
     owner.append([7, 8])
     assert (reader.read("outer"), reader.work()) == ({"outer": [20]}, [("even", 2), ("outer", 2)])
 
@@ -173,7 +173,7 @@ def test_only_the_latest_rows_stay_in_memory_until_the_owner_refreshes_the_view(
         serials |= {held.serial for held in results}
     gc.collect()
     assert (len(results), len(serials)) == (1, 20)  # the result cache tells versions apart by their serials
-    owner.read("total")
+    owner.store("total")
     reader.standby.poll()
     gc.collect()
     reader.work()
@@ -215,7 +215,7 @@ def test_a_refresh_is_due_after_many_new_rows_or_an_overwrite(owner, monkeypatch
     steps = (
         lambda: owner.append([5, 6]),
         lambda: owner.append([7]),
-        lambda: owner.read("outer"),
+        lambda: owner.store("outer"),
         lambda: owner.update([1]),
     )
     assert [(step(), is_due())[1] for step in steps] == [False, True, False, True]
@@ -252,7 +252,8 @@ def test_random_views_equal_their_definitions_after_every_kind_of_change(seed):
     reader = Reader(owner)
     steps = (
         *[lambda: owner.append(rows())] * 8,
-        *[lambda: owner.read(chance.choice(views))] * 3,
+        *[lambda: owner.store(chance.choice(views))] * 2,
+        owner.store,
         lambda: owner.update(rows()),
         lambda: owner.put("other", rows()),
         lambda: owner.registry.put_back(older[-2:][0]),
@@ -267,3 +268,5 @@ def test_random_views_equal_their_definitions_after_every_kind_of_change(seed):
         chance.choice(steps)()
         for name, found in reader.read(*chance.sample(views, 2)).items():
             assert sorted(found) == sorted(expected(name)), queries
+        name = chance.choice(views)
+        assert sorted(owner.read(name)) == sorted(expected(name)), queries

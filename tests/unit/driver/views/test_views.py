@@ -19,7 +19,8 @@ from jobserver.driver.objects.options import ObjectOptions
 from jobserver.driver.objects.orders import ObjectOrderRefused, carry_out
 from jobserver.model import ObjectAction, ObjectRequest
 from jobserver.model.derived import ScheduleClause, StatementRefused, ViewFailed
-from tests.fakes.files import MemoryFiles
+from tests.fakes.files import FaultyFiles, MemoryFiles
+from tests.fakes.named_objects import LIMIT, in_thread
 from tests.fakes.segments import CONTEXT, SECRET, Frame
 from tests.fakes.views import TableWithViews
 from tests.frozen import FOLDER
@@ -56,6 +57,38 @@ def test_an_append_does_no_work_for_views_and_a_read_processes_only_the_new_rows
     assert (table.read("total"), table.work()) == ([990], [("total", 40), ("even", 40)])
 
 
+def test_a_reader_does_not_wait_for_the_commit_of_its_view_and_no_row_is_processed_twice():
+    table = TableWithViews(FaultyFiles())
+    table.journal.has_replicas = True
+    table.update([1])
+    table.create("total", "total events")
+    for row, total in (2, 3), (3, 6):
+        table.append([row])
+        assert table.read("total") == [total]
+    table.append([4])
+    commit = table.files.hold("names", "marker")
+    storing = in_thread(table.store)
+    assert commit.reached.wait(LIMIT)
+    assert in_thread(lambda: table.read("total"))() == [10]
+    commit.release()
+    storing()
+    table.store("total")
+    assert (table.registry.derived.is_stale("total"), table.work()) == (False, [("total", 1)] * 4)
+
+
+def test_a_view_that_is_too_large_for_memory_is_stored_for_its_reader(table, monkeypatch):
+    monkeypatch.setattr("jobserver.driver.views.computed.MAX_COMPUTED_ROWS", 1)
+    table.update([6, 8])
+    assert (table.read("even"), table.registry.derived.is_stale("even")) == ([6, 8], False)
+
+
+def test_a_view_of_a_summary_reports_that_it_is_recomputed(table):
+    table.create("outer", "even total")
+    table.append([2])
+    assert table.read("outer") == [12]
+    assert table.views.describe("outer").mode == table.views.describe("outer").last_refresh == "full"
+
+
 def test_new_rows_that_the_filter_drops_are_processed_once(table):
     table.append([5])
     assert (table.read("even"), table.read("even"), table.work()) == ([2, 4], [2, 4], [("even", 1)])
@@ -77,7 +110,7 @@ def test_a_view_that_is_compacted_stays_incremental(table):
     table.create("outer", "total even")
     for row in range(6, 26, 2):
         table.append([row])
-        table.read("even")
+        table.store("even")
     assert table.maintenance.compact("even")
     table.work()
     assert (table.read("outer"), table.work()) == ([156], [("outer", 10)])
@@ -144,8 +177,9 @@ def test_no_lookup_returns_a_stale_view_or_a_view_of_one(table):
         table.append([row])
         assert registry.frame_in_memory("outer") is registry.find_without_refresh("outer") is None
         assert registry.frames_at_hand(["events", "outer"]) is None
+        assert table.storage.rows(find())[-1] == row
+        table.store()
         held = find()
-        assert table.storage.rows(held)[-1] == row
         assert registry.frames_at_hand(["outer"]) == [held] == [registry.frame_in_memory("outer")]
 
 
@@ -168,12 +202,15 @@ def test_a_view_that_is_replaced_during_a_read_is_not_stale_either(table):
         has_read.wait()
         table.append([6])
         once_during_write(table, lambda: (may_commit.set(), replacement.result()))
-        assert table.read("total") == [2, 4, 6]
+        assert table.read("total") == [16]
+    table.store()
+    assert table.read("total") == [2, 4, 6]
 
 
 def test_a_refresh_does_not_bring_back_a_dropped_view(table):
     table.append([5])
     once_during_write(table, lambda: table.registry.remove("total", free=True))
+    table.store("total")
     assert table.registry.find_frame("total") is None
     assert "total" not in table.journal.objects()
 
@@ -211,9 +248,9 @@ def test_a_snapshot_changes_only_when_a_refresh_succeeds(table, query, schedule)
 @pytest.mark.parametrize("context_id", [CONTEXT, "copy"])
 def test_a_failover_or_a_copy_neither_recomputes_a_view_nor_counts_a_row_twice(table, context_id):
     table.append([5])
-    table.read("total")
+    table.store("total")
     table.append([6])
-    table.read("even")
+    table.store("even")
     transplant(table.files, Source(CONTEXT), "copy", SECRET)
     after = TableWithViews(table.files, 2, context_id=context_id)
     assert (after.read("even"), after.read("total"), after.work()) == ([2, 4, 6], [21], [("total", 1)])
@@ -240,12 +277,14 @@ def test_an_overwrite_from_a_view_does_not_undo_a_later_append(table):
     table.create("outer", "sorted even")
 
     def rows_of_view():
-        return Frame(table.read("outer"), read={"outer": [table.registry.record("outer").version]})
+        held = table.registry.find_frame("outer")
+        return Frame(table.read("outer"), read={"outer": [held.version]}) if held.record else held.value
 
-    outdated = rows_of_view()
-    table.append([6])
-    with pytest.raises(AppendRefused, match="would be lost"):
-        table.appends.append("events", outdated, replace=True)
+    for row in (5, 6):  # stored rows, and then computed ones
+        outdated = rows_of_view()
+        table.append([row])
+        with pytest.raises(AppendRefused, match="would be lost"):
+            table.appends.append("events", outdated, replace=True)
     table.appends.append("events", rows_of_view(), replace=True)
     assert table.rows() == [2, 4, 6]
 

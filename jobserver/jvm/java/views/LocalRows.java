@@ -1,0 +1,127 @@
+/*
+ * Computes on rows in the driver's memory without Spark's planner or a job, either of which would take longer than the update of a
+ * small materialized view. Spark's own expressions compute all values.
+ */
+package jobserver;
+
+import java.util.*;
+import org.apache.spark.sql.catalyst.InternalRow;
+import org.apache.spark.sql.catalyst.expressions.*;
+import org.apache.spark.sql.catalyst.expressions.aggregate.*;
+import org.apache.spark.sql.catalyst.optimizer.*;
+import org.apache.spark.sql.catalyst.plans.logical.*;
+import org.apache.spark.sql.catalyst.types.DataTypeUtils;
+import org.apache.spark.sql.types.StructType;
+import org.apache.spark.util.SizeEstimator;
+
+public final class LocalRows {
+    /** A plan that has this array of rows, and reveals nothing about their origin. */
+    public static LogicalPlan of(StructType schema, Object rows) {
+        return (LogicalPlan) CaseClasses.create(LocalRelation.class, new Object[] {
+            DataTypeUtils.toAttributes(schema.asNullable()), NamedTables.seq(Arrays.asList((Object[]) rows))
+        });
+    }
+
+    /** The leading columns of a LocalRelation, as those of the `stored` view. */
+    public static LogicalPlan leading(LogicalPlan local, LogicalPlan stored) {
+        List columns = SessionParts.list(local.output()).subList(0, stored.schema().length());
+        Object[] rows = rowsOf(evaluated(new Project(NamedTables.seq(columns), local)));
+        return ComputedScans.behindBarrier(of(stored.schema(), rows));
+    }
+
+    /** The same rows, in which `StoredRows.tablesRead` finds only the `marker`. */
+    public static LogicalPlan marked(LogicalPlan rows, String marker) {
+        rows = new Filter(new EqualTo(Literal$.MODULE$.apply(marker), Literal$.MODULE$.apply(marker)), rows);
+        rows.setAnalyzed();
+        return rows;
+    }
+
+    /** The approximate bytes of a LocalRelation. */
+    public static long heapSize(LogicalPlan local) {
+        return SizeEstimator.estimate(rowsOf(local));
+    }
+
+    static Object[] rowsOf(LogicalPlan local) {
+        return SessionParts.list(((LocalRelation) local).data()).toArray();
+    }
+
+    /** A LocalRelation if the plan only filters and projects one. Otherwise null. */
+    static LogicalPlan evaluated(LogicalPlan plan) {
+        if (plan instanceof Project || plan instanceof Filter || plan instanceof SubqueryAlias) {
+            LogicalPlan input = evaluated(ViewPlan.child(plan, 0));
+            if (input == null || plan instanceof SubqueryAlias) {
+                return input;
+            }
+            plan = (LogicalPlan) plan.withNewChildren(NamedTables.seq(Collections.singleton(input)));
+            plan = ConvertToLocalRelation$.MODULE$.apply(ReplaceExpressions$.MODULE$.apply(plan));
+        }
+        return plan instanceof LocalRelation ? plan : null;
+    }
+
+    /** UNION ALL, which is a LocalRelation if both inputs are. */
+    public static LogicalPlan union(LogicalPlan one, LogicalPlan other) {
+        if (one instanceof LocalRelation && other instanceof LocalRelation) {
+            List rows = new ArrayList(Arrays.asList(rowsOf(one)));
+            rows.addAll(Arrays.asList(rowsOf(other)));
+            return of(one.schema(), rows.toArray());
+        }
+        Object both = NamedTables.seq(Arrays.asList(new Object[] {one, other}));
+        return (LogicalPlan) CaseClasses.create(Union.class, new Object[] {both});
+    }
+
+    /** An analyzed aggregation of declarative functions without DISTINCT or FILTER, by keys that `ViewState.isPlain` accepts. */
+    static final class Grouping {
+        private final List buffer = new ArrayList(), initial = new ArrayList(), updates = new ArrayList();
+        private final UnsafeProjection key, start, update, result;
+
+        Grouping(Aggregate plan) {
+            List results = new ArrayList(), input = SessionParts.list(plan.child().output());
+            for (Object each : SessionParts.list(plan.aggregateExpressions())) {
+                results.add(this.fromBuffer((Expression) each));
+            }
+            List keys = SessionParts.list(plan.groupingExpressions());
+            this.key = projection(keys, input, Collections.EMPTY_LIST);
+            this.start = projection(this.initial, input, Collections.EMPTY_LIST);
+            this.update = projection(this.updates, this.buffer, input);
+            this.result = projection(results, this.buffer, keys);
+        }
+
+        /** Without keys, `local` must have a row. */
+        LogicalPlan apply(LogicalPlan local) {
+            Map groups = new LinkedHashMap();
+            JoinedRow joined = new JoinedRow();
+            for (Object each : LocalRows.rowsOf(local)) {
+                InternalRow row = (InternalRow) each, group = this.key.apply(row).copy();
+                InternalRow before = (InternalRow) groups.getOrDefault(group, this.start.apply(row));
+                groups.put(group, this.update.apply(joined.apply(before, row)).copy());
+            }
+            List rows = new ArrayList();
+            for (Object group : groups.keySet()) {
+                InternalRow both = joined.apply((InternalRow) groups.get(group), (InternalRow) group);
+                rows.add(this.result.apply(both).copy());
+            }
+            return LocalRows.of(local.schema(), rows.toArray());
+        }
+
+        private Expression fromBuffer(Expression expression) {
+            if (expression instanceof AggregateExpression) {
+                DeclarativeAggregate call = (DeclarativeAggregate) ((AggregateExpression) expression).aggregateFunction();
+                this.buffer.addAll(SessionParts.list(call.aggBufferAttributes()));
+                this.initial.addAll(SessionParts.list(call.initialValues()));
+                this.updates.addAll(SessionParts.list(call.updateExpressions()));
+                return call.evaluateExpression();
+            }
+            List children = new ArrayList();
+            for (Object child : SessionParts.list(expression.children())) {
+                children.add(this.fromBuffer((Expression) child));
+            }
+            return ViewState.withChildren(expression, children);
+        }
+
+        private static UnsafeProjection projection(List values, List left, List right) {
+            List input = new ArrayList(left);
+            input.addAll(right);
+            return UnsafeProjection$.MODULE$.create(NamedTables.seq(values), NamedTables.seq(input));
+        }
+    }
+}
