@@ -38,7 +38,8 @@ public class Outcomes {
     }
 
     /** Like `run`, but the accelerator stores the rows at `url`, and Spark's ordinary Parquet source reads them. */
-    public String store(SparkSession session, String settings, String text, String url, String options) throws Exception {
+    public String store(SparkSession session, String settings, String text, String url, String options)
+            throws Exception {
         configure(session, settings);
         SparkSession.setActiveSession(session);
         Map outcome = new HashMap();
@@ -50,8 +51,11 @@ public class Outcomes {
             frame = frame.toDF(names);
             Dataset rest = (Dataset) jobserver.AcceleratedWrites.store(frame, url, "overwrite", options);
             if (rest == null) {
-                rest = session.read().option("parquet.page.verify-checksum.enabled", "true").parquet(url);
-                if (!rest.schema().equals(frame.schema().asNullable())) outcome.put("schema", rest.schema().json());
+                rest = session.read()
+                        .option("parquet.page.verify-checksum.enabled", "true")
+                        .parquet(url);
+                if (!rest.schema().equals(frame.schema().asNullable()))
+                    outcome.put("schema", rest.schema().json());
             } else {
                 outcome.put("steps", Boolean.TRUE);
             }
@@ -65,7 +69,10 @@ public class Outcomes {
 
     /** ASCII only, because Py4J cannot transfer unpaired surrogates. */
     private String toJson(Map outcome) throws Exception {
-        return this.json.writer().with(com.fasterxml.jackson.core.JsonGenerator.Feature.ESCAPE_NON_ASCII).writeValueAsString(outcome);
+        return this.json
+                .writer()
+                .with(com.fasterxml.jackson.core.JsonGenerator.Feature.ESCAPE_NON_ASCII)
+                .writeValueAsString(outcome);
     }
 
     private void configure(SparkSession session, String settings) throws Exception {
