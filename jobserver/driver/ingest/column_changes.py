@@ -20,7 +20,7 @@ from pyspark.sql.types import ArrayType, DataType, MapType, StringType, StructFi
 from checkpoint.records import NamedObject
 from jobserver.driver.ingest.definition import StreamingTable
 from jobserver.driver.ingest.query import TableQuery
-from jobserver.driver.ingest.records import CORRUPT, INFERRED, RESCUED
+from jobserver.driver.ingest.records import CORRUPT, INFERRED, RESCUED, quoted
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects import columns
@@ -152,7 +152,7 @@ def _output(table: NamedObject, query: TableQuery) -> dict[str, StructField]:
 
 def check_digits(rows: DataFrame, schema: str) -> None:
     """Refuses a change from bigint to double that could round a stored value."""
-    rounded = _rounded(f.struct("*"), rows.schema, parsed(schema))
+    rounded = _rounded(f.struct(*map(quoted, rows.columns)), rows.schema, parsed(schema))
     if not rows.where(rounded).isEmpty():
         raise StatementRefused(
             "A bigint column cannot become a double, because it has values beyond 2^53, which would be rounded. "

@@ -23,6 +23,7 @@ from jobserver.tabular.encodings import encoding_of
 from jobserver.tabular.errors import BadRows, EmptyFile, UnreadableFile, listed
 from jobserver.tabular.grids import Grid, as_rows
 from jobserver.tabular.interpretations import MARKS
+from jobserver.tabular.layout import filled, may_be_comment
 
 _JAVA_NAMES = {
     **{"utf-16-le": "UTF-16LE", "utf-16-be": "UTF-16BE", "mac_roman": "MacRoman"},
@@ -84,7 +85,7 @@ class Sample:
             "\r\n" if mark and line.startswith(mark) else line for line in io.StringIO(self.text, newline="")
         ]
 
-    def grid(self, known: Sequence[str] = ()) -> tuple[delimited.Dialect, Grid]:
+    def grid(self, known: Sequence[str] = (), quote: str | None = None) -> tuple[delimited.Dialect, Grid]:
         """Reads CSV. `known` are the table's columns, trimmed and in lower case. Raises UnreadableFile."""
         given, lines = self.source.options, self.lines()
         separator = given.get("sep", given.get("delimiter"))
@@ -95,13 +96,16 @@ class Sample:
         number, first = next(((at, line) for at, line in enumerate(lines, 1) if line.strip()), (0, ""))
         header = number if "header" in given or _is_positional(self.source, known) else None
         for each in [separator] if separator else ",;\t|":
-            names = {cell.strip().lower() for cell in delimited.Dialect(each).cells(first)}
-            if len(names.intersection(known)) > max(len(names) / 2, min(len(known) - 1, 1)):
+            cells = delimited.Dialect(each).cells(first)
+            names = {cell.strip().lower() for cell in cells}
+            if (_is_positional(self.source, known) and len(cells) == len(known)) or len(
+                names.intersection(known)
+            ) > max(len(names) / 2, min(len(known) - 1, 1)):
                 separator, header = each, number
                 break
         if given.get("header", "").lower() == "false":
             header = 0
-        quote = given["quote"].strip("\0") if "quote" in given else None
+        quote = given["quote"].strip("\0") if "quote" in given else quote
         options = LoadOptions(
             separator=separator, quote=quote, header=header, footer=0 if "header" in given else None
         )
@@ -115,8 +119,9 @@ class Sample:
 def csv_settings(sample: Sample, schema: StructType, *, may_grow: bool) -> dict[str, Any] | None:
     """The settings for `CsvRecords.java`, or None if the header and a row have yet to be written. Raises UnreadableFile."""
     given, known = sample.source.options, [name.strip().lower() for name in schema.names]
+    is_inferred = any(INFERRED in field.metadata for field in schema)
     try:
-        dialect, grid = sample.grid(known)
+        dialect, grid = sample.grid(known, None if is_inferred else '"')
         targets = list(range(len(known))) if _is_positional(sample.source, known) else _targets(grid, known)
     except UnreadableFile as error:
         if may_grow and sample.text.count("\n") < _ROWS:
@@ -136,14 +141,22 @@ def csv_settings(sample: Sample, schema: StructType, *, may_grow: bool) -> dict[
         if isinstance(target, int)
     ]
     assumes_point = dialect.separator != ";" or bool(given.keys() & {"sep", "delimiter"})
+    above = sample.lines()[: max(grid.header_end - 1 - "".join(grid.names).count("\n"), 0)]
     return {
         "detected": detected,
         "targets": targets,
+        "above": [at for at, line in enumerate(above) if _may_be_record(line, dialect)],
         "skip": grid.header_end,
         "header": sample.lines()[grid.header_end - 1].rstrip("\r\n") if grid.header_end else None,
         "notations": {} if "locale" in given else dict(_notations(cells, assumes_point=assumes_point)),
         "spans_lines": any("\n" in cell for row in rows for cell in row),
     }
+
+
+def _may_be_record(line: str, dialect: delimited.Dialect) -> bool:
+    """Whether a line above the header is neither a title, a comment nor a label such as `Exported:` with its value."""
+    cells = dialect.cells(line)
+    return filled(cells) > 1 and not may_be_comment(line) and not cells[0].rstrip().endswith(":")
 
 
 def _is_positional(source: Source, known: Sequence[str]) -> bool:
@@ -178,22 +191,15 @@ def _notations(
     proved = {field.name: _proof(cells) for field, cells in typed}
     news = {proof for name, proof in proved.items() if proof and proof != stored[name]}
     for field, _ in typed:
-        is_number = isinstance(field.dataType, NumericType)
+        is_number, earlier = isinstance(field.dataType, NumericType), stored[field.name]
         possible = set(MARKS) if is_number else {"dmy", "mdy", "ymd"}
-        if (
-            is_number
-            and assumes_point
-            and "comma" in news
-            and not (proved[field.name] or stored[field.name] == "comma")
-        ):
-            yield (
-                field.name,
-                "either",
-            )  # one cell such as "1,2" must not turn 52.123 in another column into 52123
-            continue
         found = possible & {proved[field.name]} or possible & news
         unknown = "either" if is_number and not assumes_point else ""
-        yield field.name, found.pop() if len(found) == 1 else stored[field.name] or unknown
+        choice = found.pop() if len(found) == 1 else earlier or unknown
+        # One bad cell must not change the meaning of the others, so ambiguous values are malformed after a contradiction.
+        if is_number and assumes_point and choice == "comma" != earlier:
+            choice = "either"
+        yield field.name, "" if not is_number and earlier and choice != earlier else choice
 
 
 def _proof(cells: list[str]) -> str | None:

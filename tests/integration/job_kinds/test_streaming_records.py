@@ -33,7 +33,7 @@ VARIATIONS = {
     .replace(",", ";")
     .replace("1234.5", "1.234,5")
     .replace("7.25", "7,25"),
-    "american.csv": days("3/2/2026 9:05 PM", "3/25/2026 12:00 AM")
+    "american.csv": days("3/2/2026 9:05 PM UTC", "3/25/2026 12:00 AM UTC")
     .replace("1234.5", '"$1,234.50"')
     .replace("-7.25", "($7.25)"),
     "month names.csv": days("2 März 2026", '"Wed, Mar 25, 2026"'),
@@ -92,6 +92,12 @@ CASES = [
       [None, None, "the value of b is ambiguous; set dates => 'dmy', 'mdy' or 'ymd'"]]),
     ("csv", "schema => 'a double, b double'", ['a,b\n52.123,"1,2"\n'],
      [[None, 1.2, "the value of a is ambiguous; set decimal => 'point' or 'comma'"]]),
+    ("csv", f"{AB}, header => false", ["1,a|b\n2,c|d\n"], [[1, "a|b"], [2, "c|d"]]),
+    ("csv", AB, ["b,a\n'x',1\n,\ntotal,5\n"], [[1, "'x'"], [None, None], [5, "total"]]),
+    ("csv", "schema => 'a double'", ['a\n1.234\n"1,5"\n'],
+     [[None, "the value of a is ambiguous; set decimal => 'point' or 'comma'"], [1.5]]),
+    ("csv", AB, ["a,x\n1,p\n\na,b,z\n2,q,x\n3,r,x\n4,s,x\n"],
+     [*[[None, None, "it is above the header"]] * 2, [2, "q", {"z": "x"}], [3, "r", {"z": "x"}], [4, "s", {"z": "x"}]]),
     ("csv", "decimal => 'comma', dates => 'dmy'", ["a;b\n1.234;03/04/2026\n"], [[1234, "2026-04-03"]]),
     ("csv", "schema => 'a double, b decimal(3, 1), c int', sep => ';'", ["a;b;c\n1.234;1.26;007\n"], [[1.234, 1.3, 7]]),
     ("csv", "schema => 'a decimal(9, 1)', locale => 'de-DE'", ['a\n1.234\n'], [[1234]]),

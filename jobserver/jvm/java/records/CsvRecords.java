@@ -26,7 +26,7 @@ final class CsvRecords extends Records {
     private final List targets;
 
     private final Object header;
-    private final boolean atStart, detectsLayout;
+    private final boolean atStart, detectsLayout, isInferred;
 
     CsvRecords(Lines lines, Map settings, String path, StructField[] columns, boolean atStart) throws IOException {
         super(lines, settings, path);
@@ -37,10 +37,13 @@ final class CsvRecords extends Records {
         tokens.setLineSeparatorDetectionEnabled(false);
         tokens.setInputBufferSize(1 << 14);
         if (this.csv.escape() == this.csv.quote()) {
-            ((CsvFormat) tokens.getFormat()).setCharToEscapeQuoteEscaping((char) 0xffff); // the default, NUL, would be dropped from cells
+            ((CsvFormat) tokens.getFormat())
+                    .setCharToEscapeQuoteEscaping((char) 0xffff); // the default, NUL, would be dropped from cells
         }
         this.tokenizer = new CsvParser(tokens);
-        Object[] marks = {Integer.valueOf(this.csv.quote()), Integer.valueOf(this.csv.escape()), Pattern.quote(this.csv.delimiter())};
+        Object[] marks = {
+            Integer.valueOf(this.csv.quote()), Integer.valueOf(this.csv.escape()), Pattern.quote(this.csv.delimiter())
+        };
         String cell = "(?: *Q(?:[^QE]++|E[QE]|[^Q])*+Q(?:(?!%3$s) )*|(?! *Q)(?:(?!%3$s)[^\\n])*+)";
         cell = cell.replace("Q", "\\x{%1$x}").replace("E", "\\x{%2$x}");
         this.balanced = Pattern.compile(String.format(cell + "(?:%3$s" + cell + ")*+", marks));
@@ -52,8 +55,14 @@ final class CsvRecords extends Records {
         this.header = settings.get("header");
         this.atStart = atStart;
         this.detectsLayout = !this.options.containsKey("header") && this.targets.size() > 1;
-        for (int i = atStart ? ((Integer) settings.getOrDefault("skip", Integer.valueOf(0))).intValue() : 0; i > 0; i--) {
-            lines.next();
+        this.isInferred = !((Map) settings.get("inferred")).isEmpty();
+        int skipped = atStart ? ((Integer) settings.getOrDefault("skip", Integer.valueOf(0))).intValue() : 0;
+        for (int i = 0; i < skipped; i++) {
+            Lines.Line line = lines.next();
+            if (line != null && ((List) settings.get("above")).contains(Integer.valueOf(i))) {
+                this.cause = "it is above the header";
+                this.add(new Object[columns.length + 2], line);
+            }
         }
     }
 
@@ -63,7 +72,9 @@ final class CsvRecords extends Records {
             return;
         }
         int quotes = this.csv.quote() == 0 ? 0 : StringUtils.countMatches(text, this.csv.quote());
-        if (quotes % 2 == 1 || (quotes > 0 && (text.contains("\\") || this.csv.escape() != this.csv.quote() || this.csv.multiLine()))) {
+        if (quotes % 2 == 1
+                || (quotes > 0
+                        && (text.contains("\\") || this.csv.escape() != this.csv.quote() || this.csv.multiLine()))) {
             text = this.completed(line);
         }
         Object[] values = new Object[this.columns.length + 2];
@@ -135,15 +146,18 @@ final class CsvRecords extends Records {
             return false;
         }
         String all = StringUtils.join((Object[]) cells, "");
-        return all.isBlank() || (cells.length == 1 && all.startsWith("# "))
-                || (StringUtils.firstNonEmpty(cells).toString().contains("--") && this.notations.match("rule", all) != null);
+        return (all.isBlank() && this.isInferred)
+                || (cells.length == 1 && all.startsWith("# "))
+                || (Objects.toString(StringUtils.firstNonEmpty(cells)).contains("--")
+                        && this.notations.match("rule", all) != null);
     }
 
-    /** Any row may end a batch of appended lines, so there it must also have an empty cell or a misfit. */
+    /** Among appended lines, or with a stated schema, the row must also have an empty cell or a misfit. */
     private boolean isTotal(String[] cells) throws IOException {
         int filled = 0;
         for (String cell : cells) {
-            if (!StringUtils.isBlank(cell) && this.notations.match(filled++ == 0 ? "total" : "value", cell.trim()) == null) {
+            if (!StringUtils.isBlank(cell)
+                    && this.notations.match(filled++ == 0 ? "total" : "value", cell.trim()) == null) {
                 return false;
             }
         }
@@ -151,7 +165,9 @@ final class CsvRecords extends Records {
         if (next != null) {
             this.lines.pending.addFirst(next);
         }
-        boolean isLast = next == null || next.text().replace(this.csv.delimiter(), "").isBlank();
-        return isLast && (this.atStart || filled < cells.length || this.cause != null);
+        boolean isLast =
+                next == null || next.text().replace(this.csv.delimiter(), "").isBlank();
+        boolean isOdd = filled < cells.length || this.cause != null;
+        return filled > 0 && isLast && (isOdd || (this.atStart && this.isInferred));
     }
 }

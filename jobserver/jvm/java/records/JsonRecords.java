@@ -75,7 +75,7 @@ final class JsonRecords extends Records {
         }
         List records = new ArrayList();
         try {
-JsonParser parser = this.factory.createParser(line.text().trim().replaceFirst("(?<=\\}),\\z", ""));
+            JsonParser parser = this.factory.createParser(line.text().trim().replaceFirst("(?<=\\}),\\z", ""));
             while (parser.nextToken() != null) {
                 boolean isArray = parser.isExpectedStartArrayToken();
                 if (!isArray) {
@@ -112,7 +112,7 @@ JsonParser parser = this.factory.createParser(line.text().trim().replaceFirst("(
     private boolean addObject(Lines.Line record) throws IOException {
         Object[] values = null;
         try {
-JsonParser parser = this.factory.createParser(record.bytes);
+            JsonParser parser = this.factory.createParser(record.bytes);
             if (parser.nextToken() == JsonToken.START_OBJECT) {
                 Object[] fields = this.fields(parser, this.root);
                 this.rescue(record);
@@ -137,11 +137,11 @@ JsonParser parser = this.factory.createParser(record.bytes);
             return;
         }
         JsonParser parser = this.factory.createParser(record.bytes);
+        parser.nextToken();
+        for (String name = parser.nextFieldName(); name != null; name = parser.nextFieldName()) {
             parser.nextToken();
-            for (String name = parser.nextFieldName(); name != null; name = parser.nextFieldName()) {
-                parser.nextToken();
-                this.extra.replace(name, this.text(parser));
-            }
+            this.extra.replace(name, this.text(parser));
+        }
         parser.close();
     }
 
@@ -183,11 +183,13 @@ JsonParser parser = this.factory.createParser(record.bytes);
             return this.converted(node.values, this.text(parser), token.isNumeric());
         } else if (type instanceof StructType && token == JsonToken.START_OBJECT) {
             return new GenericInternalRow(this.fields(parser, node));
-        } else if (type instanceof ArrayType ? token == JsonToken.START_ARRAY : type instanceof MapType && token == JsonToken.START_OBJECT) {
+        } else if (type instanceof ArrayType
+                ? token == JsonToken.START_ARRAY
+                : type instanceof MapType && token == JsonToken.START_OBJECT) {
             return this.collection(parser, node.children[0], type instanceof MapType);
         }
         JsonParser own = this.factory.createParser(this.json(parser));
- try {
+        try {
             own.nextToken();
             if (node.other != null) {
                 return node.other.apply(own);

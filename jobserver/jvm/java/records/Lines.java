@@ -33,7 +33,9 @@ final class Lines {
 
     Lines(InputStream input, Map settings, boolean atStart) throws IOException {
         String encoding = (String) settings.get("encoding");
-        this.input = encoding == null ? input : (InputStream) new ReaderInputStream(new InputStreamReader(input, encoding), UTF_8);
+        this.input = encoding == null
+                ? input
+                : (InputStream) new ReaderInputStream(new InputStreamReader(input, encoding), UTF_8);
         this.separator = (String) ((Map) settings.get("options")).get("lineSep");
         this.reader = new LineReader(this.input, this.separator == null ? null : this.separator.getBytes(UTF_8));
         this.fallback = (String) settings.getOrDefault("fallback", "UTF-8");
@@ -56,10 +58,13 @@ final class Lines {
         Line line = new Line();
         line.end = this.separator != null ? this.separator : consumed - bytes.length == 2 ? "\r\n" : "\n";
         // Concatenated files have several byte order marks.
-        boolean isMarked = bytes.length > 2 && bytes[0] == (byte) 0xef && bytes[1] == (byte) 0xbb && bytes[2] == (byte) 0xbf;
+        boolean isMarked =
+                bytes.length > 2 && bytes[0] == (byte) 0xef && bytes[1] == (byte) 0xbb && bytes[2] == (byte) 0xbf;
         line.bytes = isMarked && (this.isFirst || !this.isRaw) ? Arrays.copyOfRange(bytes, 3, bytes.length) : bytes;
         this.isFirst = false;
-        if (!this.isRaw && line.text().indexOf(0xfffd) >= 0 && !Arrays.equals(line.text().getBytes(UTF_8), line.bytes)) {
+        if (!this.isRaw
+                && line.text().indexOf(0xfffd) >= 0
+                && !Arrays.equals(line.text().getBytes(UTF_8), line.bytes)) {
             String text = new String(line.bytes, this.fallback);
             line.bytes = text.getBytes(UTF_8);
             line.isGarbled = text.indexOf(0xfffd) >= 0;

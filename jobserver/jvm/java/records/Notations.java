@@ -26,7 +26,8 @@ final class Notations {
     Matcher match(String name, String text) {
         Matcher matcher = (Matcher) this.matchers.get(name);
         if (matcher == null) {
-            matcher = Pattern.compile((String) ((Map) this.settings.get("patterns")).get(name)).matcher("");
+            matcher = Pattern.compile((String) ((Map) this.settings.get("patterns")).get(name))
+                    .matcher("");
             this.matchers.put(name, matcher);
         }
         return matcher.reset(text).matches() ? matcher : null;
@@ -68,7 +69,9 @@ final class Notations {
     private String day(String text, String order) {
         for (Object each : (List) ((Map) this.settings.get("days")).get(order)) {
             Matcher found = this.match((String) ((List) each).get(0), text);
-            String[] parts = found == null ? null : found.replaceFirst((String) ((List) each).get(1)).split(" ");
+            String[] parts = found == null
+                    ? null
+                    : found.replaceFirst((String) ((List) each).get(1)).split(" ");
             Integer month = parts == null ? null : (Integer) ((Map) this.settings.get("months")).get(parts[1]);
             if (month != null) {
                 int year = Integer.parseInt(parts[0]), day = Integer.parseInt(parts[2]);

@@ -41,6 +41,9 @@ public final class RecordParser implements Serializable {
         if (settings.get("format").equals("csv")) {
             return new CsvRecords(lines, settings, path, columns, atStart);
         }
+        if (settings.containsKey("entry")) {
+            return new AccessLogRecords(lines, settings, path, columns);
+        }
         return new Records(lines, settings, path);
     }
 }

@@ -47,14 +47,16 @@ class Records implements Iterator {
             String names = this.extra.isEmpty() ? null : String.join(", ", this.extra.keySet());
             if (cause != null) {
                 if ("FAILFAST".equalsIgnoreCase((String) this.options.get("mode"))) {
-                    throw new IOException(String.format("Malformed record: %.200s (%s)", new Object[] {record.text(), cause}));
+                    throw new IOException(
+                            String.format("Malformed record: %.200s (%s)", new Object[] {record.text(), cause}));
                 }
                 this.extra.put("_corrupt_record", record.text());
             }
             this.extra.putIfAbsent("_file_path", this.path);
             values[values.length - 2] = UTF8String.fromString(RecordParser.JSON.writeValueAsString(this.extra));
-            values[values.length - 1] = new GenericInternalRow(
-                    new Object[] {UTF8String.fromString(this.path), UTF8String.fromString(cause), UTF8String.fromString(names)});
+            values[values.length - 1] = new GenericInternalRow(new Object[] {
+                UTF8String.fromString(this.path), UTF8String.fromString(cause), UTF8String.fromString(names)
+            });
             this.cause = null;
             this.extra.clear();
         }

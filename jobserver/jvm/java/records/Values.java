@@ -11,7 +11,8 @@ import org.apache.spark.sql.types.*;
 import scala.Function1;
 
 final class Values {
-    private static final long FIRST_DAY = LocalDate.of(1, 1, 1).toEpochDay(), LAST_DAY = LocalDate.of(9999, 12, 31).toEpochDay();
+    private static final long FIRST_DAY = LocalDate.of(1, 1, 1).toEpochDay(),
+            LAST_DAY = LocalDate.of(9999, 12, 31).toEpochDay();
 
     /** Its message completes the sentence "the value of … ". */
     private static final class Misfit extends RuntimeException {
@@ -41,14 +42,17 @@ final class Values {
         this.spark = this.isBasic || !this.isJson ? notations.spark.makeConverter(name, type, true) : null;
         this.rules = (Map) ((Map) settings.get("inferred")).getOrDefault(name, new HashMap());
         this.isInferred = !this.rules.isEmpty();
-        Object detected = ((Map) settings.getOrDefault("notations", new HashMap())).getOrDefault(name, this.rules.getOrDefault("notation", ""));
+        Object detected = ((Map) settings.getOrDefault("notations", new HashMap()))
+                .getOrDefault(name, this.rules.getOrDefault("notation", ""));
         this.notation = (String) options.getOrDefault(this.isTime ? "dates" : "decimal", detected);
-        this.hasFormat = options.containsKey(type instanceof DecimalType ? "locale" : type.typeName().replace("_ntz", "NTZ") + "Format");
+        this.hasFormat = options.containsKey(
+                type instanceof DecimalType ? "locale" : type.typeName().replace("_ntz", "NTZ") + "Format");
     }
 
     String cause(Exception error) {
         boolean isKnown = error instanceof Misfit && error.getMessage() != null;
-        return "the value of " + this.name + " " + (isKnown ? error.getMessage() : "does not fit the type " + this.type.simpleString());
+        return "the value of " + this.name + " "
+                + (isKnown ? error.getMessage() : "does not fit the type " + this.type.simpleString());
     }
 
     /** Throws if the text does not fit. `isNumber` is true for a JSON number. */
@@ -69,7 +73,9 @@ final class Values {
             return this.possible(this.time(text, isNumber));
         } else if (this.type instanceof BooleanType) {
             boolean isTrue = this.notations.match("true", text) != null;
-            return isTrue || this.notations.match("false", text) != null ? (Object) Boolean.valueOf(isTrue) : this.spark.apply(text);
+            return isTrue || this.notations.match("false", text) != null
+                    ? (Object) Boolean.valueOf(isTrue)
+                    : this.spark.apply(text);
         }
         return isNumber ? this.exact(text) : this.number(text);
     }
@@ -86,19 +92,24 @@ final class Values {
         }
         String unit = (String) this.rules.getOrDefault("unit", "");
         if (!unit.isEmpty()) {
-            text = trimmed(text.replaceFirst("\\h*" + java.util.regex.Pattern.quote(unit) + "\\h*", "")).replaceFirst("^-$", "0");
+            text = trimmed(text.replaceFirst("\\h*" + java.util.regex.Pattern.quote(unit) + "\\h*", ""))
+                    .replaceFirst("^-$", "0");
         }
-        boolean assumesPoint = this.notation.isEmpty() || this.notation.equals("point"), lenient = !this.isInferred && !this.isJson;
+        boolean assumesPoint = this.notation.isEmpty() || this.notation.equals("point"),
+                lenient = !this.isInferred && !this.isJson;
         if (this.notations.match(assumesPoint ? "plain" : "whole", text) != null) {
             return this.exact(text);
         }
         String point = this.notation.equals("comma") ? null : this.notations.number(text, "point", lenient);
         String comma = this.notation.equals("point") ? null : this.notations.number(text, "comma", lenient);
-        if (point == null ? comma != null : comma == null || point.equals(comma) || (assumesPoint && !text.contains(","))) {
+        if (point == null
+                ? comma != null
+                : comma == null || point.equals(comma) || (assumesPoint && !text.contains(","))) {
             return this.exact(point == null ? comma : point);
         }
         // Spark removes every comma from a decimal.
-        boolean isSafe = text.matches("[^.,]*") || (this.notation.isEmpty() && (point == null || this.type instanceof DecimalType));
+        boolean isSafe = text.matches("[^.,]*")
+                || (this.notation.isEmpty() && (point == null || this.type instanceof DecimalType));
         if (isSafe && !this.isInferred && !(this.type instanceof IntegralType)) {
             return this.spark.apply(this.isJson ? text.replace("INF", "Infinity") : text);
         }
@@ -118,7 +129,9 @@ final class Values {
             stored = ((Decimal) value).toJavaBigDecimal();
         } else {
             value = this.spark.apply(number.replace("INF", "Infinity"));
-            stored = this.isInferred && isWhole && number.length() > 15 ? new BigDecimal(((Number) value).doubleValue()) : null;
+            stored = this.isInferred && isWhole && number.length() > 15
+                    ? new BigDecimal(((Number) value).doubleValue())
+                    : null;
         }
         if (this.isInferred && stored != null && stored.compareTo(new BigDecimal(number)) != 0) {
             throw new Misfit("has too many digits for the type " + this.type.simpleString());
@@ -131,7 +144,8 @@ final class Values {
             return Long.valueOf(new BigDecimal(text).scaleByPowerOfTen(6).longValueExact());
         }
         boolean isDate = this.type instanceof DateType;
-        if (this.hasFormat || (!(isDate && this.isInferred && text.length() > 10) && this.notations.match("iso", text) != null)) {
+        if (this.hasFormat
+                || (!(isDate && this.isInferred && text.length() > 10) && this.notations.match("iso", text) != null)) {
             return this.spark.apply(text);
         }
         String iso = this.notations.time(text, this.notation.isEmpty() ? "dmy" : this.notation);
@@ -152,10 +166,13 @@ final class Values {
 
     /** Allows a day on either side, because 9999-12-31 23:59 in a western time zone is in the year 10000 in UTC. */
     private Object possible(Object time) {
-        long day = time instanceof Long ? Math.floorDiv(((Long) time).longValue(), 86400000000L) : ((Integer) time).longValue();
+        long day = time instanceof Long
+                ? Math.floorDiv(((Long) time).longValue(), 86400000000L)
+                : ((Integer) time).longValue();
         int margin = this.type instanceof TimestampType ? 1 : 0;
         if (day < FIRST_DAY - margin || day > LAST_DAY + margin) {
-            throw new Misfit("is not within the years 1 to 9999; read Unix milliseconds as bigint, and use timestamp_millis");
+            throw new Misfit(
+                    "is not within the years 1 to 9999; read Unix milliseconds as bigint, and use timestamp_millis");
         }
         return time;
     }
