@@ -26,7 +26,6 @@ from jobserver.driver.objects.commits import (
 )
 from jobserver.driver.objects.held import ObjectStorage, PendingSegment, WrittenSegment
 from jobserver.driver.objects.job_records import JobRecords
-from jobserver.driver.objects.rewrites import Rewrites
 from jobserver.driver.objects.small_appends import SmallAppends
 from jobserver.driver.objects.versions import Versions
 from jobserver.model import AttemptRef
@@ -40,7 +39,6 @@ class Appends:
         versions: Versions,
         storage: ObjectStorage,
         commits: Commits,
-        rewrites: Rewrites,
         job_records: JobRecords,
         small: SmallAppends,
         read_through_views: Callable[[str, Any], list[str]],
@@ -48,7 +46,6 @@ class Appends:
         self._versions = versions
         self._storage = storage
         self._commits = commits
-        self.check, self.set_retention = commits.check, rewrites.set_retention
         self._small = small
         self.job_records = job_records
         self._read_through_views = read_through_views

@@ -115,7 +115,7 @@ class Registry:
             storage, self.commits, job_records, lambda ids: cleanup.note_burst(ids)
         )
         self.appends: Appends = Appends(
-            self._versions, storage, self.commits, self.rewrites, job_records, self.small_appends,
+            self._versions, storage, self.commits, job_records, self.small_appends,
             lambda name, frame: self.derived.read_through_views(name, frame),
         )  # fmt: skip
         self.derived = DerivedFrames(

@@ -109,17 +109,22 @@ def test_rows_and_errors_are_those_of_a_parquet_table(context):
     assert (jobs, commands > 0, spark_work(context)) == (0, True, [0, commands])
     invalid = [(f"(i, v, n) values {rows}", None) for rows in INVALID]
     assert run("ours", invalid) == run("plain", invalid)
+    # Spark 3.5 cannot write to a Parquet table if the statement omits a CHAR or VARCHAR column.
+    as_strings = re.sub(r"\w*char\(3\)", "string", COLUMNS)
+    context.sql(f"create table strings ({as_strings}) using parquet")
     context.python(
         """
     for kind in ("datetime", "int96"):
         spark.conf.set(f"spark.sql.parquet.{kind}RebaseModeInWrite", "CORRECTED")
     for text, args in json.loads(config["cases"]):
-        spark.sql(f"insert into plain {text}", args)
+        spark.sql(f"insert into {'plain' if 'v, c' in text else 'strings'} {text}", args)
 import json""",
         cases=json.dumps(PLANNED + OTHERS),
     )
-    ours, plain = context.results(*(f"select to_json(struct(*)) from {table}" for table in ("ours", "plain")))
-    assert ours == sorted(plain * 2, key=str)
+    ours, plain, strings = context.results(
+        *(f"select to_json(struct(*)) from {table}" for table in ("ours", "plain", "strings"))
+    )
+    assert ours == sorted((plain + strings) * 2, key=str)
 
 
 def test_a_plan_follows_the_table_and_keeps_no_time(context):

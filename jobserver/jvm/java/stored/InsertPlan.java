@@ -53,7 +53,7 @@ public final class InsertPlan {
         for (; plan instanceof Project; plan = ((Project) plan).child()) {
             Project step = (Project) plan;
             steps.add(0, SessionParts.list(BindReferences.bindReferences(
-                    step.projectList(), package$.MODULE$.AttributeSeq(step.child().output()))));
+                    NamedTables.seq(SessionParts.list(step.projectList())), package$.MODULE$.AttributeSeq(step.child().output()))));
         }
         LocalRelation values = (LocalRelation) this.evaluate(text, args, false);
         StructType table = relationOf(statement).schema();
