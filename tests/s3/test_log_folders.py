@@ -15,12 +15,12 @@ from tests.s3.conftest import ClusterOnMinio
 from tests.unit.driver.ingest.test_rotations import Log
 
 REPLAY = """
-import gzip, time
+import gzip, json, time
 
 def run(spark, env, config):
     path = lambda name: spark._jvm.org.apache.hadoop.fs.Path(ROOT + name)
     system, before, writers = path("/").getFileSystem(spark._jsc.hadoopConfiguration()), {}, {}
-    for state in STATES:
+    for state in json.load(open(STATES)):
         for inode in before.keys() - state.keys():
             system.delete(path(before[inode][0]), False)
         for inode, (name, text) in state.items():
@@ -38,7 +38,7 @@ def run(spark, env, config):
                 else:
                     writers[inode].hflush()  # the file stays open, so listings show a stale length
         before = state
-        time.sleep(0.1)
+        time.sleep(0.05)
 """
 
 
@@ -68,15 +68,14 @@ def live(minio, tmp_path_factory):
 
 
 @pytest.mark.parametrize("system", ["s3", "hdfs"])
-def test_each_line_of_a_remote_log_folder_is_stored_once(live, system, request):
+def test_each_line_of_a_remote_log_folder_is_stored_once(live, system, request, tmp_path):
     root = f"s3a://{BUCKET}/logs" if system == "s3" else f"{request.getfixturevalue('hdfs').url}/logs"
     site, history = Site(*live, f"{root}/i[n]"), states(1)
     site.sql("DROP STREAMING TABLE IF EXISTS plays")
     site.sql(site.create("format => 'text'"))
-    code = site.live.upload(
-        f"ROOT, STATES = {root!r}, {json.dumps(history)}{REPLAY}", name=f"replay_{system}"
-    )
-    site.live.value(code, f"replay_{system}:run", site.context)
+    (file := tmp_path / "states.json").write_text(json.dumps(history))
+    code = site.live.upload(f"ROOT, STATES = {root!r}, {str(file)!r}{REPLAY}", name=f"replay_{system}")
+    site.live.value(code, f"replay_{system}:run", site.context, timeout=PATIENCE)
     kept = {line for _, text in history[-1].values() for line in text.splitlines()}
     stored = site.live.eventually(
         lambda: [line for (line,) in site.sql("TABLE plays")], kept.issubset, PATIENCE

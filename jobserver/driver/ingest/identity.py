@@ -72,7 +72,7 @@ def verdict(
         return Verdict.SAME if path != track.path == unpacked(path) else Verdict.NEW
     has_grown, has_name = scan.length > track.length, basename(path) == basename(track.path)
     if not track.offset or (scan.stat.modified == track.stat.modified and not has_grown):
-        return Verdict.SAME
+        return Verdict.SAME if is_prompt or path == track.path or not track.offset else Verdict.PROBABLY_SAME
     if not is_prompt:
         is_back = has_grown and (path == track.path or is_derived) and is_live
         return Verdict.PROBABLY_SAME if is_back else Verdict.NEW

@@ -112,6 +112,7 @@ class Tracker:
     def cleaned(self, paths: Collection[str]) -> None:
         for number in [self.tracks.at[path] for path in paths]:
             self.tracks.put(number, self.tracks.all[number]._replace(status="cleaned"))
+            self._search_until = self.listings
             self.absent[number] = self.listings, self.now
 
     def refresh(self, paths: Collection[str] | None) -> None:

@@ -121,7 +121,6 @@ public final class InputSource implements Source {
 
     public void stop() {
         STARTING.remove(this.id, this);
-        this.fail("The stream has stopped");
     }
 
     public String toString() {
