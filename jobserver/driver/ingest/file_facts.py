@@ -53,6 +53,11 @@ class Head(NamedTuple):
         has_full_key = not self.is_packed and len(self.data) >= self.preamble + KEY_BYTES
         return self.stat == scan.stat or (has_full_key and self.stat.tag == scan.stat.tag)
 
+    def may_copy(self, original: Head) -> bool:
+        """In a mirror of a log folder, a copy can also be ahead of its original."""
+        is_ahead = self.data.startswith(original.data) and b"\n" in original.data[original.preamble :]
+        return is_ahead or original.data.startswith(self.data)
+
     def has_lines_of(self, track: Track) -> bool:
         """Whether the two agree in the lines that both have."""
         return (own := self.lines()).startswith(track.lines) or track.lines.startswith(own)

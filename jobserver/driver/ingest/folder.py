@@ -25,6 +25,8 @@ from jobserver.pyspark_compat import handles
 from jobserver.tabular.errors import UnreadableFile
 
 _ARCHIVE = re.compile(r"(?i)\.(zip|7z|rar|xz|tgz|tar(\.\w+)?)\Z")
+_DOWNLOAD = re.compile(r"\.(gz|bz2|parquet)\.(?!\d+\Z)[0-9a-fA-F]{8}\Z")
+"""The temporary name of a download with a random suffix."""
 _PER_CALL = 250
 """Limits the JVM's memory for the heads of files."""
 
@@ -73,7 +75,9 @@ class InputFolder:
         return {
             path: stat and Stat(*stat)
             for path, stat in json.loads(text).items()
-            if path not in self._skipped and not path.lower().endswith(self._temporary)
+            if path not in self._skipped
+            and not path.lower().endswith(self._temporary)
+            and not _DOWNLOAD.search(path)
         }
 
     def read_by_spark(self, log_url: str, last: int) -> dict[str, int]:
@@ -134,9 +138,11 @@ class InputFolder:
         """Network file systems also refuse leases on files that nobody has open."""
         return self.is_local and not self._listing.storeType().startswith(("nfs", "cifs", "smb"))
 
-    def _head(self, stat: list[int], encoded: str, is_packed: bool, is_open: bool) -> Head:
+    def _head(self, stat: list[int], encoded: str, is_packed: bool, is_open: bool) -> Head | str:
         """A rotated log can consist of its header, which says nothing about its identity."""
         data, options, preamble = b64decode(encoded), self._source.options, 0
+        if data.startswith(b"\x1f\x8b\x08") and not is_packed:
+            return "it is compressed with gzip, but its name does not end with .gz"
         if self._source.format == "access_log" and (found := re.match(rb"(#[^\r\n]*\r?\n)+", data)):
             preamble = found.end()
         elif self._source.format == "csv" and options.get("header", "").lower() != "false":

@@ -24,6 +24,8 @@ from jobserver.model.streams import INPUT_CHANGED
 POLL_INTERVAL, REMOTE_IDLE_INTERVAL = 0.2, 5.0
 BUSY_FACTOR, IDLE_FACTOR = 4, 50
 """The pause between two listings, as a multiple of the time that one takes."""
+MANY_KEPT = 10
+"""A few quiet logs are normal, but this many suggest that files accumulate."""
 
 
 class Follower:
@@ -151,7 +153,10 @@ class Follower:
     def _inherit(self) -> dict[int, Track]:
         offsets = self._store.files.read(f"{self._stream}/offsets/{self._stored.number}")
         [last], folder = re.findall(rb'"logOffset":(\d+)', offsets), self._files.folder()
-        listed = folder.changes(None)
+        if not (listed := folder.changes(None)):  # it may be a mount point without its file system
+            raise Unlistable(
+                f"The folder {self._files.source.path} is empty. The stream continues when it has a file."
+            )
         times = folder.read_by_spark(self._store.url(f"{self._location}/sources/0"), int(last))
         tracks = list(inherited.tracks(folder, {path: at for path, at in times.items() if path in listed}))
         text = "{0.path} changed after an earlier release had read it. The table may lack lines before byte {0.offset}."
@@ -174,6 +179,19 @@ class Follower:
                 "folder, resume it with CREATE OR REFRESH STREAMING TABLE."
             )
             return
+        yesterday, tracks = (
+            (time.time() - 86400) * 1e6,
+            map(tracker.tracks.all.__getitem__, tracker.tracks.at.values()),
+        )
+        kept = [
+            one.path
+            for one in tracks
+            if (one.role == "live" or one.is_doubtful) and one.stat.modified < yesterday
+        ]
+        if len(kept) >= MANY_KEPT:
+            self._uncleaned = (
+                f"cleanSource keeps {len(kept)} old files that may grow or were reported, such as {kept[0]}."
+            )
         finished = [one for one in tracker.finished() if not self._folder.has_writer(one.path)]
         if finished and self._tables.begin_cleaning(self._name, self._table):
             results = self._folder.remove(finished)
@@ -181,4 +199,4 @@ class Follower:
             failed = (
                 f"cleanSource cannot remove {path}: {error}" for path, error in results.items() if error
             )
-            self._uncleaned = next(failed, None)
+            self._uncleaned = next(failed, self._uncleaned)

@@ -14,7 +14,17 @@ from posixpath import basename, dirname
 from jobserver.driver.ingest.file_facts import Head, Scan, Track
 
 PACKED = (".gz", ".bz2", ".zst", ".lz4", ".snappy", ".deflate")
-TEMPORARY = (".tmp", ".temp", ".part", ".partial", ".filepart", ".crdownload", ".inprogress", "._copying_")
+TEMPORARY = (
+    ".tmp",
+    ".temp",
+    ".part",
+    ".partial",
+    ".filepart",
+    ".crdownload",
+    ".gstmp",
+    ".inprogress",
+    "._copying_",
+)
 _ROTATION = re.compile(r"(?:\.\d[\d._:T-]*|[-_](?:19|20)\d\d-?\d\d[\d._:T-]*|[-_]\d{10}|\.old|\.bak)\Z")
 _NUMBER = re.compile(r"[._-](?=\d)")
 _LOG = re.compile(r"(?<!\.\d)(?<!\.\d\d)[._/](log|out|err)\Z|/(syslog|messages|current)\Z")
@@ -61,25 +71,52 @@ def verdict(
 ) -> Verdict:
     """Compares a file with a track that has left its path. `is_prompt`: the file appeared when the track disappeared."""
     is_derived, is_live = basename(track.path) in former_names(path), track.role != "delivered"
-    has_key = head.key(track.key[0]) == track.key
+    has_key, is_rewrite = (
+        head.key(track.key[0]) == track.key,
+        path == track.path and track.status == "missing",
+    )
     if scan.marks.get(track.offset) != track.mark or not (has_key or track.offset):
+        if not (
+            track.offset
+            and (has_key or scan.length < track.key[0])
+            and head.lines()
+            and head.has_lines_of(track)
+        ):
+            return Verdict.NEW
         # With copytruncate, the table can have lines that were written between the copy and the truncation.
-        begins_alike = (has_key or scan.length < track.key[0]) and head.lines() and head.has_lines_of(track)
-        if is_prompt and is_derived and begins_alike and scan.length < track.offset:
+        if is_prompt and is_derived and scan.length < track.offset:
             return Verdict.SHORTER_COPY if scan.stat.modified <= track.stat.modified else Verdict.PROBABLY_NEW
-        return Verdict.NEW
-    if track.status == "cleaned":
-        return Verdict.SAME if path != track.path == unpacked(path) else Verdict.NEW
-    has_grown, has_name = scan.length > track.length, basename(path) == basename(track.path)
-    if not track.offset or (scan.stat.modified == track.stat.modified and not has_grown):
-        return Verdict.SAME if is_prompt or path == track.path or not track.offset else Verdict.PROBABLY_SAME
-    if not is_prompt:
-        is_back = has_grown and (path == track.path or is_derived) and is_live
-        return Verdict.PROBABLY_SAME if is_back else Verdict.NEW
-    if path == track.path and not has_grown:
-        return Verdict.NEW
-    is_below = dirname(path).startswith(dirname(track.path) + "/")
-    is_rotation = is_below if has_name else family(path) == family(track.path)
-    if is_rotation or (is_live and (is_derived or has_grown)):
+        return Verdict.PROBABLY_NEW if is_rewrite else Verdict.NEW
+    has_grown = scan.length > track.length
+    is_unchanged = scan.stat.modified == track.stat.modified and not has_grown
+    if not track.offset or (is_unchanged and (is_prompt or path == track.path)) or (is_rewrite and has_grown):
         return Verdict.SAME
-    return Verdict.PROBABLY_SAME if has_grown or has_objects or is_derived else Verdict.PROBABLY_NEW
+    if path == track.path:
+        return Verdict.PROBABLY_SAME if is_rewrite or (is_live and has_grown) else Verdict.PROBABLY_NEW
+    if track.status == "cleaned":
+        return Verdict.SAME if track.path == unpacked(path) else Verdict.NEW
+    if not is_prompt:
+        is_late = _is_rotation(track.path, path) and family(path) != unpacked(basename(path))
+        return (
+            Verdict.PROBABLY_SAME
+            if is_unchanged or is_late or (is_live and is_derived and has_grown)
+            else Verdict.NEW
+        )
+    is_log = is_live and (is_derived or (has_grown and is_log_name(track.path)))
+    if is_log or _is_rotation(track.path, path):
+        return Verdict.SAME
+    is_sibling = family(path) == family(track.path)  # another day, or another partition
+    return (
+        Verdict.PROBABLY_SAME
+        if (has_grown or has_objects or is_derived) and not is_sibling
+        else Verdict.PROBABLY_NEW
+    )
+
+
+def _is_rotation(old: str, new: str) -> bool:
+    """A rotation changes a file's number, but never its date."""
+    if basename(old) == basename(new):
+        return dirname(new).startswith(dirname(old) + "/")
+    name = unpacked(basename(old))
+    has_date = re.search(r"\d{4}", name.removeprefix(family(old)))
+    return family(old) == family(new) and (not has_date or basename(new).startswith(name))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from posixpath import basename
 
 from jobserver.driver.ingest import identity
@@ -91,7 +92,7 @@ class Poll:
             look.keys = tracks.keys_in(look.head)
             for other in others:
                 look.keys += [track.key] if (track := tracks.of(other)) else []
-                if isinstance(head := heads.get(other), Head) and head.data.startswith(look.head.data):
+                if isinstance(head := heads.get(other), Head) and look.head.may_copy(head):
                     pending.original, look.is_held = other, self._now - pending.since < LONG_QUIET
             keys.update(look.keys)
         if (
@@ -103,11 +104,26 @@ class Poll:
         for path in looks.keys() - self._pending.keys():
             del looks[path]
         self._find_candidates(looks, keys)
+        for path in () if self._folder.has_objects else looks.keys() & originals.keys():
+            self._hold_rewrite(path, looks[path])
+
+    def _hold_rewrite(self, path: str, look: _Look) -> None:
+        """An upload that overwrites a file may yet reach its old content."""
+        head, tracks = look.head, self._tracks
+        for old in map(tracks.all.__getitem__, look.candidates & self._tracker.missing):
+            if (
+                old.path == path
+                and not head.is_packed
+                and head.stat.size < old.offset
+                and head.has_lines_of(old)
+            ):
+                look.is_held |= not self._is_quiet(path, old, head)
 
     def _find_candidates(self, looks: Mapping[str, _Look], keys: Collection[Key]) -> None:
         """Thousands of files can have the same header, so tracks with the file's time or a related name come first."""
         index = defaultdict[object, list[int]](list)
         for number in self._tracker.missing:
+            index[self._tracks.all[number].path].append(number)
             index[basename(self._tracks.all[number].path)].append(number)
         for key in keys:
             absent = (number for number in self._tracks.with_key(key) if number in self._absent)
@@ -118,6 +134,7 @@ class Poll:
         for path, look in looks.items() if index else ():
             hints = look.head.stat.modified, identity.family(path), path, None
             for entry in (
+                path,
                 *identity.former_names(path),
                 *((key, hint) for key in look.keys or () for hint in hints),
             ):
@@ -180,9 +197,9 @@ class Poll:
                 yield path, number, self._moved(number, path, scans[path], verdict)
         for path in strangers:
             if path not in self._tracks.at and not (look := looks[path]).is_held:
-                if (other := self._pending[path].original) and self._is_stored(look):
+                if (other := self._pending[path].original or self._hard_link(look)) and self._is_stored(look):
                     self._tracker.doubt(
-                        f"{path} ({scans[path].length} bytes) may be a copy of {other}. Both were stored."
+                        f"{path} ({scans[path].length} bytes) may repeat lines that were read from {other}. Both were stored."
                     )
                 track = Track(path, look.head.stat, look.head.key())
                 yield (
@@ -190,6 +207,16 @@ class Poll:
                     self._tracks.new_number(),
                     track._replace(role="live") if identity.is_log_name(path) else track,
                 )
+
+    def _hard_link(self, look: _Look) -> str | None:
+        if self._folder.has_objects or not look.head.stat.tag:
+            return None
+        alike = (one for key in (look.head.key(), *(look.keys or ())) for one in self._tracks.with_key(key))
+        tracks = map(self._tracks.all.__getitem__, islice(alike, MAX_CANDIDATES))
+        return next(
+            (one.path for one in tracks if one.status == "present" and one.stat.tag == look.head.stat.tag),
+            None,
+        )
 
     def _is_stored(self, look: _Look) -> bool:
         """Whether the table probably has the first lines of this file from another one."""
@@ -234,7 +261,9 @@ class Poll:
                 f"{path} begins with the {track.offset} bytes that were stored from {track.path}, which is gone. "
                 f"They were not stored again."
             )
-            track = track._replace(is_doubtful=True)
+            track = track._replace(
+                is_doubtful=track.is_doubtful or path != track.path or track.length > MARKED_BYTES
+            )
         elif verdict is Verdict.SHORTER_COPY:
             track = track._replace(offset=scan.length, mark=scan.marks[scan.length], is_cut=False)
         if track.role == "live" and basename(path) != basename(track.path):

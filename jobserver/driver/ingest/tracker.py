@@ -56,6 +56,7 @@ class Tracker:
         self.absent = {number: (0, now) for number, one in saved.items() if one.status != "present"}
         self.missing = {number for number, one in saved.items() if one.status == "missing"}
         self._search_until = 0
+        self._unexamined: list[tuple[int, float, str, Stat]] = []
 
     @property
     def wants_listing(self) -> bool:
@@ -130,7 +131,13 @@ class Tracker:
         self.tracks.set_listed(path, stat)
         self._active.pop(path, None)
         if stat is None:
-            self.pending.pop(path, None)
+            if (
+                (unread := self.pending.pop(path, None))
+                and before
+                and before.size
+                and not (track or unread.original)
+            ):
+                self._unexamined.append((self.listings, self.now, path, before))
             self.displace(path)
             return
         if before or not stat.size or identity.is_log_name(path) or self.listings == 1:
@@ -206,10 +213,31 @@ class Tracker:
                     f"{track.path} was truncated or replaced after {track.offset} bytes, and the folder "
                     f"has no rotated copy. Any later lines are missing."
                 )
+        self._report_unexamined()
         if not tracks.listed:  # the folder may be a mount point without its file system
             self._empty_at = self.now
         if self.now - self._empty_at >= LONG_QUIET:
             self._forget()
+
+    def _report_unexamined(self) -> None:
+        """Reports the files that disappeared before their turn, unless they seem to have been renamed."""
+        overdue = [
+            one
+            for one in self._unexamined
+            if one[0] + SEARCH_LISTINGS < self.listings and one[1] + QUIET <= self.now
+        ]
+        if not overdue:
+            return
+        del self._unexamined[: len(overdue)]
+        listed = self.tracks.listed
+        stats = {one[:2] for one in (*listed.values(), *(track.stat for track in self.tracks.all.values()))}
+        rotated = {name for path in listed if (name := identity.family(path)) != basename(path)}
+        if gone := [
+            path
+            for *_, path, stat in overdue
+            if stat[:2] not in stats and identity.family(path) not in rotated
+        ]:
+            self.doubt(f"Files that disappeared before they were read: {len(gone)}, such as {gone[0]}.")
 
     def _forget(self) -> None:
         tracks, expired = self.tracks, []
@@ -231,7 +259,9 @@ class Tracker:
             if (stat := tracks.listed[path]).size and not ((track := tracks.of(path)) and track.stat == stat)
         }  # fmt: skip
         searched = min([self.listings, *unknown.values()]) - SEARCH_LISTINGS
-        overdue = [one for one in overdue if self.absent[one][0] < searched]
+        overdue = [
+            one for one in overdue if self.absent[one][0] < searched and tracks.all[one].path not in unknown
+        ]
         rotating = {name for path in unknown if overdue and (name := identity.family(path)) != basename(path)}
         return [one for one in overdue if identity.family(tracks.all[one].path) not in rotating]
 

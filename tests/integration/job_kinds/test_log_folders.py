@@ -36,6 +36,7 @@ def has_no_problem(site):
 def test_a_growing_log_is_stored_once_through_its_rotations(site):
     log = site.folder / "app-09:00.log"
     log.write_text(ids(0, 10) + '{"id"')
+    (site.folder / "latest").symlink_to(log.name)
     upload = site.put("a.json.tmp", ids(40, 50))
     site.sql(site.create(IDS))
     has_ids(site, 10)
@@ -66,7 +67,7 @@ def test_a_rotation_that_overtakes_a_batch_does_not_fail_the_stream(site):
     site.put("both/b.log", ids(20, 30))
     has_ids(site, 30)
     [after] = has_no_problem(site)
-    assert site.live.job(after["jobId"])["attempt"] == 1
+    assert site.live.get(f"/jobs/{after['jobId']}/progress")["attempt"] == 1
     assert after["startedAt"] != before["startedAt"]
 
 

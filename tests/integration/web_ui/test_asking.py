@@ -67,7 +67,7 @@ select '😀', id / (id - id) from early; drop schema crm cascade""")
 async def test_logs_become_a_summary_in_sql_alone(visit, live, tmp_path):
     now = datetime.now(UTC).isoformat()
     lines = [json.dumps({"at": now, "site": "blog", "ms": ms}) for ms in (100, 147)]
-    (tmp_path / "plays.json").write_text("\n".join(lines))
+    (tmp_path / "plays.json").write_text("\n".join(lines) + "\n")
     query = "SELECT * FROM hourly WHERE hour > now() - INTERVAL 1 DAY;"
     tab = await visit("ask")
     await tab.ask(f"""CREATE STREAMING TABLE plays AS

@@ -129,7 +129,8 @@ final class InputFile implements Closeable {
 
     /** Up to `count` bytes of the content. */
     byte[] read(long offset, long count) throws IOException {
-        byte[] bytes = new byte[(int) Math.max(0L, Math.min(count, this.codec == null ? this.length() - offset : count))];
+        byte[] bytes =
+                new byte[(int) Math.max(0L, Math.min(count, this.codec == null ? this.length() - offset : count))];
         int read = bytes.length == 0 || this.size == 0 ? 0 : IOUtils.read(this.from(offset), bytes);
         return read == bytes.length ? bytes : Arrays.copyOf(bytes, read);
     }
@@ -207,7 +208,8 @@ final class InputFile implements Closeable {
 
     /** Whether the content has this key, which is a length and the CRC-32 of that many first bytes. */
     boolean hasKey(com.fasterxml.jackson.databind.JsonNode key) throws IOException {
-        return crc(this.read(0L, key.required(0).asLong()), WINDOW) == key.required(1).asLong();
+        return crc(this.read(0L, key.required(0).asLong()), WINDOW)
+                == key.required(1).asLong();
     }
 
     private InputStream seek(long position) throws IOException {

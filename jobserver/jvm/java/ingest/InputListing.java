@@ -39,7 +39,9 @@ public final class InputListing {
             String glob = (String) each, root = rootOf(glob);
             List stat = InputFile.stat(root, this.conf);
             exists |= stat != null;
-            String[] steps = root.equals(glob) ? new String[0] : glob.substring(root.length()).split("/");
+            String[] steps = root.equals(glob)
+                    ? new String[0]
+                    : glob.substring(root.length()).split("/");
             this.walk(root, stat, steps, 0, found);
         }
         if (!exists) {
@@ -48,6 +50,11 @@ public final class InputListing {
         String sinkLog = this.pattern + "/_spark_metadata"; // lists the files that a Spark stream has committed
         if (!found.containsKey(this.pattern) && InputFile.stat(sinkLog, this.conf) != null) {
             found.keySet().retainAll(this.inSparkLog(sinkLog, -1L, found).keySet());
+        }
+        for (Object path : found.keySet().toArray()) {
+            if (this.known.get(path) == null && isLinkInto(InputFile.local((String) path), found)) {
+                found.remove(path);
+            }
         }
         for (Object path : found.keySet()) {
             if (!found.get(path).equals(this.known.remove(path))) {
@@ -133,7 +140,21 @@ public final class InputListing {
 
     /** The type of a local folder's file system. */
     public String storeType() throws IOException {
-        return Files.getFileStore(InputFile.local(rootOf(this.pattern)).toPath()).type();
+        return Files.getFileStore(InputFile.local(rootOf(this.pattern)).toPath())
+                .type();
+    }
+
+    /** Some servers keep a symbolic link to their current log beside it. */
+    private static boolean isLinkInto(File file, Map listed) {
+        try {
+            if (file == null || !Files.isSymbolicLink(file.toPath())) {
+                return false;
+            }
+            java.nio.file.Path target = file.toPath().resolveSibling(Files.readSymbolicLink(file.toPath()));
+            return listed.containsKey("file:" + target.normalize());
+        } catch (IOException removed) {
+            return true;
+        }
     }
 
     private static String rootOf(String glob) {
@@ -154,7 +175,8 @@ public final class InputListing {
                 }
                 return found;
             }
-            DirectoryStream entries = Files.newDirectoryStream(InputFile.local(folder).toPath());
+            DirectoryStream entries =
+                    Files.newDirectoryStream(InputFile.local(folder).toPath());
             try {
                 for (Object each : entries) {
                     java.nio.file.Path entry = (java.nio.file.Path) each;

@@ -33,7 +33,8 @@ public final class InputProbes {
                 final JsonNode request = (JsonNode) each;
                 results.add(pool.submit(new Callable() {
                     public Object call() throws IOException {
-                        return InputProbes.this.serve(action, request.required(0).asText(), request);
+                        return InputProbes.this.serve(
+                                action, request.required(0).asText(), request);
                     }
                 }));
             }
@@ -50,7 +51,8 @@ public final class InputProbes {
         InputFile file = null;
         try {
             if (action.equals("remove")) {
-                return this.remove(path, request.required(1), request.required(2).textValue());
+                return this.remove(
+                        path, request.required(1), request.required(2).textValue());
             }
             if (action.equals("head")) {
                 Boolean isOpen = Boolean.valueOf(this.isOpen(path));
@@ -63,7 +65,9 @@ public final class InputProbes {
             for (Object offset : request.required(3)) {
                 offsets.add(Long.valueOf(((JsonNode) offset).asLong()));
             }
-            Object scan = file.codec == null ? this.scan(file, request.required(2).binaryValue(), offsets) : unpack(file, offsets);
+            Object scan = file.codec == null
+                    ? this.scan(file, request.required(2).binaryValue(), offsets)
+                    : unpack(file, offsets);
             List after = InputFile.stat(path, this.conf);
             return after != null && after.contains(file.stat.get(2)) && file.hasKey(request.required(1)) ? scan : null;
         } catch (IOException error) {
@@ -76,12 +80,14 @@ public final class InputProbes {
 
     private boolean isOpen(String path) throws IOException {
         FileSystem system = InputFile.local(path) == null ? new Path(path).getFileSystem(this.conf) : null;
-        return system instanceof DistributedFileSystem && !((DistributedFileSystem) system).isFileClosed(new Path(path));
+        return system instanceof DistributedFileSystem
+                && !((DistributedFileSystem) system).isFileClosed(new Path(path));
     }
 
     private Object scan(InputFile file, byte[] terminator, TreeSet offsets) throws IOException {
         long length = file.length();
-        if (this.codecs == null && (length < 12 || !new String(file.read(length - 4, 4L), "UTF-8").matches("PAR[1E]"))) {
+        if (this.codecs == null
+                && (length < 12 || !new String(file.read(length - 4, 4L), "UTF-8").matches("PAR[1E]"))) {
             throw new IOException("it has no Parquet footer");
         }
         Long end = Long.valueOf(this.codecs == null ? length : file.lastBoundary(terminator, 0L, length));

@@ -45,7 +45,8 @@ public final class InputReader implements FlatMapFunction {
     scala.Function1 parquet;
 
     /** The last column of `schema` is `_metadata`. Without a `parser`, the files are Parquet, with these `options`. */
-    public InputReader(SparkSession session, StructType schema, RecordParser parser, scala.collection.immutable.Map options) {
+    public InputReader(
+            SparkSession session, StructType schema, RecordParser parser, scala.collection.immutable.Map options) {
         this.session = session;
         this.schema = schema;
         this.parser = parser;
@@ -55,8 +56,8 @@ public final class InputReader implements FlatMapFunction {
             Configuration raw = new Configuration(hadoop);
             raw.set("fs.file.impl", "org.apache.hadoop.fs.RawLocalFileSystem");
             raw.set("fs.file.impl.disable.cache", "true");
-            StructType data = new StructType(
-                    (org.apache.spark.sql.types.StructField[]) Arrays.copyOf(schema.fields(), schema.length() - 1))
+            StructType data = new StructType((org.apache.spark.sql.types.StructField[])
+                            Arrays.copyOf(schema.fields(), schema.length() - 1))
                     .add(ParquetFileFormat.ROW_INDEX_TEMPORARY_COLUMN_NAME(), "long");
             this.parquet = new ParquetFileFormat()
                     .buildReaderWithPartitionValues(
@@ -67,7 +68,10 @@ public final class InputReader implements FlatMapFunction {
     /** The rows of `tasks`, which has one JSON array of pieces on each line. */
     public Dataset frame(String tasks, boolean isStreaming) throws ReflectiveOperationException {
         List lines = Arrays.asList((Object[]) tasks.split("\n"));
-        Object rows = new JavaSparkContext(this.session.sparkContext()).parallelize(lines, lines.size()).flatMap(this).rdd();
+        Object rows = new JavaSparkContext(this.session.sparkContext())
+                .parallelize(lines, lines.size())
+                .flatMap(this)
+                .rdd();
         Object[] given = {rows, this.schema, Boolean.valueOf(isStreaming)};
         return (Dataset) Reflection.call(this.session, "internalCreateDataFrame", given);
     }
@@ -163,10 +167,14 @@ public final class InputReader implements FlatMapFunction {
 
         private void verify() throws IOException {
             boolean isSame = this.file.codec == null
-                    ? this.file.mark(this.number("end")).equals(this.piece.required("mark").asText())
-                    : this.file.stat.get(0).equals(Long.valueOf(this.number("size"))) && this.file.hasKey(this.piece.required("key"));
+                    ? this.file
+                            .mark(this.number("end"))
+                            .equals(this.piece.required("mark").asText())
+                    : this.file.stat.get(0).equals(Long.valueOf(this.number("size")))
+                            && this.file.hasKey(this.piece.required("key"));
             if (!isSame) {
-                throw new IllegalStateException(CHANGED + ": " + this.piece.required("path").asText());
+                throw new IllegalStateException(
+                        CHANGED + ": " + this.piece.required("path").asText());
             }
         }
 
@@ -177,25 +185,38 @@ public final class InputReader implements FlatMapFunction {
             UTF8String name = UTF8String.fromString(url.substring(url.lastIndexOf('/') + 1));
             long millis = this.number("modified") / 1000;
             Object[] facts = {UTF8String.fromString(url), name, size, start, length, Long.valueOf(millis * 1000)};
-            this.metadata = new GenericInternalRow(this.reader.parser == null ? Arrays.copyOf(facts, facts.length + 1) : facts);
+            this.metadata =
+                    new GenericInternalRow(this.reader.parser == null ? Arrays.copyOf(facts, facts.length + 1) : facts);
             this.joined.withRight(new GenericInternalRow(new Object[] {this.metadata}));
             org.apache.spark.rdd.InputFileBlockHolder.set(url.replaceFirst("^file:/", "file:///"), from, to - from);
             if (this.reader.parser == null) {
-                Object[] fields = {InternalRow.empty(), SparkPath.fromPath(path), start, length, new String[0], Long.valueOf(millis), size};
+                Object[] fields = {
+                    InternalRow.empty(),
+                    SparkPath.fromPath(path),
+                    start,
+                    length,
+                    new String[0],
+                    Long.valueOf(millis),
+                    size
+                };
                 Object found = this.reader.parquet.apply(CaseClasses.create(PartitionedFile.class, fields));
                 return scala.collection.JavaConverters.asJavaIterator((scala.collection.Iterator) found);
             }
             byte[] terminator = this.piece.required("terminator").binaryValue();
             from = this.file.lastBoundary(terminator, this.number("start"), from);
             to = to == this.number("end") ? to : this.file.lastBoundary(terminator, this.number("start"), to);
-            if (from == this.number("start") && this.piece.required("is_cut").asBoolean()) { // the stored line's own break
-                from += Arrays.equals(this.file.read(from, (long) terminator.length), terminator) ? terminator.length : 0;
+            if (from == this.number("start")
+                    && this.piece.required("is_cut").asBoolean()) { // the stored line's own break
+                from += Arrays.equals(this.file.read(from, (long) terminator.length), terminator)
+                        ? terminator.length
+                        : 0;
             }
             if (from >= to) {
                 return Collections.emptyIterator();
             }
             InputStream records = new BoundedInputStream(this.file.from(from), to - from);
-            return this.reader.parser.read(records, this.piece.required("dialect").asText(), from == 0, url);
+            return this.reader.parser.read(
+                    records, this.piece.required("dialect").asText(), from == 0, url);
         }
     }
 }

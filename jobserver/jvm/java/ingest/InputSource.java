@@ -95,7 +95,9 @@ public final class InputSource implements Source {
         String[] batch = this.isRunning ? this.offered.split("\n", 2) : new String[] {this.position, "[]"};
         try {
             Dataset rows = this.reader.frame(batch[1], true);
-            ((org.apache.spark.sql.SparkSession) rows.sparkSession()).sparkContext().setLocalProperty(POSITION, batch[0]);
+            ((org.apache.spark.sql.SparkSession) rows.sparkSession())
+                    .sparkContext()
+                    .setLocalProperty(POSITION, batch[0]);
             return rows;
         } catch (ReflectiveOperationException error) {
             throw NamedRelation.rethrow(error);
@@ -133,7 +135,8 @@ public final class InputSource implements Source {
         }
 
         public Source createSource(SQLContext context, String metadata, Option schema, String provider, Map options) {
-            return (Source) STARTING.get(((scala.collection.Map) options).get("id").get());
+            return (Source)
+                    STARTING.get(((scala.collection.Map) options).get("id").get());
         }
     }
 }

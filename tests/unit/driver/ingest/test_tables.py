@@ -43,6 +43,9 @@ class Registry:
     def define(self, name, frame, definition, retention):
         self.stored, self.resets = definition, self.resets + 1
 
+    def retention_warning(self, name):
+        return None
+
     def frame_columns(self, name):
         return None
 
@@ -72,6 +75,27 @@ def test_a_retried_full_refresh_empties_the_table_once(registry):
     assert registry.resets == 1
     driver.refresh(FULL, origin("b", 2))
     assert registry.resets == 2
+
+
+@pytest.mark.parametrize(
+    ("cleans_in", "relocation", "may_clean"),
+    [
+        ("own", None, True),
+        ("original", "entry", False),
+        ("own", "entry", True),
+        (None, None, True),
+        (None, "entry", False),
+    ],
+)
+def test_a_restored_copy_does_not_clean_its_source_until_it_is_defined_again(
+    registry, cleans_in, relocation, may_clean
+):
+    driver = new_driver(registry)
+    driver.folder, registry.commits.journal.progress_of.return_value = (
+        SimpleNamespace(context_id="own"),
+        relocation,
+    )
+    assert driver.may_clean(replace(driver.find("t"), cleans_in=cleans_in)) == may_clean
 
 
 def test_each_full_refresh_of_one_attempt_gets_new_offsets(registry):

@@ -52,7 +52,7 @@ def test_a_delivery_that_begins_like_a_deleted_one_is_stored_whole(folder, strea
     folder.files.clear()
     stream.run(100)
     folder.put(name, content)
-    assert (stream.run(), kinds(stream)) == ([b"1", *content.split()], [])
+    assert (stream.run(), kinds(stream)) == ([b"1", *content.split()], ["ambiguous"] * (name == "/in/a.json"))
 
 
 def test_an_equal_replacement_and_a_truncation_without_a_copy_are_reported(folder, stream):
@@ -63,6 +63,41 @@ def test_an_equal_replacement_and_a_truncation_without_a_copy_are_reported(folde
     for log in logs:
         folder.write(log, b"")
     assert (stream.run(20), kinds(stream)) == ([b"1", b"2", b"3"], ["ambiguous", "ambiguous", "lost"])
+
+
+def test_a_slow_upload_over_a_file_adds_only_its_new_lines(folder, stream):
+    file, content = folder.put("/in/a.json", b"1\n2\n3\n"), b"1\n2\n3\n4\n"
+    for length in (0, 1, 2, 3, 4, 5, 8):
+        stream.run(2)
+        folder.write(file, content[:length])
+    assert (stream.run(100), kinds(stream)) == (content.split(), [])
+
+
+def test_a_cleaned_file_that_a_mirror_brings_back_is_not_stored_again(folder, stream):
+    file = folder.put("/in/a.json", b"1\n")
+    stream.run()
+    folder.files.clear()
+    stream.tracker.cleaned(["/in/a.json"])
+    stream.run(100)
+    folder.files["/in/a.json"] = file
+    assert (stream.run(), kinds(stream)) == ([b"1"], [])
+
+
+def test_an_equal_export_that_replaces_that_of_another_day_is_stored(folder, stream):
+    folder.put("/in/a.csv.20270101", b"1\n")
+    stream.run()
+    folder.files.clear()
+    folder.put("/in/a.csv.20270102", b"1\n")
+    assert stream.run() == [b"1", b"1"]
+
+
+def test_a_file_that_is_deleted_before_its_turn_is_reported(folder):
+    stream = Stream(folder, limit=1)
+    folder.put("/in/a.json", b"1\n")
+    folder.put("/in/b.json", b"2\n")
+    stream.poll()
+    del folder.files["/in/b.json"]
+    assert (stream.run(20), kinds(stream)) == ([b"1"], ["ambiguous"])
 
 
 def test_files_that_are_gone_are_forgotten_unless_the_whole_folder_is_empty(folder, stream, monkeypatch):
