@@ -16,7 +16,7 @@ from jobserver.model import sql_text
 CREDENTIAL = re.compile(r"jaas|keystore\.key|password|secret|token|credential", re.IGNORECASE)
 """Matches the names of the options with secret values."""
 MAX_NAME = 200
-_JSON_STRING = re.compile(r'"(?:[^"\\]++|\\.)*+"')
+_JSON_STRING = re.compile(r'(?:(?<="sql": )|(?<="text": ))"(?:[^"\\]++|\\.)*+"')
 
 Encrypt = Callable[[bytes], str]
 
@@ -47,7 +47,7 @@ def encrypted_sql(sql: str, encrypt: Encrypt, *, substituted: bool = False) -> s
 
 
 def encrypted_json(text: str, encrypt: Encrypt) -> str:
-    """Applies `encrypted_sql` to the statements among the strings of a JSON text."""
+    """Applies `encrypted_sql` to the statements under the keys `sql` and `text` in the output of `json.dumps`."""
 
     def encrypted(found: re.Match[str]) -> str:
         if mentions_kafka(found[0]) and "streaming" in sql_text.words(sql := json.loads(found[0])):

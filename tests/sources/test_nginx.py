@@ -12,6 +12,7 @@ from tests.sources.nginx import ROTATIONS, nginx
 FOLDERS = {site: f"{site}/old" if "olddir old" in lines else site for site, lines in ROTATIONS.items()}
 FOLDERS["with_subfolder"] = "dated_compressed"
 """The folder of each table. The last one has both the current log and its `olddir`."""
+FROM_TEXT = "regexp_extract(value, '[?](n=[0-9]+) ') AS query"
 ALL_ROWS = " UNION ALL ".join(f"SELECT '{table}', query FROM {table}" for table in FOLDERS)
 
 
@@ -61,8 +62,10 @@ def test_each_logged_request_is_stored_once_through_rotations_and_driver_kills(t
 
         serve()
         for table, folder in FOLDERS.items():
-            source = f"read_files('{server.folder / folder}', format => 'access_log')"
-            live.sql(f"CREATE STREAMING TABLE {table} AS SELECT * FROM STREAM {source}")
+            # Files are followed in the same way for both formats.
+            form, column = ("access_log", "query") if table == "compressed" else ("text", FROM_TEXT)
+            source = f"read_files('{server.folder / folder}', format => '{form}')"
+            live.sql(f"CREATE STREAMING TABLE {table} AS SELECT {column} FROM STREAM {source}")
         catch_up()
         for _ in range(2):
             rotate()

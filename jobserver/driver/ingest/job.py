@@ -6,6 +6,7 @@ import json
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -13,6 +14,7 @@ from typing import Any
 from py4j.protocol import Py4JJavaError
 from pyspark.errors import StreamingQueryException
 
+from checkpoint.errors import StoreUnavailable
 from jobserver.driver.ingest import kafka
 from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
 from jobserver.driver.ingest.file_facts import DamagedFile
@@ -142,8 +144,10 @@ class StreamJob:
             return bool(running.awaitTermination(seconds))
         finally:
             if not self._attempt.killing:
-                self._follow_kafka(handles.java_query(running), table)
-                self._record_batches(handles.java_query(running), table)
+                # The owner would not restart a job whose query is healthy. The next call records the same batches.
+                with suppress(StoreUnavailable):
+                    self._follow_kafka(handles.java_query(running), table)
+                    self._record_batches(handles.java_query(running), table)
 
     def _connect_to_kafka(self, table: StreamingTable) -> TableQuery:
         """Returns the query with its real credentials, once the source has the IDs that the table has stored."""
@@ -158,7 +162,7 @@ class StreamJob:
         if (topics := self._topics) is None:
             return
         try:
-            self._report(table, [("lost", message) for message in topics.follow(query)])
+            topics.follow(query, lambda message: self._report(table, [("lost", message)]))
         except Py4JJavaError:  # Spark decides whether an outage fails the stream
             self._tables.observe(
                 self._token, None, "Kafka does not return the IDs of its cluster and topics."
@@ -177,9 +181,6 @@ class StreamJob:
             row = progress.observedMetrics().get(MALFORMED)
             if row is not None and progress.numInputRows():
                 counts[:0] = _counts(row)
-        self._seen = recent[-1].timestamp()
-        for kind, count, example in counts:
-            self._attempt.write(f"warning: {count} {kind} records, for example in {example}\n".encode())
 
         def counted(now: StreamingTable) -> StreamingTable:
             for found in counts:
@@ -187,6 +188,9 @@ class StreamJob:
             return replace(now, error=None)
 
         self._change(table, counted)
+        self._seen = recent[-1].timestamp()
+        for kind, count, example in counts:
+            self._attempt.write(f"warning: {count} {kind} records, for example in {example}\n".encode())
 
     def _report(self, table: StreamingTable, notices: Sequence[tuple[NoticeKind, str]]) -> None:
         """Commits notices of loss or ambiguity. The table keeps the latest ones, and the job's output gets all of them."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing
 from dataclasses import replace
 from functools import cached_property
@@ -118,8 +118,8 @@ class Topics:
                 )
         self.ids = {name: one for name, one in self.ids.items() if name in names} | found
 
-    def follow(self, query: Any) -> list[str]:
-        """Verifies the IDs after new batches of a JVM StreamingQuery, and describes the records that they have skipped."""
+    def follow(self, query: Any, report: Callable[[str], None]) -> None:
+        """Verifies the IDs after new batches of a JVM StreamingQuery, and reports the records that they have skipped."""
         batches = []
         for progress in reversed(query.recentProgress()):
             if progress.batchId() <= self._batch:
@@ -127,12 +127,13 @@ class Topics:
             if progress.durationMs().containsKey("addBatch"):
                 batches.append(json.loads(progress.json()))
         if not batches and time.monotonic() < self._due:
-            return []
+            return
         self.verify(batches[0]["sources"][0]["endOffset"] if batches else None)
-        losses = [loss for batch in reversed(batches) for loss in self._losses(batch["sources"][0])]
+        for batch in reversed(batches):
+            for loss in self._losses(batch["sources"][0]):
+                report(loss)
         self._batch = batches[0]["batchId"] if batches else self._batch
         self._due = time.monotonic() + IDLE_INTERVAL
-        return losses
 
     def _ids_of(self, names: Collection[str]) -> Iterator[tuple[str, str]]:
         futures = self._admin.describeTopics(list(names)).topicNameValues()
@@ -149,11 +150,13 @@ class Topics:
         if self._source.options.get("failOnDataLoss", "").lower() != "false":
             return
         ranges = [
-            (topic, int(number), start, read["endOffset"].get(topic, {}).get(number, start))
+            (topic, int(number), start, read["endOffset"].get(topic, {}).get(number, -1))
             for topic, starts in (read["startOffset"] or {}).items()
             for number, start in starts.items()
         ]
-        if sum(end - start for *_, start, end in ranges) <= read["numInputRows"]:
+        for topic, number, start, _ in (one for one in ranges if one[3] < one[2]):
+            yield f"{topic}-{number} was deleted or truncated. Any records after its offset {start - 1} were not read."
+        if sum(max(0, end - start) for *_, start, end in ranges) <= read["numInputRows"]:
             return
         kafka = self._jvm.org.apache.kafka
         for topic, number, start, end in (one for one in ranges if one[2] < one[3]):

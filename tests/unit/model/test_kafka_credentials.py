@@ -56,6 +56,13 @@ def test_the_password_of_an_invalid_statement_is_encrypted_too(keys, value):
     assert "hunter22" not in encrypted_sql(CREATE.format(f"password {value}"), keys.encrypt)
 
 
+def test_only_the_keys_of_statements_are_changed_in_a_configuration(keys):
+    config = json.loads(
+        encrypted_json(json.dumps(dict.fromkeys(("sql", "text", "template"), PLAIN)), keys.encrypt)
+    )
+    assert [key for key, value in config.items() if "hunter22" in value] == ["template"]
+
+
 def test_a_variable_is_left_for_spark_to_substitute(keys):
     sql = PLAIN.replace("hunter22", "${env:PASSWORD}")
     assert encrypted_sql(sql, keys.encrypt) == sql != encrypted_sql(sql, keys.encrypt, substituted=True)
