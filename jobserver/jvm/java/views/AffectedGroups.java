@@ -45,7 +45,8 @@ final class AffectedGroups {
         for (int i = 0; i < tested.size(); i++) {
             test = new And(test, isAmong((Expression) tested.get(i), LocalRows.rowsOf(keys), i));
         }
-        return new Filter(affected ? test : (Expression) new Not(new EqualNullSafe(test, Literal.TrueLiteral())), groups);
+        return new Filter(
+                affected ? test : (Expression) new Not(new EqualNullSafe(test, Literal.TrueLiteral())), groups);
     }
 
     private static Expression isAmong(Expression key, Object[] rows, int column) {
@@ -59,11 +60,16 @@ final class AffectedGroups {
             }
         }
         if (values.size() <= 1) {
-            return values.isEmpty() ? isNull : (Expression) new Or(isNull, new EqualTo(key, (Expression) values.iterator().next()));
+            return values.isEmpty()
+                    ? isNull
+                    : (Expression) new Or(isNull, new EqualTo(key, (Expression)
+                            values.iterator().next()));
         }
         Expression least = new Literal(new Least(NamedTables.seq(values)).eval(null), key.dataType());
         Expression greatest = new Literal(new Greatest(NamedTables.seq(values)).eval(null), key.dataType());
         Expression test = new And(new GreaterThanOrEqual(key, least), new LessThanOrEqual(key, greatest));
-        return new Or(isNull, values.size() > MAX_VALUES ? test : (Expression) new And(test, new In(key, NamedTables.seq(values))));
+        return new Or(
+                isNull,
+                values.size() > MAX_VALUES ? test : (Expression) new And(test, new In(key, NamedTables.seq(values))));
     }
 }

@@ -6,6 +6,7 @@
 package jobserver;
 
 import java.util.Arrays;
+import java.util.Comparator;
 import org.apache.spark.sql.SparkSessionExtensions;
 import org.apache.spark.sql.catalyst.expressions.*;
 import org.apache.spark.sql.catalyst.plans.logical.*;
@@ -68,7 +69,7 @@ public final class ComputedScans extends Rule {
             return (LogicalPlan) CaseClasses.with(node, "child", new Repartition(1, false, input));
         }
         Object[] rows = LocalRows.rowsOf(input);
-        Arrays.sort(rows, new InterpretedOrdering(((Sort) node).order(), input.output()));
+        Arrays.sort(rows, (Comparator) new InterpretedOrdering(((Sort) node).order(), input.output()));
         return (LogicalPlan) CaseClasses.with(input, "data", NamedTables.seq(Arrays.asList(rows)));
     }
 }

@@ -24,7 +24,8 @@ public final class LocalRows {
 
     /** The leading columns of a LocalRelation, as those of the `stored` view. */
     public static LogicalPlan leading(LogicalPlan local, LogicalPlan stored) {
-        List columns = SessionParts.list(local.output()).subList(0, stored.schema().length());
+        List columns =
+                SessionParts.list(local.output()).subList(0, stored.schema().length());
         Object[] rows = rowsOf(evaluated(new Project(NamedTables.seq(columns), local)));
         return ComputedScans.behindBarrier(of(stored.schema(), rows));
     }
@@ -75,7 +76,8 @@ public final class LocalRows {
         private final UnsafeProjection key, start, update, result;
 
         Grouping(Aggregate plan) {
-            List results = new ArrayList(), input = SessionParts.list(plan.child().output());
+            List results = new ArrayList(),
+                    input = SessionParts.list(plan.child().output());
             for (Object each : SessionParts.list(plan.aggregateExpressions())) {
                 results.add(this.fromBuffer((Expression) each));
             }
@@ -91,7 +93,8 @@ public final class LocalRows {
             Map groups = new LinkedHashMap();
             JoinedRow joined = new JoinedRow();
             for (Object each : LocalRows.rowsOf(local)) {
-                InternalRow row = (InternalRow) each, group = this.key.apply(row).copy();
+                InternalRow row = (InternalRow) each,
+                        group = this.key.apply(row).copy();
                 InternalRow before = (InternalRow) groups.getOrDefault(group, this.start.apply(row));
                 groups.put(group, this.update.apply(joined.apply(before, row)).copy());
             }
@@ -105,7 +108,8 @@ public final class LocalRows {
 
         private Expression fromBuffer(Expression expression) {
             if (expression instanceof AggregateExpression) {
-                DeclarativeAggregate call = (DeclarativeAggregate) ((AggregateExpression) expression).aggregateFunction();
+                DeclarativeAggregate call =
+                        (DeclarativeAggregate) ((AggregateExpression) expression).aggregateFunction();
                 this.buffer.addAll(SessionParts.list(call.aggBufferAttributes()));
                 this.initial.addAll(SessionParts.list(call.initialValues()));
                 this.updates.addAll(SessionParts.list(call.updateExpressions()));

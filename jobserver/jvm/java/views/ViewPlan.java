@@ -86,14 +86,21 @@ public final class ViewPlan {
         fields.put("tables", this.sources.tables);
         fields.put("schema", this.definition.schema().json());
         if (this.state != null) {
-            boolean regroups = !AffectedGroups.tested(this.state.columns, this.state.keys.size()).isEmpty();
+            boolean regroups = !AffectedGroups.tested(this.state.columns, this.state.keys.size())
+                    .isEmpty();
             fields.put("regroups", Boolean.valueOf(regroups));
             fields.put("keys", Integer.valueOf(this.state.keys.size()));
             fields.put("unmergeable", this.state.unmergeable);
-            fields.put("state", regroups || this.state.unmergeable == null ? this.stateSchema().json() : null);
+            fields.put(
+                    "state",
+                    regroups || this.state.unmergeable == null
+                            ? this.stateSchema().json()
+                            : null);
         }
         if (this.history != null && this.obstacles.containsValue(null)) {
-            fields.put("history", this.planned("expired", null).schema().asNullable().json());
+            fields.put(
+                    "history",
+                    this.planned("expired", null).schema().asNullable().json());
         }
         fields.put("row_per_group", Boolean.valueOf(this.rowPerGroup));
         return NamedTables.json(fields);
@@ -121,7 +128,9 @@ public final class ViewPlan {
         if (this.history == null) {
             return this.bound(this.definition);
         }
-        return this.state == null ? this.groups() : this.result(ViewSources.bind(this.planned("all", null), this.inputs), false);
+        return this.state == null
+                ? this.groups()
+                : this.result(ViewSources.bind(this.planned("all", null), this.inputs), false);
     }
 
     /** The state of all rows, including the history. */
@@ -198,7 +207,8 @@ public final class ViewPlan {
         current.putAll(settings);
         try {
             final QueryExecution query = this.session.executePlan(
-                    (LogicalPlan) Limit$.MODULE$.apply(Literal$.MODULE$.apply(Integer.valueOf(limit + 1)), plan), CommandExecutionMode.SKIP());
+                    (LogicalPlan) Limit$.MODULE$.apply(Literal$.MODULE$.apply(Integer.valueOf(limit + 1)), plan),
+                    CommandExecutionMode.SKIP());
             return (Object[]) SQLExecution$.MODULE$.withNewExecutionId(query, scala.Option.empty(), new Step() {
                 Object run() throws Exception {
                     return query.executedPlan().executeCollect();
@@ -322,7 +332,8 @@ public final class ViewPlan {
         if (step.equals("expired")) {
             return this.state.readable(summary);
         }
-        LogicalPlan parts = withHistory ? LocalRows.union(summary, this.kept()) : ViewSources.placeholder(STATE, summary.output());
+        LogicalPlan parts =
+                withHistory ? LocalRows.union(summary, this.kept()) : ViewSources.placeholder(STATE, summary.output());
         LogicalPlan merge = this.analyzed(this.state.groups(parts, true));
         if (!withHistory && this.state.mergesLocally) {
             this.merger = new LocalRows.Grouping((Aggregate) merge);

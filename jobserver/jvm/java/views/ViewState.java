@@ -190,10 +190,13 @@ final class ViewState {
 
     /** The SQL that merges the results of a function, or null. */
     private static String mergeOfSketches(String name, List arguments) {
-        if (!name.matches("(hll|theta|tuple|kll)_(sketch|union|merge)_agg\\w*|bitmap_(construct|or)_agg|bit_(and|x?or)")) {
+        if (!name.matches(
+                "(hll|theta|tuple|kll)_(sketch|union|merge)_agg\\w*|bitmap_(construct|or)_agg|bit_(and|x?or)")) {
             return null;
         }
-        String call = name.replace("kll_sketch", "kll_merge").replace("sketch", "union").replace("construct", "or") + "(%s";
+        String call = name.replace("kll_sketch", "kll_merge")
+                        .replace("sketch", "union")
+                        .replace("construct", "or") + "(%s";
         for (int i = name.startsWith("tuple_sketch") ? 2 : 1; i < arguments.size() && !name.startsWith("hll"); i++) {
             call += ", " + ((Expression) arguments.get(i)).sql(); // the size of the sketch
         }
@@ -213,7 +216,8 @@ final class ViewState {
         if (merge == null) {
             this.unmergeable = name;
             this.details.addAll(read);
-            this.needsRepeats |= read.isEmpty() || !call.isDistinct() && !function.nodeName().matches(IGNORE_REPEATS);
+            this.needsRepeats |=
+                    read.isEmpty() || !call.isDistinct() && !function.nodeName().matches(IGNORE_REPEATS);
             for (Object input : read) {
                 this.needsRepeats |= !isPlain(((Expression) input).dataType());
             }
