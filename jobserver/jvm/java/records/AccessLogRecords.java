@@ -28,7 +28,8 @@ final class AccessLogRecords extends Records {
     AccessLogRecords(Lines lines, Map settings, String path, StructField[] columns) {
         super(lines, settings, path);
         this.columns = columns;
-        this.entry = Pattern.compile((String) settings.get("entry"), Pattern.DOTALL).matcher("");
+        this.entry =
+                Pattern.compile((String) settings.get("entry"), Pattern.DOTALL).matcher("");
         this.request = Pattern.compile((String) settings.get("request")).matcher("");
         this.groups = (List) settings.get("groups");
     }
@@ -40,7 +41,9 @@ final class AccessLogRecords extends Records {
         }
         Object[] values = new Object[this.columns.length + 2];
         if (this.entry.reset(text).matches()) {
-            boolean hasRequest = this.request.reset(Objects.toString(this.field("request", false), "")).matches();
+            boolean hasRequest = this.request
+                    .reset(Objects.toString(this.field("request", false), ""))
+                    .matches();
             for (int i = 0; i < this.columns.length; i++) {
                 String field = this.field(this.columns[i].name(), hasRequest);
                 values[i] = field == null ? null : this.value(field, this.columns[i].dataType());

@@ -30,7 +30,8 @@ public final class InsertPlan {
     private final Map projections = new ConcurrentHashMap();
 
     public InsertPlan(Dataset statement) {
-        this.settings = (SQLConf) Plans.stateOf(relationOf(statement).session).conf().clone();
+        this.settings =
+                (SQLConf) Plans.stateOf(relationOf(statement).session).conf().clone();
     }
 
     /** The object that a statement has written to. Null if another table or view could take its name while it exists. */
@@ -52,8 +53,11 @@ public final class InsertPlan {
         List steps = new ArrayList();
         for (; plan instanceof Project; plan = ((Project) plan).child()) {
             Project step = (Project) plan;
-            steps.add(0, SessionParts.list(BindReferences.bindReferences(
-                    NamedTables.seq(SessionParts.list(step.projectList())), package$.MODULE$.AttributeSeq(step.child().output()))));
+            steps.add(
+                    0,
+                    SessionParts.list(BindReferences.bindReferences(
+                            NamedTables.seq(SessionParts.list(step.projectList())),
+                            package$.MODULE$.AttributeSeq(step.child().output()))));
         }
         LocalRelation values = (LocalRelation) this.evaluate(text, args, false);
         StructType table = relationOf(statement).schema();
@@ -114,7 +118,8 @@ public final class InsertPlan {
     private static NamedRelation relationOf(Dataset statement) {
         Object plan = statement.queryExecution().analyzed();
         Object target = plan instanceof InsertIntoDataSourceCommand
-                ? (Object) ((InsertIntoDataSourceCommand) plan).logicalRelation().relation()
+                ? (Object)
+                        ((InsertIntoDataSourceCommand) plan).logicalRelation().relation()
                 : null;
         return target instanceof NamedRelation ? (NamedRelation) target : null;
     }

@@ -37,8 +37,9 @@ public final class SmallRows {
 
     /** Null unless Spark's optimizer computes all rows, and they are few. Throws Spark's errors, such as that of a cast. */
     public static SmallRows of(Dataset frame) {
-        LogicalPlan plan =
-                isLocal(frame.queryExecution().analyzed()) ? frame.queryExecution().optimizedPlan() : null;
+        LogicalPlan plan = isLocal(frame.queryExecution().analyzed())
+                ? frame.queryExecution().optimizedPlan()
+                : null;
         if (plan instanceof LocalRelation) {
             return projected(SessionParts.list(((LocalRelation) plan).data()), columnsOf(plan.schema()));
         }
@@ -58,8 +59,11 @@ public final class SmallRows {
     public static Dataset read(SparkSession session, String file) throws Exception {
         Configuration conf = Plans.stateOf(session).newHadoopConf();
         Path path = new Path(new File(file).toURI());
-        StructType schema = new ParquetToSparkSchemaConverter(Plans.stateOf(session).conf())
-                .convert(ParquetFileReader.readFooter(conf, path).getFileMetaData().getSchema())
+        StructType schema = new ParquetToSparkSchemaConverter(
+                        Plans.stateOf(session).conf())
+                .convert(ParquetFileReader.readFooter(conf, path)
+                        .getFileMetaData()
+                        .getSchema())
                 .asNullable();
         scala.collection.immutable.Map options =
                 new scala.collection.immutable.Map.Map2("returning_batch", "false", "datetimeRebaseMode", "CORRECTED");
@@ -75,7 +79,8 @@ public final class SmallRows {
         while (found.hasNext()) {
             rows.add(copy.apply((InternalRow) found.next()).copy());
         }
-        return Plans.frame(session, (LogicalPlan) CaseClasses.with(Plans.noRows(schema), "data", NamedTables.seq(rows)));
+        return Plans.frame(
+                session, (LogicalPlan) CaseClasses.with(Plans.noRows(schema), "data", NamedTables.seq(rows)));
     }
 
     /** Evaluates bound expressions for each row. Null if there are no rows, or too many. */
@@ -113,6 +118,7 @@ public final class SmallRows {
         for (Object child : SessionParts.list(plan.children())) {
             isLocal = isLocal && isLocal((LogicalPlan) child);
         }
-        return isLocal || plan.nodeName().equals("GlobalLimit") && plan.maxRows().contains(Long.valueOf(0L));
+        return isLocal
+                || plan.nodeName().equals("GlobalLimit") && plan.maxRows().contains(Long.valueOf(0L));
     }
 }

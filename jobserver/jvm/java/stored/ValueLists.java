@@ -69,7 +69,9 @@ final class ValueLists {
     private static Object literal(Matcher value) throws Exception {
         if (value.start("integer") >= 0) {
             long number = Long.parseLong(value.group("integer"));
-            return number == (int) number ? LITERALS.apply(Integer.valueOf((int) number)) : LITERALS.apply(Long.valueOf(number));
+            return number == (int) number
+                    ? LITERALS.apply(Integer.valueOf((int) number))
+                    : LITERALS.apply(Long.valueOf(number));
         } else if (value.start("decimal") >= 0) {
             return LITERALS.apply(new BigDecimal(value.group("decimal")));
         } else if (value.start("string") >= 0) {
@@ -77,16 +79,19 @@ final class ValueLists {
         } else if (value.start("word") >= 0) {
             String word = value.group("word");
             return LITERALS.apply(word.equalsIgnoreCase("null") ? null : (Object) Boolean.valueOf(word));
-        } else if (value.end("time") == value.end("other") - 1 && SQLConf.get().timestampType() instanceof TimestampType) {
+        } else if (value.end("time") == value.end("other") - 1
+                && SQLConf.get().timestampType() instanceof TimestampType) {
             ZoneId zone = DateTimeUtils.getZoneId(SQLConf.get().sessionLocalTimeZone());
-            Object micros = DateTimeUtils.stringToTimestamp(UTF8String.fromString(value.group("time")), zone).get();
+            Object micros = DateTimeUtils.stringToTimestamp(UTF8String.fromString(value.group("time")), zone)
+                    .get();
             return new Literal(micros, DataTypes.TimestampType);
         }
         return CatalystSqlParser$.MODULE$.parseExpression(value.group("other"));
     }
 
     private static Object argument(String marker, JsonNode given, Set used) {
-        JsonNode value = marker.equals("?") ? (JsonNode) given.path(used.size()) : (JsonNode) given.path(marker.substring(1));
+        JsonNode value =
+                marker.equals("?") ? (JsonNode) given.path(used.size()) : (JsonNode) given.path(marker.substring(1));
         used.add(marker.equals("?") ? marker + used.size() : marker);
         if (value.isInt() || value.isLong() || value.isDouble()) {
             return LITERALS.apply(value.numberValue());
@@ -94,7 +99,9 @@ final class ValueLists {
             return LITERALS.apply(Boolean.valueOf(value.booleanValue()));
         }
         // Some versions of Spark paste arguments into the text, where backslashes and variables have a meaning.
-        boolean isPlain = value.isTextual() && !value.textValue().contains("\\") && !value.textValue().contains("${");
+        boolean isPlain = value.isTextual()
+                && !value.textValue().contains("\\")
+                && !value.textValue().contains("${");
         return isPlain || value.isNull() ? LITERALS.apply(value.textValue()) : null;
     }
 }
