@@ -7,12 +7,14 @@ DataFrame that was dropped: these rules are checked and committed under one lock
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from hashlib import sha256
 from typing import Any, TypeVar
 
+from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import Kind, NamedObject
 from checkpoint.records import VIEW, Definition, Position, Retention
 from checkpoint.replicated import followed_by, is_at, live_sources, with_sources
@@ -24,7 +26,7 @@ from jobserver.driver.objects.hooks import RegistryHooks
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.records import held_of
 from jobserver.driver.objects.retention import resolved
-from jobserver.driver.objects.versions import Versions
+from jobserver.driver.objects.versions import COMMIT_TIMEOUT, Versions
 from jobserver.model.sql_definitions import SqlDefinition, have_changed
 from sparkjobserver.api import ObjectDamaged
 
@@ -59,6 +61,7 @@ class DerivedFrames:
         self.saved_sql_definitions: Mapping[str, SqlDefinition] = self.sql_definitions
         self._catch_up, self.recompute = hooks.catch_up_view, hooks.recompute_view
         self._compute = hooks.compute_view
+        self._renewing_since: float | None = None
 
     def definition(self, name: str) -> Definition | None:
         """The committed definition of an object. Never waits."""
@@ -227,7 +230,19 @@ class DerivedFrames:
             record = replace(old, schema=pending.schema, definition=after)
             if live_sources(old) and (old.schema, followed_by(old)) == (record.schema, followed_by(record)):
                 self._versions.hide_commit(old.name)
-            self._commits.store(record, written, extends=extends)
+            self._renewing_since = time.monotonic()
+            try:
+                self._commits.store(record, written, extends=extends)
+            finally:
+                self._renewing_since = None
+
+    def check_progress(self) -> None:
+        """Raises StoreUnavailable if the commit of a refresh is overdue. It blocks the commits of all other views."""
+        if (since := self._renewing_since) is not None and time.monotonic() - since > COMMIT_TIMEOUT:
+            raise StoreUnavailable(
+                f"the checkpoint store has not confirmed the refresh of a materialized view within {COMMIT_TIMEOUT:g} s; "
+                "retry when the store is available"
+            )
 
     def reset_history(self, pending: PendingSegment, retention: Retention | None) -> None:
         """Creates or replaces the table that holds the history of a view."""

@@ -145,6 +145,11 @@ def _check_refreshable(registry: Registry, name: str, shown: dict[str, Any]) -> 
             Refused.CANNOT,
             f"named object {name!r} cannot be refreshed, because it exists only in memory and has no recipe or source",
         )
+    if record.retention:
+        try:
+            registry.derived.check_return(name)
+        except AppendRefused as error:
+            raise ObjectOrderRefused(Refused.CANNOT, str(error)) from error
     if _is_refreshable(record):
         return
     if shown["state"] != "damaged":

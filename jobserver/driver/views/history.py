@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 
 from checkpoint.contents import Keep
-from checkpoint.records import Definition, Retention
+from checkpoint.records import Definition, NamedObject, Retention
 from jobserver.driver.objects.commits import LOCK_TIMEOUT, AppendRefused
 from jobserver.driver.objects.derived import history_of, view_id
 from jobserver.driver.objects.held import LiveSegment, PendingSegment
@@ -94,6 +94,10 @@ class Histories:
                 self.check_discardable(name)
             try:
                 yield
+            except Exception:
+                if found and history_of(old) and view_id(derived.definition(name)) == view_id(old):
+                    self._undo_prepare(found)
+                raise
             finally:
                 if history_of(derived.definition(name)) is None:
                     with suppress(AppendRefused):  # another view reads it
@@ -114,10 +118,21 @@ class Histories:
         retention, old = _retention(properties, analysis), registry.record(table)
         if old is not None and old.rows != 0 and refresh.name not in self._discardable:
             registry.rewrites.set_retention(table, retention, LOCK_TIMEOUT)
-            return
-        with registry.derived.segment(table, schema) as pending:
+        else:
+            self._reset(table, schema, retention)
+
+    def _undo_prepare(self, old: NamedObject) -> None:
+        """Gives a history the columns and the period that it had before a failed statement."""
+        now = self._registry.record(old.name) or old
+        if now.rows == 0 and now.schema != old.schema:
+            self._reset(old.name, old.schema or "", old.retention)
+        elif now.retention != old.retention:
+            self._registry.rewrites.set_retention(old.name, old.retention, LOCK_TIMEOUT)
+
+    def _reset(self, table: str, schema: str, retention: Retention | None) -> None:
+        with self._registry.derived.segment(table, schema) as pending:
             self._engine.write_empty(pending)
-            registry.derived.reset_history(pending, retention)
+            self._registry.derived.reset_history(pending, retention)
 
     @contextmanager
     def keeping(

@@ -46,17 +46,26 @@ def start(engine: ViewEngine, name: str, group: str, pool: str | None, work: Cal
     return outcome
 
 
-def run(engine: ViewEngine, name: str, work: Callable[[str, Callable[[], bool]], T]) -> Future[T]:
-    """Starts `work(group, is_cancelled)` and waits for its end. A kill of the calling job cancels it."""
+def run(
+    engine: ViewEngine,
+    name: str,
+    work: Callable[[str, Callable[[], bool]], T],
+    check: Callable[[], None] = lambda: None,
+) -> Future[T]:
+    """Starts `work(group, is_cancelled)` and waits for its end. A kill of the calling job or an error of `check` cancels it."""
     attempt, group, cancelled = current(), new_group(), threading.Event()
     outcome = start(
         engine, name, group, attempt.pool if attempt else None, partial(work, group, cancelled.is_set)
     )
     while not wait([outcome], KILL_CHECK_INTERVAL).done:
-        if being_killed():
+        try:
+            if being_killed():
+                raise InterruptedError(f"the job was killed while it waited for the materialized view {name}")
+            check()
+        except (InterruptedError, CheckpointError):
             cancelled.set()
             engine.cancel(group)
-            raise InterruptedError(f"the job was killed while it waited for the materialized view {name}")
+            raise
     return outcome
 
 

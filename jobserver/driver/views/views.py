@@ -187,11 +187,20 @@ class Views:
 
     def catch_up(self, name: str) -> None:
         """Waits until the stored rows reflect the writes that were acknowledged before this call. A kill cancels the refresh."""
-        self._await(name, lambda _, is_cancelled: self._refresh(name, is_cancelled, recompute=False))
+        self._await(
+            name,
+            lambda _, is_cancelled: self._refresh(name, is_cancelled, recompute=False),
+            self._registry.derived.check_progress,
+        )
 
-    def _await(self, name: str, work: Callable[[str, Callable[[], bool]], T]) -> T:
+    def _await(
+        self,
+        name: str,
+        work: Callable[[str, Callable[[], bool]], T],
+        check: Callable[[], None] = lambda: None,
+    ) -> T:
         self._restore_updated_sources(name)
-        attempt, outcome = current(), run(self._engine, name, work)
+        attempt, outcome = current(), run(self._engine, name, work, check)
         if isinstance(error := outcome.exception(), ViewFailed) and attempt and not attempt.restricted:
             raise ViewFailed(name, error.detail, explain=True)
         return outcome.result()

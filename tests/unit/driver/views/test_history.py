@@ -8,6 +8,7 @@ from checkpoint import layout
 from checkpoint.manifest import decode, encode
 from checkpoint.records import Retention
 from jobserver.driver.objects.commits import AppendRefused
+from jobserver.driver.objects.orders import ObjectOrderRefused, begin_refresh
 from jobserver.model.derived import ScheduleClause, StatementRefused, ViewFailed
 from tests.fakes.files import MemoryFiles
 from tests.fakes.segments import SECRET, Frame
@@ -128,3 +129,27 @@ def test_the_frozen_manifest_with_a_history_stays_readable_and_is_too_new_for_re
     assert manifest.objects["kept"].definition.details["history"] == "kept__history"
     assert encode(replace(manifest, objects=dict(manifest.objects)), SECRET) == data
     assert data.startswith(b'{"format":6')
+
+
+def test_a_source_with_expired_rows_is_not_loaded_again(table):
+    assert expire(table)
+    with pytest.raises(ObjectOrderRefused, match="would count twice"):
+        begin_refresh(table.registry, "events", 1)
+
+
+def test_a_failed_replacement_does_not_shorten_the_history(table):
+    assert expire(table)
+    table.append([-1])
+    with pytest.raises(ArithmeticError):
+        table.create("kept", "total events", retention="1d")
+    assert table.views.describe("kept").properties == {"retention": "forever"}
+
+
+def test_a_view_stays_readable_after_a_failed_replacement_with_other_columns(table):
+    table.put("bad", [-1])
+    schema = table.engine.schema
+    table.engine.schema = schema.replace('"at"', '"other"')
+    with pytest.raises(ArithmeticError):
+        table.create("kept", "total bad", retention="forever")
+    table.engine.schema = schema
+    assert table.read("kept") == [103]

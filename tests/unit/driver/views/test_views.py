@@ -11,6 +11,7 @@ import pytest
 from checkpoint import layout
 from checkpoint.base import newest_good
 from checkpoint.epoch import list_manifests
+from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import decode, encode
 from checkpoint.records import Position, Retention
 from checkpoint.transplant import Source, transplant
@@ -80,6 +81,21 @@ def test_a_view_that_is_too_large_for_memory_is_stored_for_its_reader(table, mon
     monkeypatch.setattr("jobserver.driver.views.computed.MAX_COMPUTED_ROWS", 1)
     table.update([6, 8])
     assert (table.read("even"), table.registry.derived.is_stale("even")) == ([6, 8], False)
+
+
+def test_the_reader_of_a_large_view_stops_waiting_for_an_overdue_commit(monkeypatch):
+    monkeypatch.setattr("jobserver.driver.views.computed.MAX_COMPUTED_ROWS", 0)
+    table = TableWithViews(FaultyFiles())
+    table.update([1])
+    table.create("total", "total events")
+    table.append([2])
+    commit = table.files.hold("names", "marker")
+    with monkeypatch.context() as patch:
+        patch.setattr("jobserver.driver.objects.derived.COMMIT_TIMEOUT", 0)
+        with pytest.raises(StoreUnavailable, match="has not confirmed"):
+            table.read("total")
+    commit.release()
+    assert table.read("total") == [3]
 
 
 def test_a_view_of_a_summary_reports_that_it_is_recomputed(table):
