@@ -25,7 +25,7 @@ __all__ = [
 
 MAX_STREAMS = 100
 """How many streams a `NamedObject` stores the last batch of. Beyond this, the stream that wrote least recently is forgotten."""
-MAX_ANCESTORS = 256
+MAX_ANCESTORS = 32
 """The maximum length of `NamedObject.ancestors`. This is enough to list all versions that a standby misses between two polls."""
 
 
