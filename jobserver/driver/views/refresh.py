@@ -172,6 +172,12 @@ class Refresh:
                     f"the table {details.history} no longer fits the query: {difference}. Alter that table, or run "
                     f"REFRESH MATERIALIZED VIEW {self.name} FULL DISCARD HISTORY"
                 )
+            changed = (details.follows or {}).items() ^ analysis.follows.items()
+            if changed and (history := records[details.history]) and history.rows != 0:
+                raise ValueError(
+                    f"its history was computed with another definition of the {min(changed)[0]}. Restore that "
+                    f"definition, or run REFRESH MATERIALIZED VIEW {self.name} FULL DISCARD HISTORY"
+                )
         mode, reason = mode_of(analysis, inputs, scheduled=details.schedule is not None)
         if details.follows is not None:
             details = replace(details, follows={} if mode == "snapshot" else analysis.follows)

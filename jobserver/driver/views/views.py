@@ -25,7 +25,7 @@ from checkpoint.replicated import live_sources, with_sources
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.catalog.statements import Origin
 from jobserver.driver.objects.cleanup import Scheduler, start_timer
-from jobserver.driver.objects.derived import view_id
+from jobserver.driver.objects.derived import history_of, view_id
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.threads.jobthreads import RunningAttempt, being_killed, current, work_for
@@ -117,8 +117,10 @@ class Views:
     def create(self, statement: derived_statements.Create, origin: Origin) -> None:
         name, (settings, schema) = statement.name, self._engine.environment(origin.session)
         schedule = asdict(statement.schedule) if statement.schedule else None
+        old = self._registry.derived.definition(name)
+        follows = ViewDetails.of(old).follows if old and history_of(old) else {}  # which its history reflects
         details = ViewDetails(
-            uuid.uuid4().hex, origin.job_id, statement.comment, schedule, schema, follows={}
+            uuid.uuid4().hex, origin.job_id, statement.comment, schedule, schema, follows=follows
         )
         definition = details.stored_in(Definition(VIEW, statement.query, settings))
         self._define(

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from checkpoint.records import Retention
 from jobserver.model.derived import ViewFailed
 from jobserver.model.sql_definitions import SqlDefinition
 from tests.fakes.files import FaultyFiles
@@ -61,3 +62,17 @@ def test_a_snapshot_of_release_0_4_0_stays_a_snapshot(table):
     table.append([6])
     define(table, "sorted events")
     assert table.read("inner") == [2]
+
+
+def test_a_history_is_not_combined_with_a_changed_definition(table):
+    define(table, "total events")
+    table.create("kept", "ordinary", retention="forever")
+    table.registry.rewrites.set_retention("events", Retention("at", 10), 10)
+    assert table.maintenance.expire("events", 50)
+    define(table, "total sales.t")
+    with pytest.raises(ViewFailed) as failure:
+        table.read("kept")
+    assert "view v" in failure.value.detail
+    define(table, "total events")
+    table.create("kept", "ordinary", retention="forever")
+    assert table.read("kept") == [3]
