@@ -56,7 +56,9 @@ def iceberg():
 
 
 def test_tables_work_beside_the_catalog_and_the_extension_of_delta(live):
-    Comparison(live, live.context(**DELTA), replica=False).run(sample())
+    comparison = Comparison(live, live.context(**DELTA), replica=False)
+    comparison.await_accelerator()
+    comparison.run(sample())
 
 
 @pytest.mark.parametrize("seed", range(SEED, SEED + SEQUENCES))

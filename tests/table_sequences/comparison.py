@@ -26,6 +26,15 @@ class Comparison:
     def __init__(self, live, context, *, replica):
         self._live, self._context, self._replica = live, context, replica
 
+    def await_accelerator(self):
+        """The first context of an installation compiles the accelerator, and uses Spark meanwhile."""
+        self._query("create table probe as select 1 id")
+        self._live.eventually(
+            lambda: self._query("select sum(id) from probe", reuse="false"),
+            lambda reply: reply.headers.get("X-Engine") == "duckdb",
+            TIMEOUT,
+        )
+
     def run(self, steps):
         try:
             for number, step in enumerate(steps):
