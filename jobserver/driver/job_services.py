@@ -183,6 +183,9 @@ class JobServices:
         for free in attempt.leaving:
             self._runtime.background.submit(free)
         attempt.leaving.clear()
+        # An idle thread may still refer to the attempt, which must not keep files. A killed attempt's thread exits instead.
+        if attempt.query.frames and not attempt.killing:
+            attempt.query.frames = {}
         if (registry := self._runtime.registry) is not None:
             registry.released_by(attempt.ref)
 

@@ -209,3 +209,4 @@ class _Worker:
             attempt.done.set()
             if attempt.killing or not self._pool.back(self):
                 return
+            del attempt, work  # or an idle thread would keep the files of the versions that its last job read
