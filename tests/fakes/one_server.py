@@ -55,7 +55,7 @@ class Noted:
             self.asked.append((name, given))
             return method(*given, **more)
 
-        return ask
+        return ask if callable(method) else method
 
 
 class Failing:
