@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import threading
+import time
 from collections.abc import Callable, Iterable, Sequence
 
 from checkpoint.dropped import dropped_folders, folders_of
@@ -26,6 +27,9 @@ MIN_DROPPED_BYTES = 64 * 1024
 """Less dropped data than this waits for a regular cleanup. Freeing it early costs two manifests and all older versions."""
 FIRST_COLLECTIONS, COLLECT_EVERY = 4, 30
 """While dropped data stays referenced, the first attempts all collect garbage, and then only one in `COLLECT_EVERY` does."""
+ERASE_PAUSES = (0.0, 0.0, 0.2, 0.4, 0.8, 1.6)
+"""The seconds before each garbage collection of an erasure. Background work may still refer to a version after its last job has
+ended, and only a collection shows when it no longer does."""
 _UNREAD = ""
 """A key that stands for the files of a postponed erasure that no job reads."""
 
@@ -134,8 +138,11 @@ class Cleanup:
             below = given.union(*(each for each in self._unerased if each & given))
             ids = {name for folder in below for name in store.files.names(store.path(folder))}
             self._forget_plans()
-            for _ in range(FIRST_COLLECTIONS):  # one collection may only release the owner of a cache
-                self._references.collect_if_referenced(self._still_read(ids) - self._pinned(), urgent=True)
+            for pause in ERASE_PAUSES:  # one collection may only release the owner of a cache
+                if not (unpinned := self._still_read(ids) - self._pinned()):
+                    break
+                time.sleep(pause)
+                self._references.collect_if_referenced(unpinned, urgent=True)
             left = self._still_read(ids)
             self._unerased = [each for each in self._unerased if not each & given] + ([below] if left else [])
             reasons = ["a running job or a session still refers to an older version"] if left else []
