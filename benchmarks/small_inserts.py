@@ -156,7 +156,7 @@ def _observe(
         series["memory of drivers"].values.append(
             sum(each.memory_info().rss for each in drivers + jvms) / 1e6
         )
-        time.sleep(1)
+        time.sleep(1)  # the sampling interval
     on_replica = sum(bool(each.get("replica")) for each in responses)
     accelerated = sum(each.get("engine", {}).get("name") == ACCELERATED for each in responses)
     return f"of {len(responses)} queries, {on_replica} ran on the replica and {accelerated} were accelerated"

@@ -152,7 +152,7 @@ def run_history(effort: Effort) -> Section:
         for count, table in tables.items():
             _pass_files(table, count, count // effort.times(BATCHES, 4))
         for lines in range(2, effort.times(SETTLING, 3) + 2):
-            time.sleep(1)
+            time.sleep(1)  # one line a second, for SETTLING seconds
             for count, table in tables.items():
                 table.append(count + lines)
         few, many = (_costs(table, count, count + lines, effort) for count, table in tables.items())
@@ -214,7 +214,7 @@ def run_idle(effort: Effort) -> Section:
         with (delay := Series("then, from a new file to its row")).timed():
             table.wait_for(count + 1)
         table.bench.ask("DELETE", f"/contexts/{table.context}/streams/logs")
-        time.sleep(window / 12)
+        time.sleep(window / 12)  # so that the work of stopping is not measured
         without.values.append(_cpu_percent(table.driver(), window / 6))
     return Section(
         "An idle streaming table", "CPU time of all processes of the driver.", [without, idle, delay]

@@ -38,7 +38,7 @@ def run(spark, env, config):
                 else:
                     writers[inode].hflush()  # the file stays open, so listings show a stale length
         before = state
-        time.sleep(0.05)
+        time.sleep(0.05)  # so that the stream also sees intermediate states
 """
 
 

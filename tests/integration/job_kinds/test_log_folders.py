@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from tests.integration.job_kinds.test_streaming_tables import PATIENCE, ids, site  # noqa: F401
+from tests.integration.job_kinds.test_streaming_tables import PATIENCE, ids, site  # noqa: F401 - a fixture
 
 IDS = "format => 'json', schema => 'id long'"
 FASTER = "test_a_growing_log_is_stored_once_through_its_rotations"
