@@ -212,6 +212,8 @@ class DerivedFrames:
             )  # fmt: skip
             self._check_name(record, definition.kind)
             self.check_sources(name, definition)
+            if definition.kind != VIEW:  # rows may have expired since the caller's check
+                self.check_return(name)
             old = self._versions.stored.get(name, record)
             record = replace(record, version=old.version, used=old.used, table=old.table)
             self._commits.store(record, written, extends=False)

@@ -375,12 +375,14 @@ class Registry:
         """Start rebuilding an object from its recipe or its source files. Returns None if the object does not exist.
 
         The returned build lock is released when the rebuild ends. Raises TimeoutError if another caller is building the object,
-        and RuntimeError if this driver cannot run recipes.
+        AppendRefused if expired rows would return, and RuntimeError if this driver cannot run recipes.
         """
         with self._versions.lock:
             record = self._versions.stored.get(name)
             if record is None:
                 return None
+            if record.retention and self._versions.build_locks.is_free(name):
+                self.derived.check_return(name)  # no row can expire from here until the rebuild ends
             build_lock = self._versions.build_locks.take(name, 0.0)
             # Refuse if a job has created a newer version that is not committed yet, because `record` is then outdated.
             if self._waits_for_seal(name):

@@ -117,6 +117,8 @@ def begin_refresh(registry: Registry, name: str, seconds: float) -> BuildLock:
         build_lock = registry.refresh(name)
     except TimeoutError as error:
         raise ObjectBusy(Refused.CANNOT, f"named object {name!r} is being built; retry later") from error
+    except AppendRefused as error:
+        raise ObjectOrderRefused(Refused.CANNOT, str(error)) from error
     if build_lock is None:
         raise absent(name)
     return build_lock
@@ -145,11 +147,6 @@ def _check_refreshable(registry: Registry, name: str, shown: dict[str, Any]) -> 
             Refused.CANNOT,
             f"named object {name!r} cannot be refreshed, because it exists only in memory and has no recipe or source",
         )
-    if record.retention:
-        try:
-            registry.derived.check_return(name)
-        except AppendRefused as error:
-            raise ObjectOrderRefused(Refused.CANNOT, str(error)) from error
     if _is_refreshable(record):
         return
     if shown["state"] != "damaged":

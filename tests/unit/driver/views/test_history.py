@@ -6,7 +6,7 @@ import pytest
 
 from checkpoint import layout
 from checkpoint.manifest import decode, encode
-from checkpoint.records import Retention
+from checkpoint.records import Definition, Retention
 from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.orders import ObjectOrderRefused, begin_refresh
 from jobserver.model.derived import ScheduleClause, StatementRefused, ViewFailed
@@ -131,10 +131,23 @@ def test_the_frozen_manifest_with_a_history_stays_readable_and_is_too_new_for_re
     assert data.startswith(b'{"format":6')
 
 
-def test_a_source_with_expired_rows_is_not_loaded_again(table):
-    assert expire(table)
+def test_a_source_is_not_loaded_again_even_if_its_rows_expire_during_the_request(table, monkeypatch):
+    monkeypatch.setattr("jobserver.driver.objects.orders._is_refreshable", lambda _: expire(table))
     with pytest.raises(ObjectOrderRefused, match="would count twice"):
         begin_refresh(table.registry, "events", 1)
+    assert table.read("kept") == [103]
+
+
+def test_a_streaming_table_does_not_start_from_scratch_if_its_rows_expire_after_the_check():
+    table, stream = TableWithViews(MemoryFiles()), Definition("streaming table", "files", {})
+    derived = table.registry.derived
+    derived.define("events", Frame([1, 2, 100]), stream, Retention("at", 10))
+    table.create("kept", "total events", retention="forever")
+    derived.check_return("events")
+    assert expire(table)
+    with pytest.raises(AppendRefused, match="would count twice"):
+        derived.define("events", Frame([]), stream)
+    assert (table.rows(), table.read("kept")) == ([100], [103])
 
 
 def test_a_failed_replacement_does_not_shorten_the_history(table):
