@@ -8,6 +8,9 @@ from typing import Any
 
 from checkpoint.records import Definition
 
+HISTORY_SUFFIX = "__history"
+"""Follows the name of a view in the name of its history."""
+
 
 @dataclass(frozen=True, slots=True)
 class ViewDetails:

@@ -21,6 +21,7 @@ from jobserver.driver.objects.commits import (
     AppendRefused,
     Commits,
     new_revision,
+    refuse_history,
     refuse_view,
     require_table,
 )
@@ -131,6 +132,7 @@ class Appends:
                     return None
                 record = with_batch(record, batch)
                 if replace:
+                    refuse_history(record.name, self._versions.stored)
                     self._commits.check_unchanged(record, read)
                     self._commits.overwrite(record, written, None if batch else Operation.OVERWRITE)
                 elif written.segment.rows:

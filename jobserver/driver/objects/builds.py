@@ -13,7 +13,7 @@ from typing import Any
 
 from checkpoint.manifest import NamedObject, Progress
 from checkpoint.replicated import is_replicated
-from jobserver.driver.objects.commits import AppendRefused, refuse_view
+from jobserver.driver.objects.commits import AppendRefused, refuse_history, refuse_view
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, VersionRequest
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.objects.options import ObjectOptions
@@ -126,6 +126,7 @@ class Builds:
             self.admit(builds)
             for name in builds:
                 _refuse_derived(self._versions.stored.get(name))
+                refuse_history(name, self._versions.stored)
             for name, build in builds.items():
                 made.append(self._made(name, build, options[name], recipe))
                 with self._versions.lock:

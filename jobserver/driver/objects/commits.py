@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -20,6 +20,7 @@ from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import Created, Kind, NamedObject
 from checkpoint.records import VIEW, DataSegment
 from checkpoint.row_numbers import renumbered
+from checkpoint.view_details import HISTORY_SUFFIX
 from jobserver.driver.objects import columns
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, PendingSegment, WrittenSegment
 from jobserver.driver.objects.journal import Journal
@@ -310,6 +311,16 @@ def refuse_view(record: NamedObject | None) -> None:
             f"{record.name} is a materialized view and cannot be changed directly; "
             + (f"write to its sources ({sources}), or " if sources else "refresh it, or ")
             + "use CREATE OR REPLACE MATERIALIZED VIEW"
+        )
+
+
+def refuse_history(name: str, stored: Mapping[str, NamedObject]) -> None:
+    """Raises AppendRefused if `name` is the history of a view. Call it before all rows of a DataFrame are replaced."""
+    view = stored.get(name.removesuffix(HISTORY_SUFFIX))
+    if view and view.definition and view.definition.details.get("history") == name:
+        raise AppendRefused(
+            f"{name} cannot be replaced, because it has what the materialized view {view.name} has kept of expired rows. "
+            f"Use DELETE with a condition, or REFRESH MATERIALIZED VIEW {view.name} FULL DISCARD HISTORY."
         )
 
 

@@ -20,7 +20,7 @@ from checkpoint.records import VIEW, Definition, Position, Retention
 from checkpoint.replicated import followed_by, is_at, live_sources, with_sources
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects import columns
-from jobserver.driver.objects.commits import AppendRefused, Commits, refuse_view
+from jobserver.driver.objects.commits import AppendRefused, Commits, refuse_history, refuse_view
 from jobserver.driver.objects.held import LiveVersion, ObjectStorage, PendingSegment
 from jobserver.driver.objects.hooks import RegistryHooks
 from jobserver.driver.objects.journal import Journal
@@ -261,10 +261,14 @@ class DerivedFrames:
             )
 
     def check_return(self, name: str, version: str = "") -> None:
-        """Raises AppendRefused if rows that a table had in `version` (or ever) may be in the history of a view."""
+        """Raises AppendRefused if rows that a table had in `version` (or ever) may be in the history of a view.
+
+        A history itself cannot return to an earlier version either.
+        """
+        refuse_history(name, self._versions.stored)
         for view in self._readers(name):
             history = self._versions.stored.get(history_of(self.definition(view)) or "")
-            if history and history.name != name and history.rows != 0 and history.version > version:
+            if history and history.rows != 0 and history.version > version:
                 raise AppendRefused(
                     f"This could bring back expired rows of {name}, which the materialized view {view} would count twice. "
                     f"Run REFRESH MATERIALIZED VIEW {view} FULL DISCARD HISTORY first."

@@ -24,6 +24,7 @@ from jobserver.driver.objects.commits import (
     Commits,
     changed_now,
     new_revision,
+    refuse_history,
     refuse_view,
     require_table,
 )
@@ -123,6 +124,7 @@ class Tables:
                 raise AppendRefused(
                     f"{name} is a {old.definition.kind} and cannot be replaced; drop it first"
                 )
+            refuse_history(name, self._versions.stored)
             self._commits.check_unchanged(old, read)
             record = replace(record, version=old.version, used=old.used, batches=old.batches)
             self._commits.overwrite(record, written, Operation.REPLACE, created)
@@ -203,6 +205,7 @@ class Tables:
         """Removes all rows without reading any. `no_rows` is an empty DataFrame."""
         with self._commits.locked(name, LOCK_TIMEOUT) as record:
             refuse_view(record)
+            refuse_history(name, self._versions.stored)
             with self._written(name, no_rows, record.schema or "") as written:
                 self._commits.overwrite(record, written, Operation.TRUNCATE)
 

@@ -13,6 +13,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 
 from checkpoint.contents import Keep
 from checkpoint.records import Definition, NamedObject, Retention
+from checkpoint.view_details import HISTORY_SUFFIX
 from jobserver.driver.objects.commits import LOCK_TIMEOUT, AppendRefused
 from jobserver.driver.objects.derived import history_of, view_id
 from jobserver.driver.objects.held import LiveSegment, PendingSegment
@@ -179,7 +180,7 @@ def table_for(name: str, properties: Mapping[str, str]) -> str | None:
         raise ValueError(
             f"The {RETENTION!r} of a materialized view must be a period such as '730d', or {FOREVER!r}."
         )
-    return f"{name}__history" if properties else None
+    return name + HISTORY_SUFFIX if properties else None
 
 
 def _retention(properties: Mapping[str, str], analysis: Analysis) -> Retention | None:

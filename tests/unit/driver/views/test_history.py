@@ -6,9 +6,10 @@ import pytest
 
 from checkpoint import layout
 from checkpoint.manifest import decode, encode
-from checkpoint.records import Definition, Retention
+from checkpoint.records import Definition, Retention, TableDetails
 from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.orders import ObjectOrderRefused, begin_refresh
+from jobserver.driver.objects.tables import IfExists
 from jobserver.model.derived import ScheduleClause, StatementRefused, ViewFailed
 from tests.fakes.files import MemoryFiles
 from tests.fakes.segments import SECRET, Frame
@@ -98,6 +99,26 @@ def test_only_a_statement_that_asks_for_it_discards_the_history(table, discard):
     with table.views.discardable("kept"):
         discard(table, True)
     assert table.read("kept") == [100]
+
+
+@pytest.mark.parametrize(
+    "overwrite",
+    [
+        lambda table, old: table.appends.append(old.name, Frame([]), replace=True),
+        lambda table, old: table.put(old.name, []),
+        lambda table, old: table.registry.tables.truncate(old.name, Frame([])),
+        lambda table, old: table.registry.tables.create(
+            old.name, Frame([]), old.schema, TableDetails("default", "{}"), IfExists.REPLACE
+        ),
+        lambda table, old: table.registry.put_back(old),
+    ],
+)
+def test_the_table_with_the_history_cannot_be_overwritten(table, overwrite):
+    empty = table.registry.record("kept__history")
+    assert expire(table)
+    with pytest.raises(AppendRefused, match="kept FULL DISCARD HISTORY"):
+        overwrite(table, empty)
+    assert table.read("kept") == [103]
 
 
 @pytest.mark.parametrize(
