@@ -17,6 +17,7 @@ import org.apache.spark.sql.catalyst.plans.logical.{
   Limit,
   LogicalPlan,
   Project,
+  Repartition,
   SubqueryAlias,
   View
 }
@@ -62,6 +63,9 @@ object Shape {
   private val MaxSqlLength = 100000
   private val LastZoneChange = Instant.parse("2100-01-01T00:00:00Z")
 
+  /** `BARRIER` in `ComputedScans.java`. */
+  private val Barrier = Int.MaxValue - 7
+
   /** Returns the optimized plan and its constants. `original` is one query of the shape, and has `text`. */
   def optimize(
       marked: DataFrame,
@@ -76,6 +80,10 @@ object Shape {
     if (differs) throw Unsupported("its columns depend on its values")
     if (text.toLowerCase(Locale.ROOT).contains(SQLConf.get.getConf(StaticSQLConf.GLOBAL_TEMP_DATABASE))) {
       throw Unsupported("a job can replace a global view at any time")
+    }
+    // A write can make a view stale after its query was admitted. No version would tell when these rows are outdated.
+    marked.queryExecution.analyzed.collectWithSubqueries { case Repartition(Barrier, _, _) =>
+      throw Unsupported("it reads rows of a materialized view that are not stored yet")
     }
     val plan = Slots.insert(marked.queryExecution.analyzed, count)
     val slots = slotsIn(plan)
