@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 from jobserver.driver.objects.held import LiveSegment
 from jobserver.driver.objects.options import ObjectOptions
-from jobserver.driver.views.plans import Analysis, Computed, ComputedVersion
+from jobserver.driver.views.plans import Analysis, Computed, ComputedVersion, TooLarge
 from jobserver.driver.views.views import Views
 from jobserver.model.derived import DerivedKind
 from jobserver.model.derived_statements import Create, Refresh
@@ -45,6 +45,8 @@ class FakePlan:
         self._engine.storage.write(pending, Frame(self._updated(pending.name, update)))
 
     def compute(self, update, view, stamp):
+        if not self._engine.has_room:
+            raise TooLarge
         rows, read = self._updated(view.name, update), {view.name: [stamp]}
         if update.only_adds_rows:
             return Computed(
@@ -89,13 +91,14 @@ class FakePlan:
 
 class FakeEngine:
     """Implements `ViewEngine`. `processed` has the view and the number of source rows of each write, and
-    `schema` the columns that an analysis finds.
+    `schema` the columns that an analysis finds. Without `has_room`, rows can only be written to the store.
     """
 
     def __init__(self, storage):
         self.storage = storage
         self.schema = Frame([]).schema
         self.processed = []
+        self.has_room = True
         self.during_write = lambda: None
 
     def environment(self, session):

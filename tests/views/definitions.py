@@ -41,7 +41,7 @@ _FURTHER_AGGREGATES = {
     "text": {**_DISTINCT, **_SKETCH, "max_by(length({0}), {0})": "integer", "bool_or({} = 'a')": "flag"},
     "integer": {**_DISTINCT, **_SKETCH, "median({})": "rounded", "bit_or({})": None},
 }
-_UNMERGEABLE = re.compile(r"\(DISTINCT|approx_count_distinct|max_by|median")
+_UNMERGEABLE = re.compile(r"approx_count_distinct|max_by|median")
 _CONDITIONS = {
     "time": ("{} > TIMESTAMP'1990-03-02'", "year({}) = 1990"),
     "text": ("{} <> 'b'", "{} IN ('a', 'north')", "{} = 'absent'"),
@@ -117,7 +117,7 @@ def random_views(random: Random, prefix: str, count: int) -> list[View]:
     add(_grouping, joins[0])
     add(_grouping, _source_of(views[1]))
     add(_recomputed, _source_of(views[2]))
-    add_with_history(_grouping)
+    add_with_history(_visitors)
     while len(views) < count:
         if random.random() < 0.25:
             add_with_history(random.choice([_projection, _grouping, _grouping, _grouping]))
@@ -144,6 +144,18 @@ def _totals(random: Random, name: str, source: Source) -> View:
     items |= {"avg(score)": "rounded", "max(score)": "double"}
     select, columns = _named(items)
     return View(name, source, "true", f"SELECT {select} FROM {{rows}} GROUP BY site", columns, True)
+
+
+def _visitors(random: Random, name: str, source: Source) -> View:
+    """Distinct counts by day, whose values recur in appended, expired and late rows."""
+    items = {
+        "to_date(at)": "time",
+        "count(DISTINCT site)": "integer",
+        "count(DISTINCT price, paid)": "integer",
+    }
+    items |= {"count_if(paid)": "integer", "bool_or(paid)": "flag"}
+    select, columns = _named(items | {"hll_sketch_estimate(hll_sketch_agg(site))": "integer"})
+    return View(name, source, "true", f"SELECT {select} FROM {{rows}} GROUP BY 1", columns, True)
 
 
 def _projection(random: Random, name: str, source: Source) -> View:

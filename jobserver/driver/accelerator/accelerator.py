@@ -154,9 +154,9 @@ class Accelerator:
             self._started.wait()
         return self._reason_unavailable() or self._java.preload(handles.java_frame(held.value))
 
-    def collect_after(self, plan: Any, frame: Any, seen: int) -> Any:
+    def collect_after(self, plan: Any) -> Any:
         """Calls `collectAfter` in `Accelerator.scala`. Returns a Java array of rows, or None if Spark must compute them."""
-        return None if self._java is None else self._java.collectAfter(plan, handles.java_frame(frame), seen)
+        return None if self._java is None else self._java.collectAfter(plan)
 
     def loaded_names(self) -> list[str]:
         """The names of the loaded named DataFrames. Raises Py4JError."""

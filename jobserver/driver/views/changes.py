@@ -15,6 +15,8 @@ Records = Mapping[str, NamedObject | None]
 """The record of each source, by its lower-case name."""
 MERGEABLE_SHARE, UNMERGEABLE_SHARE, SMALL_BYTES = 1 / 32, 1 / 8, 256 * 1024
 """Spark searches changed files for their groups. Above such a share of the sources, the accelerator recomputes all sooner."""
+SMALL_ROWS = 100_000
+"""If a source grows by a quarter and so many rows, looking up their distinct values takes longer than counting all again."""
 
 
 def change_of(
@@ -33,11 +35,12 @@ def change_of(
         stored = held.extends if isinstance(held, ComputedVersion) else held
         new = stored.record if stored and stored.segments else None
         if new and new.lineage_id == old.lineage and old.rows is not None and old.rows <= (new.rows or 0):
-            return Increment(word, old.rows)
+            is_slow = analysis.distinct_counts and (new.rows or 0) - old.rows > SMALL_ROWS + old.rows / 4
+            return None if is_slow else Increment(word, old.rows)
     files = {word: changed_files(read.get(word), inputs[word].record) for word in changed}
     if not (analysis.regroups and files and all(files.values())):
         return None
-    share = UNMERGEABLE_SHARE if analysis.unmergeable else MERGEABLE_SHARE
+    share = UNMERGEABLE_SHARE if analysis.unmergeable or analysis.distinct_counts else MERGEABLE_SHARE
     limit = SMALL_BYTES + share * sum(held.record.size for held in inputs.values() if held.record)
     return Rewrite(files) if sum(each.size for found in files.values() for each in found) <= limit else None
 

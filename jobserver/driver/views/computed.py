@@ -1,4 +1,4 @@
-"""Computes the rows of stale materialized views in memory, on the active driver and on replicas. Does not depend on Spark.
+"""Computes the current rows of stale materialized views, on the active driver and on replicas. Does not depend on Spark.
 
 Each stored version of a view keeps its latest result, which is freed with that version. The next result continues from it.
 """
@@ -13,7 +13,6 @@ from typing import TypeVar
 from weakref import WeakKeyDictionary
 
 from checkpoint.records import Definition, NamedObject
-from checkpoint.replicated import MAX_COMPUTED_ROWS
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.views.changes import Records, change_of, reflecting
@@ -52,12 +51,22 @@ class ComputedRows:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._results: WeakKeyDictionary[LiveVersion, Result] = WeakKeyDictionary()
+        self._successors: WeakKeyDictionary[LiveVersion, LiveVersion] = WeakKeyDictionary()
 
     def latest(self, stored: LiveVersion | None) -> Result | None:
         return self._results.get(stored) if stored else None
 
+    def hand_over(self, old: LiveVersion, new: LiveVersion) -> None:
+        """Lets a version continue from the state of the one that it replaces, even if that is still being computed."""
+        with self._lock:
+            self._successors[old] = new
+            if (result := self._results.get(old)) and result.rows.state is not None:
+                self._results.setdefault(new, result)
+
     def keep(self, stored: LiveVersion, result: Result) -> None:
         with self._lock:
+            if result.rows.state is not None:
+                stored = self._successors.get(stored, stored)
             self._results.pop(stored, None)
             total = result.rows.size
             for other, older in reversed(list(self._results.items())):
@@ -96,8 +105,6 @@ class ComputedRows:
             return latest.version
 
         def compute(update: Update, definition: Definition) -> ComputedVersion:
-            if (view.rows or 0) > MAX_COMPUTED_ROWS and not update.only_adds_rows:
-                raise TooLarge
             rows = plan.compute(update, stored, stamp)
             version = ComputedVersion.of(stored, view, rows)
             self.keep(stored, Result(definition, records_of(inputs), rows, version))

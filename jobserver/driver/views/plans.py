@@ -25,6 +25,7 @@ class Analysis:
     * `obstacles`: for each source, why its rows cannot be processed independently of each other, or None if they can.
     * `keys`: the number of grouping keys. `regroups`: whether they can select the groups to recompute.
     * `unmergeable`: an aggregate function that needs all rows of a group. `history`: the columns of the view's history.
+    * `distinct_counts`: the number of counts for which the values of new rows must be looked up in the source.
     * `other_input`: what can change the result besides the sources. `tables`: the unqualified names of all tables.
     * `follows`: the digests of the ordinary views and SQL functions that it uses.
     """
@@ -39,6 +40,7 @@ class Analysis:
     regroups: bool = False
     unmergeable: str | None = None
     history: str | None = None
+    distinct_counts: int = 0
 
     def obstacle(self, source: str) -> str | None:
         """Why an append to `source` recomputes the whole view, or None if it does not."""
@@ -87,10 +89,9 @@ class Update:
 
 @dataclass(frozen=True, slots=True)
 class Computed:
-    """A DataFrame of all rows of a view. If only the rows that follow the stored ones are in memory, they are `added`.
+    """A DataFrame of all rows of a view. If only the rows that follow the stored ones were computed, they are `added`.
 
-    `files` has the rows to store, by subfolder. It is empty, and `state` is None, if the state does not fit into memory.
-    `size` is the memory in bytes.
+    `files` has the rows to store, by subfolder. If it is empty, `ViewPlan.write` must store them. `size` is the heap in bytes.
     """
 
     frame: Any = None
@@ -120,7 +121,7 @@ class ComputedVersion(LiveVersion):
 
 
 class TooLarge(Exception):
-    """The rows of a view do not fit into memory."""
+    """The rows of a view fit neither into memory nor onto the local disks."""
 
 
 class ViewPlan(Protocol):
@@ -136,10 +137,10 @@ class ViewPlan(Protocol):
         """Writes the rows to append if the update only adds rows, and otherwise all rows and their state."""
 
     def compute(self, update: Update, view: LiveVersion, stamp: str) -> Computed:
-        """Like `write`, in memory. `versions_read` finds `stamp` in queries of the result. Raises TooLarge."""
+        """Like `write`, without the store. `versions_read` finds `stamp` in queries of the result. Raises TooLarge."""
 
     def load_state(self, view: NamedObject) -> Computed:
-        """Only the stored state, if the view has one that fits into memory."""
+        """Only the stored state, if the view has one. Raises TooLarge."""
 
     def write_expired(
         self,

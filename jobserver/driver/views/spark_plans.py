@@ -32,14 +32,14 @@ from jobserver.driver.spark.sessions import plan_of
 from jobserver.driver.spark.stored_rows import LOSSLESS_TIMES, concatenate, read_rows, write_rows
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.driver.views.changes import first_unseen
+from jobserver.driver.views.large_rows import LargeRows
 from jobserver.driver.views.plans import (
     Analysis,
+    Change,
     Computed,
     ComputedVersion,
     Increment,
     Inputs,
-    Rewrite,
-    TooLarge,
     Update,
 )
 from jobserver.model import AttemptRef
@@ -47,11 +47,13 @@ from jobserver.pyspark_compat import handles
 
 SMALL_BYTES = 8 * 2**20
 """New rows in files of up to this size are processed by one task, without a shuffle. Such a state is kept in memory."""
+MAX_INLINE_VALUES = 2000
+"""`MaxInlineValues` in `Translator.scala`."""
 STATE_FOLDER = "_state"
 _TASK_BYTES = 128 * 2**20
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class SparkViewEngine:
     """Implements `plans.ViewEngine`. `folder` is None if the context has no checkpoint, and so no views."""
 
@@ -59,6 +61,10 @@ class SparkViewEngine:
     folder: ContextFolder | None
     accelerator: Accelerator
     restore_catalog: Callable[[], None] = lambda: None
+    large: LargeRows = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.large = LargeRows(self.spark, self.accelerator)
 
     def environment(self, session: Any) -> tuple[dict[str, str], list[str]]:
         catalogs = session.sessionState().catalogManager()
@@ -113,8 +119,9 @@ class SparkViewEngine:
         )  # fmt: skip
 
     def write(self, pending: PendingSegment, rows: Computed) -> None:
-        for subfolder, local in rows.files.items():
-            self.write_frame(pending, self.frame(local).coalesce(1), subfolder)
+        local = java_classes.named(self.spark.context, "LocalRows")
+        for subfolder, plan in rows.files.items():
+            self.write_frame(pending, self.frame(local.inOneTask(plan)), subfolder)
 
     def write_empty(self, pending: PendingSegment) -> None:
         schema = StructType.fromJson(json.loads(pending.schema))
@@ -162,7 +169,7 @@ class SparkViewPlan:
         return all(self.java.accepts(word, plan_of(held.value)) for word, held in inputs.items())
 
     def write(self, pending: PendingSegment, update: Update) -> None:
-        rows = self._updated(update, in_memory=False)
+        rows = self.local.inOneTask(self._updated(update))
         if update.with_state and not self.row_per_group:
             self.engine.write_frame(pending, self.engine.frame(rows, self.session), STATE_FOLDER)
             rows = self._read_state(f"{pending.url}/{STATE_FOLDER}")
@@ -171,30 +178,35 @@ class SparkViewPlan:
         self.engine.write_frame(pending, self.engine.frame(rows, self.session))
 
     def compute(self, update: Update, view: LiveVersion, stamp: str) -> Computed:
-        state = None
-        if update.with_state:
-            state = self._if_small(update.view, partial(self._updated, update, in_memory=True))
-            groups = state or self._updated(update, in_memory=False)
-            rows = self._collect(
-                self._bound(update.inputs).result(groups, bool(state) and self.row_per_group)
-            )
-            files = (
-                {} if state is None else {"": rows} if self.row_per_group else {STATE_FOLDER: state, "": rows}
-            )
-        else:
-            files = {"": (rows := self._updated(update, in_memory=True))}
-        size = self.local.heapSize(rows) * 2 + (self.local.heapSize(state) if state else 0)
-        rows, added = self.local.leading(rows, plan_of(view.value)), None
+        rows, stored, state = self._updated(update), plan_of(view.value), None
+        files: dict[str, Any] = {}
+        is_large = _is_large(update.view)
         if update.only_adds_rows:
-            rows, added = self.local.union(plan_of(view.value), rows), self.engine.frame(rows)
+            rows = self._beside_files(self._hold(rows)) if is_large else self._hold(rows)
+        elif not update.with_state:
+            rows = self._hold(rows, is_large=is_large)
+        elif self.row_per_group:
+            rows = self._hold(self._bound(update.inputs).result(rows, True), is_large=is_large)
+            state = self.local.trailing(rows, stored)
+        else:
+            state = files[STATE_FOLDER] = self._hold(rows, is_large=is_large or self._has_large_state)
+            self._has_large_state = not self.local.isInMemory(state)
+            rows = self._hold(self._bound(update.inputs).result(state, False), is_large=is_large)
+        files[""] = rows
+        size = self.local.heapSize(rows) * 2 + (self.local.heapSize(state) if state else 0)
+        if state and not (self.engine.large.uses_files or self.local.isInMemory(state)):
+            files = {}  # such a state refers to all earlier ones, until `write` and `load_state` replace it
+        rows, added = self.local.leading(rows, stored), None
+        if update.only_adds_rows:
+            rows, added = self.local.union(stored, rows), self.engine.frame(rows)
         frame = self.engine.frame(self.local.marked(rows, f"{view.name}/{stamp}"))
         return Computed(frame, size, added, state, files)
 
     def load_state(self, view: NamedObject) -> Computed:
         if view.definition is None or ViewDetails.of(view.definition).state is None:
             return Computed()
-        state = self._if_small(view, lambda: self._collect(self._stored_state(view)))
-        return Computed(size=self.local.heapSize(state), state=state) if state else Computed()
+        state = self._hold(self._stored_state(view), is_large=_is_large(view))
+        return Computed(size=self.local.heapSize(state), state=state)
 
     def write_expired(
         self,
@@ -212,55 +224,61 @@ class SparkViewPlan:
         if self.analysis.other_input is not None:
             session_upkeep.release(self.engine.spark, self.session)
 
-    def _updated(self, update: Update, *, in_memory: bool) -> Any:
+    def _updated(self, update: Update) -> Any:
         """The plan of the new state if the update has one, and otherwise that of all rows or of the added ones."""
-        inputs, change, java = update.inputs, update.change, self.java
-        run = self._collect if in_memory else lambda plan: plan
+        inputs, change, previous = update.inputs, update.change, update.previous
         if change is None:
-            return run(self._bound(inputs).groups() if update.with_state else self._bound(inputs).all())
+            return self._bound(inputs).groups() if update.with_state else self._bound(inputs).all()
         if not update.with_state:
-            added = self._of_new_rows(java.added, inputs, cast(Increment, change), in_memory=in_memory)
-            return run(self.local.union(update.previous.files[""], added)) if update.previous else added
-        old = update.previous.state if update.previous else run(self._stored_state(update.view))
-        if isinstance(change, Rewrite):
-            changed = {word: self._files(inputs[word], files) for word, files in change.files.items()}
-            found = (self._collect(self._bound(inputs, changed).keys(word)) for word in changed)
-            keys = reduce(self.local.union, found)
-        elif self.analysis.unmergeable:
-            keys = self._of_new_rows(java.keys, inputs, change, in_memory=True)
-        else:
-            return run(java.merged(old, self._of_new_rows(java.added, inputs, change, in_memory=in_memory)))
-        new = java.affected(self._bound(inputs).groups(), keys, True)
-        return run(self.local.union(run(java.affected(old, keys, False)), run(new)))
+            added = self._of_new_rows(self.java.added, inputs, cast(Increment, change), "added")
+            return self.local.union(previous.files[""], added) if previous else added
+        old = (previous or self.load_state(cast(NamedObject, update.view))).state
+        fit = (lambda rows: rows) if self.local.isInMemory(old) else self._beside_files
+        if isinstance(change, Increment) and not self.analysis.unmergeable:
+            return self.java.merged(old, fit(self._added_groups(inputs, change)))
+        keys = self._changed_keys(inputs, change)
+        new = self._hold(self.java.affected(self._bound(inputs).groups(), keys, True))
+        return self.local.union(self.java.affected(old, keys, False), fit(new))
+
+    def _added_groups(self, inputs: Inputs, change: Increment) -> Any:
+        """The state of the new rows, and the corrections of its distinct counts."""
+        groups = added = self._of_new_rows(self.java.added, inputs, change, "added")
+        for number in range(self.analysis.distinct_counts):
+            repeats = self._of_new_rows(partial(self.java.repeats, number, added), inputs, change)
+            groups = self.local.union(groups, repeats)
+        return groups
+
+    def _changed_keys(self, inputs: Inputs, change: Change) -> Any:
+        if isinstance(change, Increment):
+            return self._of_new_rows(self.java.keys, inputs, change, "keys")
+        changed = {word: self._files(inputs[word], files) for word, files in change.files.items()}
+        found = (self._bound(inputs, changed).keys(word, plan_of(rows)) for word, rows in changed.items())
+        return reduce(self.local.union, map(self._hold, found))
 
     def _of_new_rows(
-        self, step: Callable[[str], Any], inputs: Inputs, change: Increment, *, in_memory: bool
+        self, step: Callable[[str, Any], Any], inputs: Inputs, change: Increment, key: str | None = None
     ) -> Any:
-        """The accelerator has a copy of the new rows, so it needs neither the checkpoint store nor an executor."""
+        """The accelerator has a copy of the new rows, so it needs neither the checkpoint store nor an executor.
+
+        `key` names a step whose plan is always the same.
+        """
         source = inputs[change.source]
-        if in_memory and source.record is not None:
-            self._bound(inputs)
-            plan = self.java.optimized(step(change.source))
-            if (rows := self.engine.accelerator.collect_after(plan, source.value, change.seen)) is not None:
+        if source.record is not None:
+            new = self._bound(inputs).after(plan_of(source.value), change.seen)
+            plan = self.java.optimized(step(change.source, new), key)
+            if (rows := self.engine.accelerator.collect_after(plan)) is not None:
                 return self.local.of(plan.schema(), rows)
-        self._bound(inputs, {change.source: self._new_rows(source, change.seen)})
-        return self._collect(step(change.source)) if in_memory else step(change.source)
+        self._bound(inputs)
+        return self._hold(step(change.source, plan_of(self._new_rows(source, change.seen))))
 
-    def _if_small(self, view: NamedObject | None, collect_state: Callable[[], Any]) -> Any:
-        if self._has_large_state or (
-            view and (view.size > SMALL_BYTES or (view.rows or 0) > MAX_COMPUTED_ROWS)
-        ):
-            return None
-        try:
-            return collect_state()
-        except TooLarge:
-            self._has_large_state = True
-            return None
+    def _hold(self, plan: Any, *, is_large: bool = False) -> Any:
+        """Computes the rows of a plan, in memory if they fit."""
+        rows = None if is_large else self.java.collect(plan, MAX_COMPUTED_ROWS)
+        return rows or self.engine.large.hold(self.engine.frame(self.local.inOneTask(plan), self.session))
 
-    def _collect(self, plan: Any) -> Any:
-        if (rows := self.java.collect(plan, MAX_COMPUTED_ROWS)) is None:
-            raise TooLarge
-        return rows
+    def _beside_files(self, rows: Any) -> Any:
+        """The same rows, in a form that the accelerator can combine with others."""
+        return self._hold(rows, is_large=True) if self.local.values(rows) > MAX_INLINE_VALUES else rows
 
     def _new_rows(self, source: LiveVersion, seen: int) -> DataFrame:
         """The rows of `source` after the first `seen`."""
@@ -323,3 +341,8 @@ class SparkViewPlan:
     def _url(self, path: str) -> str:
         assert self.engine.folder is not None, "there are no views without a checkpoint"
         return self.engine.folder.url(path)
+
+
+def _is_large(view: NamedObject | None) -> bool:
+    """Whether an attempt to compute the view in memory would probably be wasted."""
+    return view is not None and (view.size > SMALL_BYTES or (view.rows or 0) > MAX_COMPUTED_ROWS)

@@ -266,14 +266,9 @@ class Views:
             derived.renew(
                 pending, record.definition, result.definition, extends=result.rows.added is not None
             )
-        latest, new = self._computed.latest(stored) or result, self._registry.held(name)
-        if (
-            latest.rows.state is not None
-            and new
-            and new.record
-            and new.record.definition == result.definition
-        ):
-            self._computed.keep(new, latest)
+        new = self._registry.held(name)
+        if stored and new and new is not stored and new.record and new.record.definition == result.definition:
+            self._computed.hand_over(stored, new)
         return True
 
     def _restore_updated_sources(self, name: str) -> None:

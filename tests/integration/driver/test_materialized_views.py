@@ -85,6 +85,21 @@ def get(spark, env, config):
 def is_cached(spark, env, config):
     return env.named_objects.get(config["name"]).storageLevel.useMemory
 
+def plan_shape(spark, env, config):
+    """Plans a query as if a write had made its view stale just after the query was admitted."""
+    spark.sql(config["write"])
+    java, frame = spark._jvm, spark.sql(config["text"])._jdf
+    field = java.java.lang.Class.forName("jobserver.AcceleratedWrites").getDeclaredField("writes")
+    field.setAccessible(True)
+    try:
+        java.jobserver.Reflection.get(field.get(None), "accelerator").shape(frame, frame, config["text"], 0, -1)
+    except Exception as error:
+        return str(error)
+
+def files_after(spark, env, config):
+    spark.sql(config["write"])
+    return spark.table(config["view"])._jdf.queryExecution().analyzed().collectLeaves().head().table().toString()
+
 def read_with_spark(spark, env, config):
     spark.conf.set("spark.jobserver.accelerator", "false")
     return [spark.sql(text).first()[0] for text in config["texts"]]
@@ -97,6 +112,8 @@ INCREMENTAL = [
     "with f as (select * from {}) select label, sum(id) from f left join mv_keys using (k) group by rollup(label)",
     "select id, explode(tags) tag from {} where k in (select k from mv_keys) union all select 0, k from mv_keys",
     "select distinct isnan(x) n, k from {}",
+    "select k, count(distinct price), count(distinct id % 5, price) filter (where id > 3), sum(id) from {} group by k",
+    "select count(distinct if(id < 30, x, -0d * k)), count(distinct label) from {} left join mv_keys using (k)",
 ]
 RECOMPUTED = ["select a.k, count(distinct b.id) from {0} a join {0} b on a.id = b.id + 1 group by 1"]
 MODES = {
@@ -105,7 +122,8 @@ MODES = {
         "incremental",
         "Appends to mv_facts",
     ),
-    "select count(distinct k) from mv_facts": ("full", "uses count(DISTINCT ...)"),
+    "select count(distinct k) from mv_facts": ("incremental", "Appends to mv_facts"),
+    "select sum(distinct k) from mv_facts": ("full", "uses sum(DISTINCT ...)"),
     "select k, median(id) from mv_facts group by k": ("groups", "uses median"),
     "select try_sum(id) from mv_facts": ("full", "uses try_sum"),
     "select count(*) from mv_facts group by session_window(at, '2 hours')": ("full", "uses session_window"),
@@ -185,6 +203,26 @@ def test_neither_the_result_cache_nor_a_repeated_shape_returns_a_stale_view(runn
         assert cached() is None
         assert rows(client(running, shape.format(next(limits)), None)) == [[count + 1]]
         assert rows(rest(running, text, None)) == [[count + 1]]
+
+
+def test_a_shape_is_not_planned_on_rows_that_are_not_stored(running):
+    running.value(JOB, "job:numbers", name="mv_raced")
+    run(running, "create materialized view mv_late as select max(id) n from mv_raced")
+    text = "select id from mv_raced join mv_late on id = n"
+    assert eventually(lambda: "Accelerated" in str(run(running, f"explain {text}")), 80)
+    refusal = running.value(JOB, "job:plan_shape", write="insert into mv_raced values (7)", text=text)
+    assert "not stored yet" in str(refusal)
+
+
+def test_a_large_view_is_read_before_it_is_stored(running):
+    run(
+        running,
+        "create table mv_many as select id from range(100001)",
+        "create materialized view mv_large as select id, count(*) n from mv_many group by id",
+    )
+    write = "insert into mv_many values (5), (-1)"
+    assert "/computed-view-" in running.value(JOB, "job:files_after", write=write, view="mv_large")
+    assert run(running, "select count(*), sum(n), max_by(id, n) from mv_large") == [[[100_002, 100_003, 5]]]
 
 
 def test_rows_in_memory_are_filtered_before_an_expression_can_fail_and_are_sorted(running):

@@ -43,7 +43,9 @@ VIEWS = {
     "from {} group by window(at, '2 days') order by 1": "groups",
     "select k, approx_count_distinct(visitor) a, count(distinct id) filter (where visitor > 1) b from {} "
     "group by rollup(k)": "groups",
-    "select count(distinct visitor) a, count(*) n from {}": "full",
+    "select count(distinct visitor) a, count(*) n from {}": "incremental",
+    "select k, count(distinct visitor) a, count(distinct id % 7 / 2d) b from {} group by rollup(k)": "incremental",
+    "select sum(distinct visitor) a from {}": "full",
     "select id, at from {} where k = 0": "incremental",
 }
 

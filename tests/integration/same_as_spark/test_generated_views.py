@@ -10,7 +10,7 @@ STEPS = (
     "append to both tables",
     "append an extreme row",
     "append an extreme row",
-    "expire",
+    "expire and append late rows",
     "append and kill",
     "overwrite with nothing",
 )

@@ -228,6 +228,9 @@ public final class PlanWriter {
 
         /** Stored rows are saved as a read of their files, which earlier releases can restore, too. */
         private static Object plainRead(DataSourceV2Relation stored) throws Exception {
+            if (LargeRows.isTemporary(stored.table().toString())) {
+                throw new IOException("it reads rows of a materialized view that were not stored yet");
+            }
             Object files = ((Supplier) stored.table()).get();
             Object[] given = {files, stored.output(), Option.empty(), Boolean.FALSE, Option.empty()};
             if (constructor(LogicalRelation.class, given) == null) { // Spark 3.5

@@ -31,18 +31,23 @@ final class AffectedGroups {
 
     /** The distinct values of the tested expressions. */
     static LogicalPlan keysOf(LogicalPlan rows, int count) {
-        List keys = tested(SessionParts.list(rows.output()), count), outputs = new ArrayList();
+        List keys = tested(SessionParts.list(rows.output()), count);
+        return ViewState.aggregate(keys, named(keys), rows);
+    }
+
+    static List named(List keys) {
+        List outputs = new ArrayList();
         for (Object key : keys) {
             outputs.add(Plans.named(key, "key" + outputs.size()));
         }
-        return ViewState.aggregate(keys, outputs, rows);
+        return outputs;
     }
 
-    /** The groups that `keys`, the collected result of `keysOf`, may affect, or all others. */
+    /** The groups that `keys`, the result of `keysOf`, may affect, or all others. Keys that are not in memory affect all. */
     static LogicalPlan filter(LogicalPlan groups, int count, LogicalPlan keys, boolean affected) {
         List tested = tested(SessionParts.list(groups.output()), count);
         Expression test = Literal.TrueLiteral();
-        for (int i = 0; i < tested.size(); i++) {
+        for (int i = 0; i < tested.size() && keys instanceof LocalRelation; i++) {
             test = new And(test, isAmong((Expression) tested.get(i), LocalRows.rowsOf(keys), i));
         }
         return new Filter(

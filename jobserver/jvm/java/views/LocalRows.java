@@ -22,12 +22,33 @@ public final class LocalRows {
         });
     }
 
-    /** The leading columns of a LocalRelation, as those of the `stored` view. */
-    public static LogicalPlan leading(LogicalPlan local, LogicalPlan stored) {
-        List columns =
-                SessionParts.list(local.output()).subList(0, stored.schema().length());
-        Object[] rows = rowsOf(evaluated(new Project(NamedTables.seq(columns), local)));
-        return ComputedScans.behindBarrier(of(stored.schema(), rows));
+    /** The leading columns of computed rows, as those of the `stored` view. */
+    public static LogicalPlan leading(LogicalPlan rows, LogicalPlan stored) {
+        rows = columns(rows, 0, stored.schema().length());
+        return rows instanceof LocalRelation ? ComputedScans.behindBarrier(of(stored.schema(), rowsOf(rows))) : rows;
+    }
+
+    /** The columns of computed rows that follow those of the `stored` view. */
+    public static LogicalPlan trailing(LogicalPlan rows, LogicalPlan stored) {
+        return columns(rows, stored.schema().length(), rows.schema().length());
+    }
+
+    private static LogicalPlan columns(LogicalPlan rows, int first, int end) {
+        LogicalPlan some = new Project(NamedTables.seq(SessionParts.list(rows.output()).subList(first, end)), rows);
+        return rows instanceof LocalRelation ? evaluated(some) : some;
+    }
+
+    public static LogicalPlan inOneTask(LogicalPlan rows) {
+        return rows instanceof LocalRelation ? (LogicalPlan) new Repartition(1, false, rows) : rows;
+    }
+
+    public static boolean isInMemory(LogicalPlan rows) {
+        return rows instanceof LocalRelation;
+    }
+
+    /** The number of values of a LocalRelation, and 0 for any other plan. */
+    public static int values(LogicalPlan rows) {
+        return rows instanceof LocalRelation ? rowsOf(rows).length * rows.schema().length() : 0;
     }
 
     /** The same rows, in which `StoredRows.tablesRead` finds only the `marker`. */
@@ -37,9 +58,9 @@ public final class LocalRows {
         return rows;
     }
 
-    /** The approximate bytes of a LocalRelation. */
-    public static long heapSize(LogicalPlan local) {
-        return SizeEstimator.estimate(rowsOf(local));
+    /** The approximate bytes of a LocalRelation, and 0 for any other plan. */
+    public static long heapSize(LogicalPlan rows) {
+        return rows instanceof LocalRelation ? SizeEstimator.estimate(rowsOf(rows)) : 0L;
     }
 
     static Object[] rowsOf(LogicalPlan local) {

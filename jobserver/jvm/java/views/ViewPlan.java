@@ -16,11 +16,17 @@ import org.apache.spark.sql.catalyst.types.DataTypeUtils;
 import org.apache.spark.sql.execution.CommandExecutionMode;
 import org.apache.spark.sql.execution.QueryExecution;
 import org.apache.spark.sql.execution.SQLExecution$;
+import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
+import org.apache.spark.sql.execution.datasources.v2.DataSourceV2ScanRelation;
 import org.apache.spark.sql.internal.SQLConf$;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.StructType;
+import org.apache.spark.sql.util.CaseInsensitiveStringMap;
 
 public final class ViewPlan {
+    /** The option of a scan with the number of rows that the accelerator skips (Tables.scala). */
+    private static final String SKIPPED = "jobserver.skipped";
+
     private static final String ROW_BY_ROW =
             "Project|Filter|SubqueryAlias|Generate|Expand|ResolvedHint|PipeOperator|Repartition\\w*|RebalancePartitions";
     /** The placeholder for a state. No source has this name, because the names of sources are in lower case. */
@@ -91,6 +97,7 @@ public final class ViewPlan {
             fields.put("regroups", Boolean.valueOf(regroups));
             fields.put("keys", Integer.valueOf(this.state.keys.size()));
             fields.put("unmergeable", this.state.unmergeable);
+            fields.put("distinct_counts", Integer.valueOf(this.state.distinctCounts.size()));
             fields.put(
                     "state",
                     regroups || this.state.unmergeable == null
@@ -138,8 +145,19 @@ public final class ViewPlan {
         return this.bound(this.planned("all", null));
     }
 
-    /** The rows or the state that the bound rows of `source` contribute. */
-    public LogicalPlan added(String source) {
+    /** A stored version without its first `seen` rows. Only the accelerator may run it, because Spark would read them all. */
+    public LogicalPlan after(LogicalPlan version, long seen) {
+        if (version instanceof DataSourceV2Relation) {
+            Object options = new CaseInsensitiveStringMap(Collections.singletonMap(SKIPPED, Long.toString(seen)));
+            return (LogicalPlan) CaseClasses.with(version, "options", options);
+        }
+        Object input = this.after(child(version, 0), seen); // below the projection that pads CHAR columns
+        return (LogicalPlan) version.withNewChildren(NamedTables.seq(Collections.singleton(input)));
+    }
+
+    /** The rows or the state that these rows of `source` contribute. */
+    public LogicalPlan added(String source, LogicalPlan rows) {
+        this.bind(source, rows);
         return this.bound(this.planned("added", source));
     }
 
@@ -148,14 +166,35 @@ public final class ViewPlan {
         return this.bound(this.planned("expired", source));
     }
 
-    /** The keys of the groups that the bound rows of `source`, which may be the history, belong to. */
-    public LogicalPlan keys(String source) {
+    /** The keys of the groups that these rows of `source`, which may be the history, belong to. */
+    public LogicalPlan keys(String source, LogicalPlan rows) {
+        this.bind(source, rows);
         return this.bound(this.planned("keys", source));
     }
 
-    /** The part of a state that the collected `keys` may affect, or the rest. */
+    /** The part of a state that the computed `keys` may affect, or the rest. */
     public LogicalPlan affected(LogicalPlan groups, LogicalPlan keys, boolean affected) {
-        return AffectedGroups.filter(groups, this.state.keys.size(), keys, affected);
+        return this.simplest(AffectedGroups.filter(groups, this.state.keys.size(), keys, affected));
+    }
+
+    /**
+     * The state that corrects the distinct count `number`, after `added` has been merged. That is the computed state of
+     * `newRows`, which are the last of the bound rows of `source`.
+     */
+    public LogicalPlan repeats(int number, LogicalPlan added, String source, LogicalPlan newRows) {
+        Object column = this.state.distinctCounts.keySet().toArray()[number];
+        List pair = (List) this.state.distinctCounts.get(column);
+        LogicalPlan all = this.state.arguments(this.rows()), fresh = this.state.arguments(newRows(this.rows(), source));
+        all = DistinctCounts.select(pair, all, all);
+        if (this.history != null) {
+            all = LocalRows.union(all, DistinctCounts.select(pair, this.kept(), this.planned("summary", null)));
+        }
+        List tested = AffectedGroups.named(AffectedGroups.tested(SessionParts.list(added.output()), this.state.keys.size()));
+        all = this.affected(ViewSources.bind(all, this.inputs), this.simplest(new Project(NamedTables.seq(tested), added)), true);
+        this.bind(source, newRows);
+        this.bind(DistinctCounts.NEW, ViewSources.bind(DistinctCounts.select(pair, fresh, fresh), this.inputs));
+        this.bind(DistinctCounts.ALL, all);
+        return this.bound(DistinctCounts.repeats(this.state, column, pair));
     }
 
     /** Combines two states. */
@@ -164,7 +203,7 @@ public final class ViewPlan {
         if (both instanceof LocalRelation && this.merger != null) {
             return this.merger.apply(both);
         }
-        this.bind(STATE, inOneTask(both));
+        this.bind(STATE, LocalRows.inOneTask(both));
         return this.bound(merge);
     }
 
@@ -174,13 +213,39 @@ public final class ViewPlan {
         for (LogicalPlan plan = this.simplified; plan != this.aggregate; plan = child(plan, 0)) {
             isLocal &= plan.nodeName().matches("Project|Filter|SubqueryAlias");
         }
-        this.bind(STATE, isLocal ? groups : inOneTask(groups));
+        this.bind(STATE, isLocal ? groups : LocalRows.inOneTask(groups));
         return this.bound(this.above(this.simplified, withState));
     }
 
-    /** The plan for the accelerator, which also needs an active session in the calling thread. */
-    public LogicalPlan optimized(LogicalPlan plan) {
+    /**
+     * The plan for the accelerator, which also needs an active session in the calling thread. Plans with the same `key`, unless
+     * that is null, differ only in the rows that they scan. One with a single scan is optimized once, because that takes longer
+     * than its execution.
+     */
+    public LogicalPlan optimized(LogicalPlan plan, String key) {
         SparkSession.setActiveSession(this.spark);
+        List leaves = SessionParts.list(plan.collectLeaves());
+        if (key == null || this.obstacles.size() > 1 || leaves.size() > 1) {
+            return this.optimize(plan);
+        }
+        if (!this.updates.containsKey(key)) {
+            this.updates.put(key, scanning(this.optimize(plan), null)); // the scan would keep its files
+        }
+        return scanning((LogicalPlan) this.updates.get(key), leaves.get(0));
+    }
+
+    private static LogicalPlan scanning(LogicalPlan optimized, final Object relation) {
+        return (LogicalPlan) optimized.transformUp(new Plans.Rewrite() {
+            LogicalPlan rewrite(LogicalPlan node) {
+                if (!(node instanceof DataSourceV2ScanRelation)) {
+                    return node;
+                }
+                return (LogicalPlan) CaseClasses.with(CaseClasses.with(node, "scan", null), "relation", relation);
+            }
+        });
+    }
+
+    private LogicalPlan optimize(LogicalPlan plan) {
         if (this.obstacles.size() == 1) { // the source is read once, so the analyzer has no duplicate IDs to replace
             plan.setAnalyzed();
         }
@@ -188,14 +253,20 @@ public final class ViewPlan {
     }
 
     /** The rows of a plan as a LocalRelation. Null if there are more than `limit`, or if they take too much of the heap. */
-    public LogicalPlan collect(final LogicalPlan plan, final int limit) {
-        LogicalPlan local = (LogicalPlan) this.withSettings(new Step() {
+    public LogicalPlan collect(LogicalPlan plan, int limit) {
+        LogicalPlan local = this.simplest(plan);
+        Object[] rows = local instanceof LocalRelation ? LocalRows.rowsOf(local) : this.execute(plan, limit);
+        return rows == null || rows.length > limit ? null : LocalRows.of(plan.schema(), rows);
+    }
+
+    /** The rows of a plan that only filters and projects a LocalRelation. Otherwise the plan. */
+    private LogicalPlan simplest(final LogicalPlan plan) {
+        return (LogicalPlan) this.withSettings(new Step() {
             Object run() throws Exception {
-                return LocalRows.evaluated(plan);
+                LogicalPlan local = LocalRows.evaluated(plan);
+                return local == null ? plan : local;
             }
         });
-        Object[] rows = local == null ? this.execute(plan, limit) : LocalRows.rowsOf(local);
-        return rows == null || rows.length > limit ? null : LocalRows.of(plan.schema(), rows);
     }
 
     private Object[] execute(LogicalPlan plan, int limit) {
@@ -223,10 +294,6 @@ public final class ViewPlan {
             current.keySet().removeAll(settings.keySet());
             current.putAll(usual);
         }
-    }
-
-    private static LogicalPlan inOneTask(LogicalPlan rows) {
-        return rows instanceof LocalRelation ? (LogicalPlan) new Repartition(1, false, rows) : rows;
     }
 
     private LogicalPlan stored() {
@@ -317,6 +384,11 @@ public final class ViewPlan {
         if (source != null && source.equals(this.history)) {
             return AffectedGroups.keysOf(this.kept(), this.state.keys.size());
         }
+        if (step.equals("merge")) {
+            LogicalPlan merge = this.analyzed(this.state.merged(this.stored()));
+            this.merger = this.state.mergesLocally ? new LocalRows.Grouping((Aggregate) merge) : null;
+            return merge;
+        }
         LogicalPlan rows = source == null ? this.rows() : newRows(this.rows(), source);
         boolean withHistory = step.equals("all") && this.history != null;
         if (this.state == null) {
@@ -329,16 +401,10 @@ public final class ViewPlan {
             return this.analyzed(this.state.groups(this.state.arguments(rows), false));
         }
         LogicalPlan summary = this.analyzed(this.state.summary(rows));
-        if (step.equals("expired")) {
-            return this.state.readable(summary);
+        if (withHistory) {
+            return this.analyzed(this.state.groups(LocalRows.union(summary, this.kept()), true));
         }
-        LogicalPlan parts =
-                withHistory ? LocalRows.union(summary, this.kept()) : ViewSources.placeholder(STATE, summary.output());
-        LogicalPlan merge = this.analyzed(this.state.groups(parts, true));
-        if (!withHistory && this.state.mergesLocally) {
-            this.merger = new LocalRows.Grouping((Aggregate) merge);
-        }
-        return merge;
+        return step.equals("expired") ? this.state.readable(summary) : summary;
     }
 
     private LogicalPlan kept() {

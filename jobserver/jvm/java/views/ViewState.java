@@ -1,7 +1,8 @@
 /*
  * Splits the aggregation of a materialized view into a state that can be stored, and results that are computed from it.
  * The state has one row per group, with its keys, counts, sums, minima, maxima and sketches, all of which can be merged.
- * For any other function, it has the final value. The order and the types of its columns are part of the stored format.
+ * For any other function, it has the final value. Distinct counts are added up, less the values that occur on both sides
+ * (DistinctCounts.java). The order and the types of the columns are part of the stored format.
  */
 package jobserver;
 
@@ -16,6 +17,8 @@ final class ViewState {
     /** The functions whose result does not depend on how often a value occurs. */
     private static final String IGNORE_REPEATS = "HyperLogLogPlusPlus|CollectSet|MaxBy|MinBy";
 
+    private static final String ADD_COUNTS = "coalesce(sum(%s), 0L)";
+
     /** The attributes of the state. The keys come first. */
     final List columns = new ArrayList();
     /** The columns of the original aggregation, as expressions over `columns`. */
@@ -26,6 +29,8 @@ final class ViewState {
     String unmergeable;
     /** Whether `LocalRows.Grouping` can merge states. */
     boolean mergesLocally = true;
+    /** For each column with a distinct count, the keys and the arguments, as attributes of `arguments`. */
+    final Map distinctCounts = new LinkedHashMap();
 
     /** For each column, its expression over `inputs`, the SQL that merges its values or null, and what identifies it. */
     private final List partials = new ArrayList(), merges = new ArrayList(), identities = new ArrayList();
@@ -93,6 +98,17 @@ final class ViewState {
             outputs.add(Plans.named(value, ((Attribute) this.columns.get(i)).name()));
         }
         return aggregate(this.inputs.subList(0, this.keys.size()), outputs, rows);
+    }
+
+    /** The unresolved combination of several states, whose rows `states` has as `columns`. */
+    LogicalPlan merged(LogicalPlan states) {
+        List outputs = new ArrayList();
+        for (int i = 0; i < this.columns.size(); i++) {
+            Attribute column = (Attribute) this.columns.get(i);
+            String merge = this.distinctCounts.containsKey(column) ? ADD_COUNTS : (String) this.merges.get(i);
+            outputs.add(Plans.named(merge == null ? (Object) column : this.parsed(merge, column.name()), column.name()));
+        }
+        return aggregate(this.columns.subList(0, this.keys.size()), outputs, states);
     }
 
     /** As little of `rows` as is needed to combine them with further rows. That is the state if it can be merged. Unresolved. */
@@ -212,9 +228,16 @@ final class ViewState {
             read.add(this.input(filter));
             parts.add(this.input(filter));
         }
-        this.mergesLocally = false;
+        Expression column = this.column(call.canonicalized(), withChildren(call, parts), call.dataType(), merge);
+        Set pair = new LinkedHashSet(this.inputs.subList(0, this.keys.size()));
+        pair.addAll(read.subList(0, read.size() - (filter == null ? 0 : 1))); // the filter turns arguments into nulls
+        if (function instanceof Count && areJoinable(function, pair)) {
+            this.distinctCounts.put(column, new ArrayList(pair));
+        } else {
+            this.mergesLocally = false;
+            this.unmergeable = merge == null ? name : this.unmergeable;
+        }
         if (merge == null) {
-            this.unmergeable = name;
             this.details.addAll(read);
             this.needsRepeats |=
                     read.isEmpty() || !call.isDistinct() && !function.nodeName().matches(IGNORE_REPEATS);
@@ -222,7 +245,19 @@ final class ViewState {
                 this.needsRepeats |= !isPlain(((Expression) input).dataType());
             }
         }
-        return this.column(call.canonicalized(), withChildren(call, parts), call.dataType(), merge);
+        return column;
+    }
+
+    /** Whether a join on `pair` finds the rows that a distinct count takes for one. A constant argument is not in `pair`. */
+    private static boolean areJoinable(Expression count, Set pair) {
+        boolean joinable = true;
+        for (Object argument : SessionParts.list(count.children())) {
+            joinable &= !((Expression) argument).references().isEmpty();
+        }
+        for (Object input : pair) {
+            joinable &= RowOrdering.isOrderable(((Expression) input).dataType());
+        }
+        return joinable;
     }
 
     /** Replaces the arguments that are not constant with inputs, and adds these to `read`. */
@@ -259,7 +294,7 @@ final class ViewState {
             counted = new And(counted, new IsNotNull((Expression) argument));
         }
         Expression one = new Literal(Long.valueOf(1L), DataTypes.LongType);
-        return this.add(filtered(one, counted), "count(%s)", "coalesce(sum(%s), 0L)");
+        return this.add(filtered(one, counted), "count(%s)", ADD_COUNTS);
     }
 
     private static Expression filtered(Expression value, Expression filter) {

@@ -140,10 +140,11 @@ final class Accelerator(context: SparkContext, memorySetting: Long, disk: Long, 
     Shape(part, slots, leaves.flatMap(tables.find(_)), copies.engine.get(), maxBytes)
   }
 
-  /** The rows of an optimized plan, without the first `seen` rows of the version `frame`. Null if Spark must compute any part. */
-  def collectAfter(root: LogicalPlan, frame: DataFrame, seen: Long): Array[InternalRow] = Try {
-    val skipped = Map(tables.find(Tables.rowsOf(frame)).get -> seen)
-    translate(root, Tables.leavesOf(root), skipped)(Planning.parts(root, _, maxBytes)).find(_.plan eq root).map(run)
+  /** The rows of an optimized plan, in which a scan skips rows. Null if Spark must compute any part. */
+  def collectAfter(root: LogicalPlan): Array[InternalRow] = Try {
+    val leaves = Tables.leavesOf(root)
+    require(leaves.exists(Tables.skipped(_).isDefined)) // or a rule has replaced that scan
+    partsOf(root, leaves).find(_.plan eq root).map(run)
   }.toOption.flatten.orNull
 
   override def apply(plan: LogicalPlan): Seq[SparkPlan] = plan match {
@@ -177,8 +178,8 @@ final class Accelerator(context: SparkContext, memorySetting: Long, disk: Long, 
   def partsOf(root: LogicalPlan, leaves: Seq[LogicalPlan]): Seq[Part] =
     translate(root, leaves)(Planning.parts(root, _, maxBytes))
 
-  /** Loads the tables that are missing, and passes them to `translation`. `skipped` has rows to omit. Throws Unsupported. */
-  def translate[T](root: LogicalPlan, leaves: Seq[LogicalPlan], skipped: Map[Version, Long] = Map.empty)(
+  /** Loads the tables that are missing, and passes them to `translation`. Throws Unsupported. */
+  def translate[T](root: LogicalPlan, leaves: Seq[LogicalPlan])(
       translation: (LogicalPlan => (Table, Seq[Int])) => T
   ): T = cancelable {
     checkEnabled()
@@ -190,9 +191,9 @@ final class Accelerator(context: SparkContext, memorySetting: Long, disk: Long, 
       throw Unsupported("its rows are cached")
     }
     val (reads, columns) = (named.zip(versions), Tables.columnsOf(root))
-    if (!context.isLocal) checkScanSize(reads.filterNot(read => skipped.get(read._2).exists(_ > 0)), columns)
+    if (!context.isLocal) checkScanSize(reads.filterNot(read => Tables.skipped(read._1).exists(_ > 0)), columns)
     val loaded = reads.zip(tables.use(reads, columns)).map { case ((leaf, version), table) =>
-      leaf -> skipped.get(version).fold(table)(version.lineage.copy.get.after(table, _))
+      leaf -> Tables.skipped(leaf).fold(table)(version.lineage.copy.get.after(table, _))
     }
     def tableOf(leaf: LogicalPlan) = loaded.find(_._1 eq leaf).getOrElse(throw Unsupported("it joins inline rows"))._2
     try translation(leaf => (tableOf(leaf), Tables.positions(leaf)))

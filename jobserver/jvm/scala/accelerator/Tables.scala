@@ -126,6 +126,13 @@ object Tables {
 
   def leavesOf(plan: LogicalPlan): Seq[LogicalPlan] = plan.collectWithSubqueries { case leaf: LeafNode => leaf }
 
+  /** The number of leading rows that a scan omits (`ViewPlan.after`). */
+  def skipped(leaf: LogicalPlan): Option[Long] = leaf match {
+    case scan: DataSourceV2ScanRelation => skipped(scan.relation)
+    case read: DataSourceV2Relation     => Option(read.options.get("jobserver.skipped")).map(_.toLong)
+    case _                              => None
+  }
+
   /** The columns that a query computes with or returns. */
   def columnsOf(root: LogicalPlan): AttributeSet = {
     val inner = root.collectWithSubqueries {

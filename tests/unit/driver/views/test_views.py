@@ -77,15 +77,25 @@ def test_a_reader_does_not_wait_for_the_commit_of_its_view_and_no_row_is_process
     assert (table.registry.derived.is_stale("total"), table.work()) == (False, [("total", 1)] * 4)
 
 
-def test_a_view_that_is_too_large_for_memory_is_stored_for_its_reader(table, monkeypatch):
-    monkeypatch.setattr("jobserver.driver.views.computed.MAX_COMPUTED_ROWS", 1)
+def test_rows_that_are_computed_while_earlier_ones_are_stored_are_not_computed_again(table):
+    table.append([5])
+    table.read("total")
+    table.append([6])
+    once_during_write(table, table.store)
+    assert table.read("total") == [21]
+    table.store()
+    assert (table.registry.derived.is_stale("total"), table.work()) == (False, [("total", 1)] * 2)
+
+
+def test_a_view_that_is_too_large_for_the_local_disk_is_stored_for_its_reader(table):
+    table.engine.has_room = False
     table.update([6, 8])
     assert (table.read("even"), table.registry.derived.is_stale("even")) == ([6, 8], False)
 
 
 def test_the_reader_of_a_large_view_stops_waiting_for_an_overdue_commit(monkeypatch):
-    monkeypatch.setattr("jobserver.driver.views.computed.MAX_COMPUTED_ROWS", 0)
     table = TableWithViews(FaultyFiles())
+    table.engine.has_room = False
     table.update([1])
     table.create("total", "total events")
     table.append([2])
@@ -171,6 +181,20 @@ def test_a_rollback_during_the_creation_of_the_first_view_is_noticed():
     once_during_write(table, lambda: (table.registry.put_back(older), table.append([100])))
     table.create("total", "total events")
     assert table.read("total") == [101]
+
+
+@pytest.mark.parametrize(("rows", "method"), [([5], "incremental"), ([5, 6], "full")])
+def test_distinct_counts_are_recomputed_after_a_large_append(table, monkeypatch, rows, method):
+    def analyze(definition, analyze=table.engine.analyze):
+        plan = analyze(definition)
+        plan.analysis = replace(plan.analysis, distinct_counts=1)
+        return plan
+
+    monkeypatch.setattr("jobserver.driver.views.changes.SMALL_ROWS", 0)
+    table.engine.analyze = analyze
+    table.create("total", "total events")
+    table.append(rows)
+    assert (table.read("total"), table.views.describe("total").last_refresh) == ([10 + sum(rows)], method)
 
 
 def test_appends_to_two_sources_recompute_the_view(table):

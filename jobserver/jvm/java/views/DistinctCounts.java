@@ -1,0 +1,79 @@
+/*
+ * Extends the distinct counts of a materialized view after an append. The state has only the counts, so the values of the new rows
+ * are looked up in the source. A value is not new to its group if all rows have it more often than the new rows do.
+ */
+package jobserver;
+
+import java.util.*;
+import org.apache.spark.sql.catalyst.expressions.*;
+import org.apache.spark.sql.catalyst.expressions.aggregate.Count;
+import org.apache.spark.sql.catalyst.plans.Inner$;
+import org.apache.spark.sql.catalyst.plans.logical.*;
+import scala.Option;
+
+final class DistinctCounts {
+    /** The placeholders for the keys and arguments of all rows, and of the new ones. No source has such a name. */
+    static final String ALL = "ALL", NEW = "NEW";
+
+    /**
+     * A state that subtracts the values that the new rows repeat from the count in `column`. Its other values are null.
+     * `pair` has the attributes of the keys and the arguments.
+     */
+    static LogicalPlan repeats(ViewState state, Object column, List pair) {
+        int keys = state.keys.size();
+        List all = fresh(pair), added = fresh(pair), counted = new ArrayList();
+        Expression same = Literal.TrueLiteral();
+        for (int i = 0; i < pair.size(); i++) {
+            Alias value = Plans.named(added.get(i), "new" + i);
+            Expression left = (Expression) all.get(i), right = value.toAttribute();
+            same = new And(same, i < keys ? (Expression) new EqualNullSafe(left, right) : new EqualTo(left, right));
+            counted.add(value);
+        }
+        Alias times = Plans.named(rowCount(), "times");
+        counted.add(times);
+        LogicalPlan values = ViewState.aggregate(added, counted, ViewSources.placeholder(NEW, NamedTables.seq(added)));
+        LogicalPlan rows = ViewSources.placeholder(ALL, NamedTables.seq(all));
+        rows = new Join(rows, values, Inner$.MODULE$, Option.apply(same), JoinHint.NONE());
+
+        List grouping = new ArrayList(all), outputs = new ArrayList(all.subList(0, keys));
+        grouping.add(times.toAttribute());
+        Alias isRepeated = Plans.named(new GreaterThan(rowCount(), times.toAttribute()), "repeated");
+        outputs.add(isRepeated);
+        rows = new Filter(isRepeated.toAttribute(), ViewState.aggregate(grouping, outputs, rows));
+        return ViewState.aggregate(all.subList(0, keys), correction(state, column, all), rows);
+    }
+
+    /** The columns of `rows` that have the names of `pair`. `named` has the same columns as `rows`, under those names. */
+    static LogicalPlan select(List pair, LogicalPlan rows, LogicalPlan named) {
+        List columns = new ArrayList();
+        for (Object input : pair) {
+            columns.add(SessionParts.list(rows.output()).get(named.schema().fieldIndex(((Attribute) input).name())));
+        }
+        return new Project(NamedTables.seq(columns), rows);
+    }
+
+    private static List correction(ViewState state, Object column, List pair) {
+        List outputs = new ArrayList(pair.subList(0, state.keys.size()));
+        for (Object each : state.columns.subList(outputs.size(), state.columns.size())) {
+            Attribute other = (Attribute) each;
+            Expression value = each == column
+                    ? (Expression) CaseClasses.create(UnaryMinus.class, new Object[] {rowCount()})
+                    : new Literal(null, other.dataType());
+            outputs.add(Plans.named(value, other.name()));
+        }
+        return outputs;
+    }
+
+    private static Expression rowCount() {
+        return new Count(NamedTables.seq(Collections.singleton(Literal$.MODULE$.apply(Integer.valueOf(1)))))
+                .toAggregateExpression();
+    }
+
+    private static List fresh(List attributes) {
+        List copies = new ArrayList();
+        for (Object each : attributes) {
+            copies.add(((Attribute) each).newInstance());
+        }
+        return copies;
+    }
+}
