@@ -34,7 +34,8 @@ public final class LocalRows {
     }
 
     private static LogicalPlan columns(LogicalPlan rows, int first, int end) {
-        LogicalPlan some = new Project(NamedTables.seq(SessionParts.list(rows.output()).subList(first, end)), rows);
+        LogicalPlan some =
+                new Project(NamedTables.seq(SessionParts.list(rows.output()).subList(first, end)), rows);
         return rows instanceof LocalRelation ? evaluated(some) : some;
     }
 
@@ -48,7 +49,9 @@ public final class LocalRows {
 
     /** The number of values of a LocalRelation, and 0 for any other plan. */
     public static int values(LogicalPlan rows) {
-        return rows instanceof LocalRelation ? rowsOf(rows).length * rows.schema().length() : 0;
+        return rows instanceof LocalRelation
+                ? rowsOf(rows).length * rows.schema().length()
+                : 0;
     }
 
     /** The same rows, in which `StoredRows.tablesRead` finds only the `marker`. */

@@ -189,8 +189,10 @@ public final class ViewPlan {
         if (this.history != null) {
             all = LocalRows.union(all, DistinctCounts.select(pair, this.kept(), this.planned("summary", null)));
         }
-        List tested = AffectedGroups.named(AffectedGroups.tested(SessionParts.list(added.output()), this.state.keys.size()));
-        all = this.affected(ViewSources.bind(all, this.inputs), this.simplest(new Project(NamedTables.seq(tested), added)), true);
+        List tested =
+                AffectedGroups.named(AffectedGroups.tested(SessionParts.list(added.output()), this.state.keys.size()));
+        all = this.affected(
+                ViewSources.bind(all, this.inputs), this.simplest(new Project(NamedTables.seq(tested), added)), true);
         this.bind(source, newRows);
         this.bind(DistinctCounts.NEW, ViewSources.bind(DistinctCounts.select(pair, fresh, fresh), this.inputs));
         this.bind(DistinctCounts.ALL, all);

@@ -106,7 +106,8 @@ final class ViewState {
         for (int i = 0; i < this.columns.size(); i++) {
             Attribute column = (Attribute) this.columns.get(i);
             String merge = this.distinctCounts.containsKey(column) ? ADD_COUNTS : (String) this.merges.get(i);
-            outputs.add(Plans.named(merge == null ? (Object) column : this.parsed(merge, column.name()), column.name()));
+            outputs.add(
+                    Plans.named(merge == null ? (Object) column : this.parsed(merge, column.name()), column.name()));
         }
         return aggregate(this.columns.subList(0, this.keys.size()), outputs, states);
     }
