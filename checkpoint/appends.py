@@ -15,6 +15,7 @@ from checkpoint.records import DataSegment, FileEntry, NamedObject, StreamBatch,
 __all__ = [
     "BatchOutOfOrder",
     "StreamBatch",
+    "is_ancestor",
     "is_repeat",
     "segment_of",
     "segments_of",
@@ -26,7 +27,7 @@ __all__ = [
 MAX_STREAMS = 100
 """How many streams a `NamedObject` stores the last batch of. Beyond this, the stream that wrote least recently is forgotten."""
 MAX_ANCESTORS = 32
-"""The maximum length of `NamedObject.ancestors`. This is enough to list all versions that a standby misses between two polls."""
+"""The maximum length of `NamedObject.ancestors`. A standby that misses more versions relies on `linear_since`."""
 
 
 class BatchOutOfOrder(ValueError):
@@ -81,9 +82,17 @@ def segments_of(record: NamedObject) -> tuple[DataSegment, ...]:
 
 
 def with_segments(
-    record: NamedObject, version: str, segments: Sequence[DataSegment], *, extends: bool
+    record: NamedObject,
+    version: str,
+    segments: Sequence[DataSegment],
+    *,
+    extends: bool,
+    is_only_successor: bool = False,
 ) -> NamedObject:
-    """Returns the next version of `record`, made of `segments`. `extends` means that the old rows come first, in order."""
+    """Returns the next version of `record`, made of `segments`. `extends` means that the old rows come first, in order.
+
+    `is_only_successor` means that no manifest, acknowledged or not, can have another version that extends `record`.
+    """
     return replace(
         record,
         version=version,
@@ -94,7 +103,14 @@ def with_segments(
         size=sum(segment.size for segment in segments),
         ancestors=(*record.ancestors, record.version)[-MAX_ANCESTORS:] if extends else (),
         lineage=record.lineage_id if extends else "",
+        linear_since=(record.linear_since or record.version) if extends and is_only_successor else "",
     )
+
+
+def is_ancestor(old: NamedObject, new: NamedObject) -> bool:
+    """Whether the rows of the version `old` are known to be a prefix of those of `new`, a later version of the same name."""
+    is_in_range = "" < new.linear_since <= old.version < new.version
+    return old.version in new.ancestors or (is_in_range and old.lineage_id == new.lineage_id)
 
 
 def with_files_replaced(

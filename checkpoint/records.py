@@ -185,7 +185,8 @@ class NamedObject:
     versions whose rows are a prefix of this version's rows. `batches` holds the last stored batch of each streaming query.
 
     Versions that differ only by appends and compaction share a lineage, which is named after the first of them. That first
-    version usually has an empty `lineage`; use `lineage_id`.
+    version usually has an empty `lineage`; use `lineage_id`. A lineage can branch, as after a failed commit or a rollback, but
+    has not done so from the version `linear_since` to this one.
     """
 
     name: str
@@ -209,6 +210,7 @@ class NamedObject:
     lineage: str = ""
     definition: Definition | None = None
     table: TableDetails | None = None
+    linear_since: str = ""
 
     @property
     def is_table(self) -> bool:
@@ -423,6 +425,7 @@ def _object(plain: Mapping[str, Any]) -> NamedObject:
             "batches": tuple(StreamBatch(*batch[:3], **dict(*batch[3:])) for batch in live["batches"]),
             "retention": None if live["retention"] is None else Retention(*live["retention"]),
             "lineage": live.get("lineage", ""),
+            "linear_since": live.get("linear_since", ""),
         }
     if (definition := fields.get("definition")) is not None:
         positions = {name: Position(*each) for name, each in definition["positions"].items()}
@@ -474,6 +477,7 @@ def _plain_live(item: NamedObject) -> dict[str, Any]:
         **({"checksums": checksums} if checksums else {}),
         **({"revised": revised} if revised else {}),
         **({"lineage": item.lineage} if item.lineage else {}),
+        **({"linear_since": item.linear_since} if item.linear_since else {}),
         "ancestors": item.ancestors,
         "batches": [
             [*astuple(one)[:3], *([{"position": one.position}] if one.position else [])]

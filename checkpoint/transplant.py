@@ -112,7 +112,9 @@ def _moved(
         segments = tuple(
             _moved_segment(files, source, item, one, target, next(names)) for one in item.segments
         )
-        return copied(item, replace(item, version=version, segments=segments, ancestors=(), lineage=""))
+        return copied(
+            item, replace(item, version=version, segments=segments, ancestors=(), lineage="", linear_since="")
+        )
     path = layout.object_path(item.name, version)
     for entry in item.files:
         origin = f"{layout.in_context(source, item.path)}/{entry.name}"

@@ -20,6 +20,7 @@ from typing import Any, Protocol
 from py4j.protocol import Py4JError
 from pyspark.sql import functions
 
+from checkpoint.appends import is_ancestor
 from checkpoint.manifest import Kind, NamedObject
 from jobserver.driver.accelerator.shapes import Shapes
 from jobserver.driver.config import DriverConfig
@@ -92,6 +93,7 @@ class Accelerator:
         self._rule: Any = None
         self._java: Any = None
         self._pending: dict[int, FrameVersion] = {}
+        self._last_registered: dict[str, NamedObject] = {}
         self._excluded: set[str] = set()
         self._warmed_up = False
         self._followed: Collection[str] = ()
@@ -136,7 +138,7 @@ class Accelerator:
                 self._pending[held.serial] = held
                 self._start_once()
         if java is not None:
-            _register(self._spark.context, java, held)
+            self._register(java, held)
         elif not self._compiles:
             self._started.wait(START_TIMEOUT)
 
@@ -145,6 +147,8 @@ class Accelerator:
         with self._lock:
             java = self._java
             self._pending.pop(held.serial, None)
+            if (last := self._last_registered.get(held.name)) is not None and last.version == held.version:
+                del self._last_registered[held.name]
         if java is not None and held.kind == Kind.DATAFRAME:
             java.release(held.serial, handles.java_frame(held.value))
 
@@ -276,12 +280,27 @@ class Accelerator:
             for group in self._excluded:
                 java.exclude(group, True)
             for held in self._pending.values():
-                _register(context, java, held)
+                self._register(java, held)
             self._pending.clear()
             self._strategy.set(java)
             self._rule.set(java.lakes())
             java_classes.named(context, "AcceleratedWrites").install(java)
             self._java = java
+
+    def _register(self, java: Any, held: FrameVersion) -> None:
+        version = (held.name, held.serial, handles.java_frame(held.value), held.version)
+        if (record := held.record) is None or not record.segments:
+            java.register(*version)
+            return
+        last, self._last_registered[held.name] = self._last_registered.get(held.name), record
+        ancestors = (last.version,) if last is not None and is_ancestor(last, record) else ()
+        frames = [handles.java_frame(segment.frame) for segment in held.segments]
+        java.registerSegments(
+            *version,
+            "\n".join(record.ancestors + ancestors),
+            java_classes.list_of(self._spark.context, frames),
+            "\n".join(str(segment.rows) for segment in record.segments),
+        )
 
     def _preload(self, held: FrameVersion) -> None:
         try:
@@ -318,16 +337,6 @@ class Accelerator:
             "bytes": 0,
             "diskBytes": 0,
         }
-
-
-def _register(context: Any, java: Any, held: FrameVersion) -> None:
-    version = (held.name, held.serial, handles.java_frame(held.value), held.version)
-    if held.record is None or not held.record.segments:
-        java.register(*version)
-        return
-    frames = java_classes.list_of(context, [handles.java_frame(segment.frame) for segment in held.segments])
-    rows = "\n".join(str(segment.rows) for segment in held.record.segments)
-    java.registerSegments(*version, "\n".join(held.record.ancestors), frames, rows)
 
 
 def _with_query(use: EngineUse, reason: str | None, engine: str) -> EngineUse:

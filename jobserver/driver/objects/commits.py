@@ -196,9 +196,10 @@ class Commits:
         filled = [segment for segment in segments if segment.rows] or segments[:1]
         version = self.journal.next_version()
         rows_since = ((previous and previous.rows_since) or (record.version, version)) if same_data else None
+        is_only_successor = previous is not None and previous.is_branch_tip
         try:
             return self._commit(
-                with_segments(record, version, filled, extends=extends),
+                with_segments(record, version, filled, extends=extends, is_only_successor=is_only_successor),
                 written,
                 rows_since,
                 changes or Changes(),
@@ -222,6 +223,10 @@ class Commits:
         held = self._storage.segments.open(record, written)
         # An overwrite that has read expired rows must not bring them back once they are in the history of a view.
         held.rows_since, made = None if changes.put else rows_since, [held]
+        held.is_branch_tip = True
+        for each in (record, *changes.put):
+            if (previous := self._versions.held(each.name)) is not None:
+                previous.is_branch_tip = False
         try:
             made += map(self._storage.segments.open, changes.put)
             refuse_if_killed(record.name)

@@ -88,6 +88,7 @@ class LiveVersion:
     * `segments`: the folders that a DataFrame reads, in the order of its rows. Empty if it does not read checkpoint files.
     * `rows_since`: if only compaction and retention separate it from earlier versions, the IDs of the first two of those.
       After a rollback, the versions between these two IDs have other rows.
+    * `is_branch_tip`: this driver has committed it, and has not tried to commit a successor. Guarded by the name's build lock.
     * `warm`: filling of the cache has started. `full`: a standby has finished filling it.
     * `cache_deferred`: the cache stays empty until Spark has run a query on the DataFrame (`caching.may_defer`).
     * `made_at`, `used_at`: Unix time in seconds.
@@ -117,6 +118,7 @@ class LiveVersion:
     computation: Computation | None = None
     segments: tuple[LiveSegment, ...] = ()
     rows_since: tuple[str, str] | None = None
+    is_branch_tip: bool = False
     serial: int = field(default_factory=itertools.count().__next__, init=False)
 
 

@@ -1,8 +1,10 @@
 """The frozen samples of manifest format 6, and of the offset of a stream that reads a table."""
 
 import json
+from dataclasses import replace
 
 from checkpoint import layout, manifest
+from checkpoint.appends import is_ancestor
 from checkpoint.records import RowNumbers, line_of
 from checkpoint.row_numbers import Offset, position_of
 from checkpoint.view_details import ViewDetails
@@ -61,3 +63,11 @@ def test_the_materialized_view_follows_an_ordinary_view():
 def test_a_stream_that_has_read_five_rows_continues_after_the_three_that_remain():
     offset = Offset(**json.loads((FOLDER / "table_offset_1.json").read_text()))
     assert (offset.rows, position_of(offset, sample().objects[TABLE])) == (5, 3)
+
+
+def test_a_stored_version_knows_the_ancestors_that_it_does_not_list():
+    data = (FOLDER / "manifest_linear_1.json").read_bytes()
+    record = manifest.decode(data, SECRET, layout.manifest_name(1, 40)).objects["events"]
+    assert line_of(record) in data
+    older = [replace(record, version=layout.version(1, number)) for number in (2, 3, 4)]
+    assert [is_ancestor(each, record) for each in older] == [False, True, True]

@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
+from checkpoint.appends import MAX_ANCESTORS, is_ancestor
 from checkpoint.compaction import MIN_RUN
 from checkpoint.errors import StaleAttempt, StoreUnavailable
 from jobserver.driver.objects import small_appends
@@ -130,3 +131,35 @@ def test_the_replaced_segments_of_a_burst_stay_until_the_second_cleanup(table):
     assert table.files.names(folder)
     table.registry.cleanup._on_timer()
     assert not table.files.names(folder)
+
+
+def test_a_standby_that_has_missed_many_commits_knows_that_they_only_added_rows(table):
+    burst(table, 3)
+    old = table.record
+    burst(table, MAX_ANCESTORS)
+    assert table.compact()
+    new = Table(table.files, 2).record
+    assert (old.version in new.ancestors, is_ancestor(old, new), is_ancestor(new, old)) == (False, True, False)
+
+
+def test_the_version_of_a_failed_commit_is_no_ancestor_of_later_ones(table):
+    burst(table, 3)
+    table.files.inject(Fault.DOWN, "names", "marker", times=100)
+    with pytest.raises(StoreUnavailable):
+        insert(table, -1)
+    table.files.heal()
+    seen = list(table.journal.manifests())[-1].objects[table.name]
+    assert seen.rows == 4
+    for _ in range(MAX_ANCESTORS + 2):
+        insert(table, 0)
+        assert not is_ancestor(seen, table.record)
+
+
+def test_a_version_that_was_rolled_back_is_no_ancestor_of_later_ones(table):
+    burst(table, 3)
+    kept = table.record
+    insert(table, -1)
+    undone = table.record
+    table.registry.put_back(kept)
+    burst(table, 3)
+    assert (is_ancestor(kept, table.record), is_ancestor(undone, table.record)) == (True, False)
