@@ -128,6 +128,9 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     ui.protect(config)
     root = SparkSession.builder.config(map=others).getOrCreate()
     _speed_up_local_offsets(handles.java_context(root.sparkContext))
+    java_classes.named(root.sparkContext, "PromptResponses").install(
+        handles.gateway(root.sparkContext).java_gateway_server
+    )
     hadoop = handles.java_context(root.sparkContext).hadoopConfiguration()
     hadoop.setIfUnset("spark.sql.streaming.checkpointFileManagerClass", "jobserver.StreamFiles")
     settings = handles.java_context(root.sparkContext).sc().conf()
