@@ -226,7 +226,8 @@ class SparkObjectStorage:
         if held.kind != Kind.DATAFRAME or held.options.storage_level == "NONE":
             self._cache(held, force=False)
         elif self._defers_cache(held):
-            if held.uses:
+            # Writes count as uses too. The accelerator loads an overwritten table anyway if its queries have read it.
+            if held.uses and not (held.is_branch_tip and len(held.segments) == 1):
                 self.accelerator.expect(held.name)
         elif held.record is not None and held.record.segments:
             self.segments.fill_caches(held, busy)
