@@ -29,10 +29,10 @@ def opened(content: Content) -> IO[bytes]:
 
 def below_root(path: str) -> PurePosixPath:
     """Parses a path that is relative to the store's root. Raises ValueError if the path leads outside the root."""
-    parts = PurePosixPath(path).parts
-    if not parts or path.startswith("/") or ".." in parts or "\0" in path:
+    parsed = PurePosixPath(path)
+    if not parsed.parts or path.startswith("/") or ".." in parsed.parts or "\0" in path:
         raise ValueError(f"path {path!r} is not inside the root of the checkpoint store")
-    return PurePosixPath(*parts)
+    return parsed
 
 
 def digest_of(content: Content) -> str:

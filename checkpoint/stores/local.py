@@ -93,7 +93,7 @@ class LocalFiles:
         target = self._at(folder)
         with _trouble(folder):
             try:
-                return sorted(entry.name for entry in target.iterdir() if not entry.name.startswith("."))
+                return sorted(name for name in os.listdir(target) if not name.startswith("."))  # noqa: PTH208 - paths are slow
             except FileNotFoundError:
                 self._check_root()
                 return []

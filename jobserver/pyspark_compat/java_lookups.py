@@ -11,12 +11,15 @@ from typing import Any
 from py4j import java_gateway
 from py4j.java_gateway import JavaClass, JavaMember, JavaObject, JVMView
 
+_PLAIN_TYPES = frozenset({str, int, float, bool, type(None)})
+
 
 def install() -> None:
     """Enables the cache for all threads of this process."""
     _remember(JVMView, JavaClass)
     _remember(JavaClass, JavaMember)
     _release_objects_promptly()
+    _pass_plain_arguments()
     plain = java_gateway.java_import
 
     def java_import(jvm_view: Any, import_str: str) -> Any:
@@ -44,6 +47,17 @@ def _release_objects_promptly() -> None:
         return JavaMember(name, target, target._target_id, target._gateway_client)
 
     JavaObject.__getattr__ = find
+
+
+def _pass_plain_arguments() -> None:
+    """Stops Py4J from offering numbers and strings to all of its converters, none of which accepts them."""
+    plain = JavaMember._get_args
+
+    def convert(member: Any, arguments: tuple[Any, ...]) -> Any:
+        are_plain = all(type(each) in _PLAIN_TYPES or isinstance(each, JavaObject) for each in arguments)
+        return (arguments, ()) if are_plain else plain(member, arguments)
+
+    JavaMember._get_args = convert
 
 
 def _remember(owner: type, kind: type) -> None:

@@ -34,9 +34,12 @@ def new(context: Any, name: str, *arguments: Any) -> Any:
 
 def list_of(context: Any, objects: Sequence[Any]) -> Any:
     """A Java list of Java objects. Unlike Py4J's conversion, it takes one call."""
-    return _list_builder(context)(
-        handles.gateway(context).java_gateway_server, " ".join(map(handles.object_id, objects))
-    )
+    return _list_builder(context)(*references(context, objects))
+
+
+def references(context: Any, objects: Sequence[Any]) -> tuple[Any, str]:
+    """The arguments of `ObjectLists.of`. The caller must keep the objects alive until the JVM has received them."""
+    return handles.gateway(context).java_gateway_server, " ".join(map(handles.object_id, objects))
 
 
 @cache

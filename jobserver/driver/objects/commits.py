@@ -292,15 +292,15 @@ class Commits:
                 )
 
     def _take_lock(self, name: str, end: float) -> None:
-        locks = self._versions.build_locks
+        def wait() -> None:
+            refuse_if_killed(name)
+            if (left := end - time.monotonic()) <= 0:
+                raise TimeoutError(f"timed out waiting for an update of {name!r}; nothing was changed")
+            self._versions.changed.wait(min(left, KILL_CHECK_INTERVAL))
+
         with self._versions.lock:
-            while not locks.is_free(name):
-                refuse_if_killed(name)
-                now = time.monotonic()
-                if now >= end:
-                    raise TimeoutError(f"timed out waiting for an update of {name!r}; nothing was changed")
-                self._versions.changed.wait(min(end - now, KILL_CHECK_INTERVAL))
-            locks.begin(name)
+            self._versions.build_locks.await_turn(name, wait)
+            self._versions.build_locks.begin(name)
 
     @property
     def journal(self) -> Journal:

@@ -35,6 +35,7 @@ class LiveSegment:
     * `users`: the `serial` of each version that shares the segment. `cached`: it is known to have a cache, or needs none.
     * `earliest`: the earliest time in each column that has been examined so far, in Unix seconds.
     * `is_tail`: a small append may replace it (`small_appends.py`). Guarded by the name's build lock.
+    * `is_short_lived`: it is never cached, because it is replaced or merged too soon for a cache to pay.
     """
 
     url: str
@@ -45,6 +46,7 @@ class LiveSegment:
     cached: bool = False
     earliest: dict[str, float | None] = field(default_factory=dict)
     is_tail: bool = False
+    is_short_lived: bool = False
 
 
 @dataclass(frozen=True, slots=True)

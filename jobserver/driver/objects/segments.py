@@ -9,6 +9,7 @@ import logging
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 from uuid import uuid4
 
@@ -29,7 +30,14 @@ from jobserver.driver.objects.records import SAMPLE, held_of
 from jobserver.driver.objects.retention import is_kept, microseconds
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.small_files import encode, java_schema
-from jobserver.driver.spark.stored_rows import concatenate, count_rows, read_rows, tables_read, write_rows
+from jobserver.driver.spark.stored_rows import (
+    concatenate,
+    count_rows,
+    read_rows,
+    read_written_file,
+    tables_read,
+    write_rows,
+)
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.pyspark_compat import handles
 
@@ -115,7 +123,12 @@ class SparkSegmentStorage:
         except StoreUnavailable as error:
             folder.note_failure(error)
             raise
-        live = self._read(path, self._java_schema(pending.schema), len(data), checksums_of(files))
+        schema = self._java_schema(pending.schema)
+        live = LiveSegment(
+            pending.url,
+            read_written_file(self.spark.root, schema, pending.url, checksums_of(files)),
+            len(data),
+        )
         return WrittenSegment(segment_of(pending.id, files, sum(each.count for each in parts)), files, live)
 
     def seal(self, pending: PendingSegment) -> WrittenSegment:
@@ -203,7 +216,7 @@ class SparkSegmentStorage:
     def fill_caches(self, held: LiveVersion, busy: Callable[[], bool] | None) -> None:
         """Caches the segments of a version that have no cache yet."""
         for segment in held.segments:
-            if not segment.cached:
+            if not (segment.cached or segment.is_short_lived):
                 caching.fill_segment(self.spark, held, segment, busy)
                 segment.cached = True
 
@@ -211,14 +224,18 @@ class SparkSegmentStorage:
         """Frees a version's caches, except for the caches of segments that another version still uses."""
         unused = self.pool.detach(held)
         for segment in unused:
-            segment.frame.unpersist(False)
+            if not segment.is_short_lived:
+                segment.frame.unpersist(False)
+        # Only a job that has fetched such a version can have cached it.
+        if held.segments[-1].is_short_lived and (held.used_at or 0) < held.made_at:
+            return
         # A version stored in one folder shares its cache with that folder's segment. Keep the cache while the segment is in use.
         if unused or (held.record is not None and held.record.segments):
             held.value.unpersist(False)
 
     def _url(self, path: str, revision: str) -> str:
         """Identifies a segment's rows. `StoredRows.java` gives its table the same name."""
-        return self.folder.url(path) + (revision and f"/{revision}")
+        return _folder_url(self.folder, path) + (revision and f"/{revision}")
 
     def _read(self, path: str, schema: Any, size: int, checksums: str, revision: str = "") -> LiveSegment:
         rows = read_rows(self.spark.root, schema, self.folder.url(path), checksums, revision)
@@ -234,6 +251,12 @@ class SparkSegmentStorage:
 
     def _in_background(self) -> None:
         self.spark.java.scala_context.setLocalProperty("spark.scheduler.pool", "background")
+
+
+@lru_cache(maxsize=1024)
+def _folder_url(folder: ContextFolder, path: str) -> str:
+    """Each append needs the URLs of all segments."""
+    return folder.url(path)
 
 
 def small_rows(java: Any) -> SmallRows | None:

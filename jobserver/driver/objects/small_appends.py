@@ -160,7 +160,7 @@ class SmallAppends:
             if (written := self._storage.segments.write_small(pending, parts)) is not None:
                 if any(one.is_killed for one in accepted):
                     return
-                written.live.cached = is_burst  # it is replaced or merged too soon for a cache to pay
+                written.live.is_short_lived = is_burst
                 written.live.is_tail = (
                     written.segment.rows < TAIL_ROWS and sum(each.size for each in parts) < TAIL_BYTES
                 )

@@ -383,6 +383,7 @@ class BuildLocks:
     def __init__(self, changed: threading.Condition) -> None:
         self._changed = changed
         self._taken: dict[str, BuildLock] = {}
+        self._waiting: dict[str, list[threading.Thread]] = {}
 
     def of(self, name: str) -> BuildLock | None:
         return self._taken.get(name)
@@ -416,9 +417,23 @@ class BuildLocks:
     def take(self, name: str, timeout: float) -> BuildLock:
         """Wait until no thread is building the name, then take its build lock for an update. Raises TimeoutError."""
         end = time.monotonic() + timeout
-        while not self.is_free(name):
-            self.wait(name, end)
+        self.await_turn(name, lambda: self.wait(name, end))
         return self.begin(name, updating=True)
+
+    def await_turn(self, name: str, wait: Callable[[], None]) -> None:
+        """Calls `wait` until the lock is free and all earlier callers have had it. A series of appends would starve them."""
+        line, thread = self._waiting.setdefault(name, []), threading.current_thread()
+        line.append(thread)
+        try:
+            # A kill can end a thread before it has left the line.
+            while not (self.is_free(name) and next(each for each in line if each.is_alive()) is thread):
+                wait()
+        finally:
+            line.remove(thread)
+            if line:
+                self._changed.notify_all()
+            else:
+                del self._waiting[name]
 
     def wait(self, name: str, end: float) -> None:
         """Wait for a version or a lock to change. `end` is a `time.monotonic` deadline. Raises TimeoutError if it has passed."""

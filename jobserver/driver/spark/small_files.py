@@ -14,7 +14,7 @@ from jobserver.pyspark_compat import handles
 
 def encode(root: Any, schema: str, parts: Sequence[Any]) -> bytes:
     """The file with the JVM's `SmallRows` in `parts`, which have this JSON schema. Spark's errors propagate."""
-    return b64decode(_encoder(root, schema).encode(java_classes.list_of(root.sparkContext, parts)))
+    return b64decode(_encoder(root, schema).encode(*java_classes.references(root.sparkContext, parts)))
 
 
 @lru_cache(maxsize=64)

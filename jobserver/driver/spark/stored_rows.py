@@ -92,7 +92,12 @@ def read_rows(root: Any, schema: Any, url: str, checksums: str = "", revision: s
     Each task first verifies its files against `checksums`, the result of `checkpoint.records.checksums_of`.
     `revision` is as in `DataSegment`.
     """
-    return _frame_of(root, _java(root).relation(url, schema, checksums, revision))
+    return DataFrame(_java(root).relation(url, schema, checksums, revision), root)
+
+
+def read_written_file(root: Any, schema: Any, url: str, checksums: str) -> DataFrame:
+    """Like `read_rows`, for a folder with one file that the caller has just written. It does not access the store."""
+    return DataFrame(_java(root).writtenFile(url, schema, checksums), root)
 
 
 def next_failed_folder(root: Any, seconds: float) -> str | None:
@@ -111,8 +116,8 @@ def concatenate(
 
     Queries use the segments' caches. If `task_bytes` is set, queries read the files instead, about that many bytes per task.
     """
-    frames = java_classes.list_of(root.sparkContext, [handles.java_frame(segment) for segment in segments])
-    return _frame_of(root, _java(root).concatenation(location, frames, schema, task_bytes))
+    frames = java_classes.references(root.sparkContext, [handles.java_frame(segment) for segment in segments])
+    return DataFrame(_java(root).concatenation(location, *frames, schema, task_bytes), root)
 
 
 def count_rows(root: Any, frame: DataFrame) -> int:
@@ -122,7 +127,8 @@ def count_rows(root: Any, frame: DataFrame) -> int:
 
 def tables_read(root: Any, frame: DataFrame, name: str, parent: str) -> list[str]:
     """The IDs of the versions of the named DataFrame `name` that `frame` or its subqueries read. `parent` is its folder."""
-    return list(_java(root).tablesRead(handles.java_frame(frame).queryExecution().analyzed(), name, parent))
+    plan = handles.java_frame(frame).queryExecution().analyzed()
+    return str(_java(root).tablesRead(plan, name, parent)).splitlines()
 
 
 def install_segment_caches(root: Any) -> None:
@@ -135,11 +141,6 @@ def install_segment_caches(root: Any) -> None:
     handles.java_context(root.sparkContext).sc().addSparkListener(
         java_classes.new(root.sparkContext, "ReadFailures")
     )
-
-
-def _frame_of(root: Any, plan: Any) -> DataFrame:
-    session = handles.java_session(root)
-    return DataFrame(session.emptyDataFrame().ofRows(session, plan), root)
 
 
 def set_checkpoint(root: Any, url: str) -> None:

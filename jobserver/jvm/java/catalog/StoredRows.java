@@ -45,6 +45,7 @@ import org.apache.spark.sql.execution.datasources.v2.parquet.ParquetScanBuilder;
 import org.apache.spark.sql.internal.connector.SupportsPushDownCatalystFilters;
 import org.apache.spark.sql.types.StructType;
 import org.apache.spark.sql.util.CaseInsensitiveStringMap;
+import py4j.Py4JJavaServer;
 import scala.Option;
 import scala.collection.Seq;
 import scala.collection.immutable.Map$;
@@ -72,12 +73,10 @@ public final class StoredRows {
         instance = this;
     }
 
-    /** The plan that reads the folder or file at `url`. Lists the files, but opens none. `revision` is as in `DataSegment`. */
+    /** The DataFrame of the folder or file at `url`. Lists the files, but opens none. `revision` is as in `DataSegment`. */
     public Object relation(String url, StructType schema, String checksums, String revision) throws Exception {
-        Path path = new Path(url);
-        FileSystem files = path.getFileSystem(this.session.sparkContext().hadoopConfiguration());
         VectorBuilder roots = new VectorBuilder();
-        roots.$plus$eq(files.makeQualified(path));
+        roots.$plus$eq(this.qualified(url));
         InMemoryFileIndex index = new InMemoryFileIndex(
                 this.session,
                 roots.result(),
@@ -89,31 +88,43 @@ public final class StoredRows {
         if (index.inputFiles().length == 0) { // Spark writes a file even for no rows
             throw new FileNotFoundException("there are no Parquet files at " + url);
         }
-        return planOf(new Rows(this.session, index, schema, checksums, revision));
+        return this.frameOf(new Rows(this.session, index, schema, checksums, revision));
+    }
+
+    /** Like `relation`, for a folder with one file that this driver has just written. A listing would take milliseconds. */
+    public Object writtenFile(String url, StructType schema, String checksumLine) throws Exception {
+        String[] fields = checksumLine.trim().split(" ", 3);
+        Path path = new Path(this.qualified(url), fields[2]);
+        FileStatus file = new FileStatus(Long.parseLong(fields[1]), false, 1, 0L, System.currentTimeMillis(), path);
+        return this.frameOf(new Rows(this.session, file, schema, checksumLine));
     }
 
     /**
-     * The plan that reads segments one after the other. `frames` are DataFrames of plans from `relation`, so nothing is listed.
+     * The DataFrame that reads segments one after the other. `frames` has the IDs of results of `relation`, so nothing is listed.
      * `location` identifies the table. Tasks read `taskBytes` each, or as much as Spark chooses if that is 0.
      */
-    public Object concatenation(String location, List frames, StructType schema, long taskBytes) throws Exception {
-        Path path = new Path(location);
-        String qualified = path.getFileSystem(this.session.sparkContext().hadoopConfiguration())
-                .makeQualified(path)
-                .toString();
-        return planOf(new Rows(this.session, qualified, new ArrayList(frames), schema, taskBytes));
+    public Object concatenation(
+            String location, Py4JJavaServer server, String frames, StructType schema, long taskBytes) throws Exception {
+        List segments = ObjectLists.of(server, frames);
+        return this.frameOf(new Rows(this.session, this.qualified(location).toString(), segments, schema, taskBytes));
+    }
+
+    private Path qualified(String url) throws Exception {
+        Path path = new Path(url);
+        return path.getFileSystem(this.session.sparkContext().hadoopConfiguration())
+                .makeQualified(path);
     }
 
     /** Spark's analyzer would take milliseconds, and changes such a plan only to pad CHAR columns. */
-    private static LogicalPlan planOf(Rows rows) throws Exception {
+    private Object frameOf(Rows rows) throws Exception {
         LogicalPlan plan = relationOf(rows, DataTypeUtils.toAttributes(rows.schema()));
         if (!rows.schema().json().contains("char(")) {
             plan.setAnalyzed();
         }
-        return plan;
+        return Plans.frame(this.session, plan);
     }
 
-    /** The number of rows of a DataFrame of a plan from `relation`. Reads the files' footers, which is faster than a Spark job. */
+    /** The number of rows of a DataFrame from `relation`. Reads the files' footers, which is faster than a Spark job. */
     public long countRows(Object frame) throws Exception {
         Configuration conf = this.session.sessionState().newHadoopConf();
         long rows = 0;
@@ -123,13 +134,11 @@ public final class StoredRows {
         return rows;
     }
 
-    /** The versions of the named DataFrame `name` that a plan or one of its subqueries reads. `parent` is its folder. */
-    public List tablesRead(LogicalPlan plan, String name, String parent) throws Exception {
-        Path path = new Path(parent);
-        FileSystem files = path.getFileSystem(this.session.sparkContext().hadoopConfiguration());
+    /** The versions of the named DataFrame `name` that a plan or its subqueries read, as lines. `parent` is its folder. */
+    public String tablesRead(LogicalPlan plan, String name, String parent) throws Exception {
         List names = new ArrayList();
-        addTables(plan, name, files.makeQualified(path) + "/", names);
-        return names;
+        addTables(plan, name, this.qualified(parent) + "/", names);
+        return String.join("\n", (Iterable) names);
     }
 
     private static void addTables(LogicalPlan plan, String name, String prefix, List names) {
@@ -247,6 +256,9 @@ public final class StoredRows {
         final long taskBytes;
         private final StructType schema;
         private final String location;
+        /** The only file, if the table was created without an index. */
+        private FileStatus file;
+
         private InMemoryFileIndex index;
         private String checksums;
         private String revision = "";
@@ -273,6 +285,13 @@ public final class StoredRows {
             this.track(this); // a table of segments refers to their tables, so it needs no entries of its own
         }
 
+        Rows(SparkSession session, FileStatus file, StructType schema, String checksums) {
+            this(session, file.getPath().getParent().toString(), Collections.emptyList(), schema, 0L);
+            this.file = file;
+            this.checksums = checksums;
+            References.track(this.location, this);
+        }
+
         Rows(SparkSession session, String location, List segments, StructType schema, long taskBytes) {
             this.session = session;
             this.location = location;
@@ -295,10 +314,13 @@ public final class StoredRows {
             return reader;
         }
 
-        /** The files. Those of segments are collected on first use, so that an append does not pay for them. */
+        /** The files. Their index is built on first use, so that an append does not pay for it. */
         synchronized InMemoryFileIndex index() {
             if (this.index == null) {
                 List files = new ArrayList();
+                if (this.file != null) {
+                    files.add(this.file);
+                }
                 for (Object segment : this.segments) {
                     files.addAll(StoredRows.filesOf(segment));
                 }

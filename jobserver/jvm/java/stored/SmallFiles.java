@@ -20,6 +20,7 @@ import org.apache.spark.sql.execution.datasources.parquet.ParquetUtils;
 import org.apache.spark.sql.execution.datasources.parquet.ParquetWriteSupport;
 import org.apache.spark.sql.internal.SQLConf;
 import org.apache.spark.sql.types.StructType;
+import py4j.Py4JJavaServer;
 
 public final class SmallFiles {
     /** Parquet allocates a buffer of this size for each file. */
@@ -41,8 +42,9 @@ public final class SmallFiles {
         ParquetUtils.prepareWrite(this.settings, job, schema, options);
     }
 
-    /** The file with the rows of all `parts`, in Base64, because Py4J decodes a byte array one byte at a time. */
-    public String encode(final List parts) {
+    /** The file with the SmallRows that have these IDs, in Base64, because Py4J decodes a byte array one byte at a time. */
+    public String encode(Py4JJavaServer server, String ids) {
+        final List parts = ObjectLists.of(server, ids);
         final Target file = new Target();
         final ParquetWriter.Builder builder = new Builder(file)
                 .withConf(this.conf)

@@ -139,7 +139,11 @@ def test_a_standby_that_has_missed_many_commits_knows_that_they_only_added_rows(
     burst(table, MAX_ANCESTORS)
     assert table.compact()
     new = Table(table.files, 2).record
-    assert (old.version in new.ancestors, is_ancestor(old, new), is_ancestor(new, old)) == (False, True, False)
+    assert (old.version in new.ancestors, is_ancestor(old, new), is_ancestor(new, old)) == (
+        False,
+        True,
+        False,
+    )
 
 
 def test_the_version_of_a_failed_commit_is_no_ancestor_of_later_ones(table):
@@ -163,3 +167,23 @@ def test_a_version_that_was_rolled_back_is_no_ancestor_of_later_ones(table):
     table.registry.put_back(kept)
     burst(table, 3)
     assert (is_ancestor(kept, table.record), is_ancestor(undone, table.record)) == (True, False)
+
+
+def test_a_burst_lets_a_waiting_writer_take_the_lock(table):
+    locks, seen = table.registry._versions.build_locks, []
+
+    def read_when_locked():
+        with table.registry.commits.lock(table.name):
+            seen.append(table.record.rows)
+
+    with ThreadPoolExecutor(2) as pool:
+
+        def queue_up():
+            table.storage.during_small_write = lambda: None
+            others = pool.submit(read_when_locked), pool.submit(insert, table, 1)
+            while not (locks._waiting and table.registry.small_appends._queues[table.name].waiting):
+                assert not wait(others, 0.001).done
+
+        table.storage.during_small_write = queue_up
+        insert(table, 0)
+    assert (seen, table.rows()) == ([1], [0, 1])
