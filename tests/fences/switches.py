@@ -57,6 +57,20 @@ def freshness_is_not_checked():
     Replica._at_least = lambda self, manifest, known: known
 
 
+def shared_commits_are_not_awaited():
+    from jobserver.driver.objects.small_appends import SmallAppends
+
+    take = SmallAppends._take
+
+    def first_only(self, queue):
+        group = take(self, queue)
+        for one in group[1:]:
+            one.is_stored.set_result(True)
+        return group[:1]
+
+    SmallAppends._take = first_only
+
+
 SWITCHES = {
     "SQL compares no epoch": ("serve", sql_compares_no_epoch),
     "markers are not read": ("jobserver.driver", markers_are_not_read),
@@ -65,6 +79,7 @@ SWITCHES = {
     "incarnations are not checked": ("serve", incarnations_are_not_checked),
     "holds are ignored": ("jobserver.driver", holds_are_ignored),
     "freshness is not checked": ("jobserver.driver", freshness_is_not_checked),
+    "shared commits are not awaited": ("jobserver.driver", shared_commits_are_not_awaited),
 }
 """Each with a word in the command of the processes that have this fence."""
 

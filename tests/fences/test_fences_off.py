@@ -7,6 +7,7 @@
 * Incarnations are not checked: `restore` reports `old server`, as a server from before the restore has acknowledged a write.
 * Holds are ignored: `restore` reports `backup`, as the cleanup has deleted files that the backup needed.
 * Freshness is not checked: with the replica workload, `kill-server` reports `linearizable`, as a replica has missed appends.
+* Shared commits are not awaited: that drill reports `linearizable`, as inserts in a group were acknowledged but not stored.
 
 With the first two goes the regular look by which an owner or a driver finds that it was replaced: when it wakes, that look is
 mostly quicker than its first write. The fences against a late adoption and a late attempt matter only when a single message is
@@ -45,6 +46,7 @@ AIMS = {
     "incarnations are not checked": ("restore", "old server", "acknowledged .* after the restore"),
     "holds are ignored": ("restore", "backup", r"drill_\w+ is damaged"),
     "freshness is not checked": ("kill-server", "linearizable", r"query \d+ on replica \S+ is stale"),
+    "shared commits are not awaited": ("kill-server", "linearizable", "is stale: it lacks"),
 }
 
 
