@@ -5,15 +5,18 @@ from __future__ import annotations
 import argparse
 import sys
 import time
+from collections import Counter
 
 import psutil
 
+from tests.accelerator import inserts
 from tests.accelerator.comparison import Tally, Verdict
 from tests.accelerator.engines import QUERIES_PER_DATASET, generated_comparisons, started
 
 LONG_RUN = 4000
 PROGRESS = 200
 """Queries between two progress lines."""
+QUERIES_PER_INSERT_TABLE = 50
 
 
 def main() -> None:
@@ -30,7 +33,9 @@ def main() -> None:
         "--spill", action="store_true", help="give DuckDB little memory, and make it use the disk"
     )
     parser.add_argument(
-        "--stored", action="store_true", help="store each result, and read its files with Spark"
+        "--stored",
+        action="store_true",
+        help="store each result and generated literals, and read the files with Spark",
     )
     options = parser.parse_args()
     if options.queries < 1 or options.first < 0:
@@ -52,7 +57,20 @@ def main() -> None:
     for reason, count in tally.reasons.most_common(40):
         print(f"{count:6} {reason}\n         {tally.examples[reason]}")
     print(f"Seed {options.seed}, {time.monotonic() - begin:.0f} s: {tally}")
-    sys.exit(1 if tally.differences or tally.accelerated <= tally.total / 2 else 0)
+    inserts_pass = not options.stored or _inserts_pass(options.seed, numbers)
+    sys.exit(1 if tally.differences or tally.accelerated <= tally.total / 2 or not inserts_pass else 0)
+
+
+def _inserts_pass(seed: int, queries: range) -> bool:
+    """Fails if an outcome differs, or if too few statements have bypassed Spark's parser."""
+    first, last = (each // QUERIES_PER_INSERT_TABLE for each in (queries[0], queries[-1]))
+    counts, begin = Counter[str](), time.monotonic()
+    for difference in inserts.differences(seed, range(first, last + 1), counts):
+        counts["differences"] += 1
+        print(f"DIFFERENT: {difference}", flush=True)
+    summary = ", ".join(f"{name}: {count}" for name, count in {"differences": 0, **counts}.items())
+    print(f"Inserts of seed {seed}, {time.monotonic() - begin:.0f} s: {summary}")
+    return not counts["differences"] and counts["with a reused plan"] >= counts["stored"] / 4
 
 
 def _cpu_seconds() -> float:

@@ -1,14 +1,12 @@
 """Small inserts store what Spark stores in a Parquet table, and fail as it does, with and without the plan of an earlier one."""
 
-import itertools
 import json
 import re
 
 import pytest
 
-from jobserver.model import SqlQuery
 from jobserver.model.loads import LOAD, UPLOADED_FILE, UPLOADS
-from jobserver.model.operations import JDBC, Operation
+from tests.integration.harness.inserts import outcome, start
 from tests.integration.harness.table_context import Context
 
 pytestmark = [pytest.mark.spark35, pytest.mark.extended("unit/driver/objects/test_small_appends.py")]
@@ -47,7 +45,6 @@ INVALID = [
     "(1, 'a', ?)",
     "(1, 'a', 1),",
 ]
-numbers = itertools.count()
 
 
 @pytest.fixture(scope="module")
@@ -58,28 +55,6 @@ def context(tmp_path_factory):
         yield made
     finally:
         made.process.stop()
-
-
-def start(context, text, args=None, *, job="", attempt=1, zone=None):
-    """Uses JDBC if the session has a time zone."""
-    order = {"main_class": "sql", "config": "{}", **SqlQuery(text, args=json.dumps(args or {})).fields()}
-    if zone:
-        state = {"version": 0, "settings": {"spark.sql.session.timeZone": zone}, "schema": []}
-        details = {"user": "ann", "state": state, "settings": {}, "effect": "write"}
-        order = {"main_class": JDBC, "config": json.dumps(Operation(zone, text, details).config())}
-    job = job or f"insert-{next(numbers)}"
-    assert context.driver.client.ask("run", job_id=job, attempt=attempt, binaries=[], **order)["ok"]
-    return job
-
-
-def outcome(context, text, args=None, **options):
-    """The result, or the kind and the class of the error."""
-    event = context.driver.outcome(start(context, text, args, **options))
-    return (
-        (event["kind"], re.findall(r"\[[A-Z_.]+\]|$", event["error"]["message"])[0])
-        if event["error"]
-        else event["result"]
-    )
 
 
 def spark_work(context, groups="insert-"):
