@@ -1,8 +1,14 @@
-"""Configures the C library's memory allocator for the driver's Python process."""
+"""Configures the C library's memory allocator for the driver's Python process.
+
+A driver starts with PYTHONMALLOC=malloc. Python's own allocator frees memory only in arenas of 1 MiB, and a few surviving objects
+keep most of them, so the process would stay as large as it was at its busiest moment.
+"""
 
 from __future__ import annotations
 
 import ctypes
+import gc
+import os
 
 M_ARENA_MAX = -8
 """From glibc's `malloc.h`."""
@@ -14,5 +20,13 @@ def share_one_arena() -> None:
     By default, glibc creates up to eight arenas per core, and each keeps the memory that was freed in it. Python rebuilds large
     tables, such as that of interned strings, in whichever thread is running, so each arena grows by megabytes over time.
     """
+    os.environ.pop("PYTHONMALLOC", None)  # jobs keep Python's faster allocator
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # only glibc has and needs it
         mallopt(M_ARENA_MAX, 1)
+
+
+def release_free_memory() -> None:
+    """Returns free pages to the operating system. By itself, glibc returns only those at the end of its heap."""
+    gc.collect()  # also empties the interpreter's lists of reusable objects
+    if malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
+        malloc_trim(0)

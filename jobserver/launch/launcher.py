@@ -290,6 +290,7 @@ def driver_config(
 def driver_variables(settings: LauncherSettings) -> dict[str, str]:
     """The environment variables that pass the memory settings to a driver."""
     return {
+        "PYTHONMALLOC": "malloc",  # see `jobserver.driver.allocator`
         JOB_LIMIT_VARIABLE: str(settings.job_memory or ""),
         NO_GUARD_VARIABLE: "" if settings.guard_container else "1",
     }
