@@ -71,6 +71,13 @@ class _Table:
         with (self.folder / "current.json").open("a") as log:
             log.write(_line(number))
 
+    def restart(self, rows: int) -> None:
+        """Kills the driver, writes the line that makes this many rows, and waits until it is stored."""
+        os.killpg(self.driver().pid, signal.SIGKILL)
+        self.append(rows)
+        self.sql("select 1")
+        self.wait_for(rows)
+
     def driver(self) -> psutil.Process:
         return psutil.Process(self.bench.context(self.context)["driver"]["pid"])
 
@@ -155,7 +162,16 @@ def run_history(effort: Effort) -> Section:
             time.sleep(1)  # one line a second, for SETTLING seconds
             for count, table in tables.items():
                 table.append(count + lines)
-        few, many = (_costs(table, count, count + lines, effort) for count, table in tables.items())
+        few, many = (_sizes(table, count, count + lines) for count, table in tables.items())
+        restarts = {
+            count: Series(f"{count:,} files: from a driver's kill to the next row") for count in tables
+        }
+        for number in range(lines + 1, lines + 1 + effort.rounds_of(5)):
+            for count, table in tables.items():
+                with restarts[count].timed():
+                    table.restart(count + number)
+    for costs, restart in zip((few, many), restarts.values(), strict=True):
+        costs.append(restart)
     for baseline, series in zip(few, many, strict=True):
         series.baseline, series.goals = baseline, RATIO
     return Section(
@@ -172,7 +188,7 @@ def _pass_files(table: _Table, count: int, step: int) -> None:
         shutil.rmtree(folder)
 
 
-def _costs(table: _Table, count: int, rows: int, effort: Effort) -> list[Series]:
+def _sizes(table: _Table, count: int, rows: int) -> list[Series]:
     bench = table.bench
     table.wait_for(rows)
     heap = bench.run(table.context, "jvm_heap", {})
@@ -185,17 +201,7 @@ def _costs(table: _Table, count: int, rows: int, effort: Effort) -> list[Series]
         "memory of the driver's Python process": python,
         "stored state": _size(offsets),
     }
-    restart = Series(f"{count:,} files: from a driver's kill to the next row")
-    for number in range(rows, rows + effort.rounds_of(3)):
-        with restart.timed():
-            os.killpg(table.driver().pid, signal.SIGKILL)
-            table.append(number + 1)
-            table.sql("select 1")
-            table.wait_for(number + 1)
-    return [
-        *(Series(f"{count:,} files: {name}", "kB", values=[size / 1e3]) for name, size in sizes.items()),
-        restart,
-    ]
+    return [Series(f"{count:,} files: {name}", "kB", values=[size / 1e3]) for name, size in sizes.items()]
 
 
 def run_idle(effort: Effort) -> Section:
