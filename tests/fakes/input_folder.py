@@ -5,7 +5,7 @@ import json
 import zlib
 from dataclasses import dataclass
 
-from jobserver.driver.ingest.file_facts import Head, Scan, Stat, Syntax, Track
+from jobserver.driver.ingest.file_facts import Head, Scan, Stat, Syntax
 from jobserver.driver.ingest.poll import Poll
 from jobserver.driver.ingest.tracker import Tracker
 
@@ -92,11 +92,11 @@ class Stream:
 
     def crash(self):
         self.folder.known = {}
-        saved = {number: Track.of(row) for number, row in json.loads(self.saved)}
-        self.tracker = Tracker(self.folder, saved, self.limit, self.now)
+        self.tracker = Tracker(self.folder, dict(json.loads(self.saved)), self.limit, self.now)
 
     def poll(self, *, fully=True, commits=True):
         tracker, lines = self.tracker, []
+        tracker.shrink()
         tracker.observe(self.now, fully=fully or tracker.wants_listing)
         pieces = Poll(tracker).run(0)
         self.notices += tracker.notices
@@ -109,7 +109,8 @@ class Stream:
         if not commits:
             return self.crash()
         self.lines += lines
-        self.saved = json.dumps([*tracker.tracks.all.items()])
+        self.saved = json.dumps([*tracker.tracks.records.items()])
+        tracker.tracks.unsaved.clear()
         return None
 
     def run(self, seconds=1.0, polls=6):

@@ -7,7 +7,7 @@ Offsets and lengths refer to a file's decompressed content. A *mark* is a checks
 from __future__ import annotations
 
 import zlib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal, NamedTuple, Protocol
 
 KEY_BYTES = 1024
@@ -94,7 +94,7 @@ class Track(NamedTuple):
     is_doubtful: bool = False
 
     @classmethod
-    def of(cls, row: list[Any]) -> Track:
+    def of(cls, row: Sequence[Any]) -> Track:
         """Parses the stored JSON array."""
         return cls(row[0], Stat(*row[1]), tuple(row[2]), *row[3:])
 

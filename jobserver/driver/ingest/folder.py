@@ -11,6 +11,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
+from posixpath import basename
 from typing import Any
 
 from py4j.protocol import Py4JJavaError
@@ -27,6 +28,8 @@ from jobserver.tabular.errors import UnreadableFile
 _ARCHIVE = re.compile(r"(?i)\.(zip|7z|rar|xz|tgz|tar(\.\w+)?)\Z")
 _DOWNLOAD = re.compile(r"\.(gz|bz2|parquet)\.(?!\d+\Z)[0-9a-fA-F]{8}\Z")
 """The temporary name of a download with a random suffix."""
+_LOCAL_DISKS = ("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay")
+"""The file systems whose leases show every writer. Others may have writers on another machine."""
 _PER_CALL = 250
 """Limits the JVM's memory for the heads of files."""
 
@@ -52,6 +55,8 @@ class InputFolder:
             )
         if not re.fullmatch(r"0*[1-9]\d*", options.get("maxFilesPerTrigger", "1")):
             raise StatementRefused("The option maxFilesPerTrigger must be a positive whole number.")
+        if options.get("assumeComplete", "true").lower() not in ("true", "false"):
+            raise StatementRefused("The option assumeComplete must be true or false.")
         self._archive = self._qualified(options["sourceArchiveDir"]) if source.cleaning == "archive" else None
         if self._archive and (root.startswith(self._archive + "/") or root == self._archive):
             raise StatementRefused("The option sourceArchiveDir must not contain the source's folder.")
@@ -80,9 +85,11 @@ class InputFolder:
             and not _DOWNLOAD.search(path)
         }
 
-    def read_by_spark(self, log_url: str, last: int) -> dict[str, int]:
-        """The listed files that are in the log of Spark's file source, with the modification times there, in milliseconds."""
-        return dict(json.loads(self._listing.readBySpark(log_url, last)))
+    def read_by_spark(self, log_url: str, last: int, listed: Mapping[str, Stat]) -> dict[str, int]:
+        """The files in the log of Spark's file source that may be among the listed ones, with their times in milliseconds."""
+        hints = {name for path in listed for name in (basename(path), *identity.former_names(path))}
+        hints |= {str(stat.modified // 10**6) for stat in listed.values()}
+        return dict(json.loads(self._listing.readBySpark(log_url, last, json.dumps([*hints]))))
 
     def heads(self, paths: Collection[str], size: int = dialects.HEAD_BYTES) -> dict[str, Head | str]:
         return {
@@ -119,10 +126,12 @@ class InputFolder:
         results = self._run("remove", [(one.path, one.stat, self._archive) for one in tracks])
         return {path: error or "" for path, error in results.items()}
 
-    def has_writer(self, path: str) -> bool:
-        """Whether Linux shows that a process has this file open for writing. It tells only the file's owner."""
+    def has_writer(self, path: str) -> bool | None:
+        """Whether a process has this file open for writing, or None if that is unknown. Linux tells only the file's owner."""
+        if path.startswith("hdfs:"):
+            return False  # `remove` leaves open files
         if sys.platform != "linux" or not self._has_leases:
-            return False
+            return None
         try:
             with Path(path.removeprefix("file:")).open("rb") as file:  # closing it ends the lease
                 fcntl.fcntl(
@@ -130,13 +139,12 @@ class InputFolder:
                 )  # a new writer's SIGIO would end this process
                 fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
         except OSError as error:
-            return isinstance(error, BlockingIOError)
+            return True if isinstance(error, BlockingIOError) else None
         return False
 
     @cached_property
     def _has_leases(self) -> bool:
-        """Network file systems also refuse leases on files that nobody has open."""
-        return self.is_local and not self._listing.storeType().startswith(("nfs", "cifs", "smb"))
+        return self.is_local and self._listing.storeType() in _LOCAL_DISKS
 
     def _head(self, stat: list[int], encoded: str, is_packed: bool, is_open: bool) -> Head | str:
         """A rotated log can consist of its header, which says nothing about its identity."""

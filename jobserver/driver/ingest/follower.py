@@ -10,8 +10,10 @@ from typing import Any
 from checkpoint import layout
 from checkpoint.records import StreamBatch
 from checkpoint.stream_positions import GRACE, Layers
-from jobserver.driver.ingest import inherited
+from jobserver.driver.allocator import release_free_memory
+from jobserver.driver.ingest import cleaning, inherited
 from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
+from jobserver.driver.ingest.dialects import is_set
 from jobserver.driver.ingest.file_facts import Piece, Track
 from jobserver.driver.ingest.files import Files
 from jobserver.driver.ingest.folder import InputFolder, Unlistable
@@ -24,8 +26,6 @@ from jobserver.model.streams import INPUT_CHANGED
 POLL_INTERVAL, REMOTE_IDLE_INTERVAL = 0.2, 5.0
 BUSY_FACTOR, IDLE_FACTOR = 4, 50
 """The pause between two listings, as a multiple of the time that one takes."""
-MANY_KEPT = 10
-"""A few quiet logs are normal, but this many suggest that files accumulate."""
 
 
 class Follower:
@@ -43,7 +43,7 @@ class Follower:
         self._offered: str | None = None
         self._unlistable: str | None = None
         self._uncleaned: str | None = None
-        self._listed_at = self._listing_time = self._saved_at = self._cleaned_at = 0.0
+        self._listed_at = self._listing_time = self._saved_at = self._clean_at = 0.0
         self._first_saved_at: float | None = None
         self._has_begun = False
         self.pieces: Collection[Piece] = ()
@@ -74,7 +74,9 @@ class Follower:
             return 1.0
 
     def _poll(self) -> float:
-        tracker, now = self._tracker or self._load(), time.monotonic()
+        if (tracker := self._tracker or self._load()).shrink():
+            release_free_memory()
+        now = time.monotonic()
         ceiling = max(IDLE_FACTOR * self._listing_time, 0 if self._folder.is_local else REMOTE_IDLE_INTERVAL)
         pause = max(BUSY_FACTOR * self._listing_time, min((now - tracker.last_arrival) / 4, ceiling))
         fully = bool(self._unlistable) or tracker.wants_listing or now >= self._listed_at + pause
@@ -82,7 +84,7 @@ class Follower:
         took, self._unlistable = time.monotonic() - now, None
         if fully:
             self._listed_at, self._listing_time = now + took, took
-        if fully and self._files.source.cleaning != "off" and now >= self._cleaned_at + QUIET:
+        if fully and self._files.source.cleaning != "off" and now >= self._clean_at:
             self._clean(tracker)
         self.pieces = Poll(tracker).run(time.time())
         if len(self._failed) == 2:
@@ -116,7 +118,7 @@ class Follower:
         if tracker.notices:
             self._report(tracker.notices)
         if self.pieces or tracker.notices or is_owed or is_due:
-            self._offered = self._layers.write(tracker.tracks.all, tracker.tracks.unsaved)
+            self._offered = self._layers.write(tracker.tracks.records, tracker.tracks.unsaved)
             self.source.offer(self._files.tasks(self.pieces), self._offered)
             tracker.notices.clear()
         if not self._has_begun:
@@ -140,7 +142,7 @@ class Follower:
 
     def _load(self) -> Tracker:
         self._stored, self._layers = self._last_batch(), Layers(self._store.files, self._stream)
-        saved = {number: Track.of(row) for number, row in self._layers.load(self._stored.position).items()}
+        saved = self._layers.load(self._stored.position)
         if self._stored.number >= 0 and not self._stored.position:
             saved = self._inherit()
         self._folder: InputFolder = self._files.folder()
@@ -153,14 +155,17 @@ class Follower:
     def _inherit(self) -> dict[int, Track]:
         offsets = self._store.files.read(f"{self._stream}/offsets/{self._stored.number}")
         [last], folder = re.findall(rb'"logOffset":(\d+)', offsets), self._files.folder()
-        if not (listed := folder.changes(None)):  # it may be a mount point without its file system
+        listed = {path: stat for path, stat in folder.changes(None).items() if stat}
+        if not listed:  # it may be a mount point without its file system
             raise Unlistable(
                 f"The folder {self._files.source.path} is empty. The stream continues when it has a file."
             )
-        times = folder.read_by_spark(self._store.url(f"{self._location}/sources/0"), int(last))
-        tracks = list(inherited.tracks(folder, {path: at for path, at in times.items() if path in listed}))
+        logged = folder.read_by_spark(self._store.url(f"{self._location}/sources/0"), int(last), listed)
+        times, doubts = inherited.match(logged, listed)
+        tracks = list(inherited.tracks(folder, times))
         text = "{0.path} changed after an earlier release had read it. The table may lack lines before byte {0.offset}."
-        self._report([("ambiguous", text.format(one)) for one in tracks if one.is_doubtful])
+        doubts += [text.format(one) for one in tracks if one.is_doubtful]
+        self._report([("ambiguous", doubt) for doubt in doubts])
         return dict(enumerate(tracks, 1))
 
     def _sweep(self, now: float) -> None:
@@ -172,28 +177,21 @@ class Follower:
 
     def _clean(self, tracker: Tracker) -> None:
         """No batch is in progress, so the tracks' offsets are committed."""
-        self._cleaned_at, self._uncleaned = time.monotonic(), None
+        began = time.monotonic()
+        self._clean_at, self._uncleaned = began + QUIET, None
         if not self._tables.may_clean(self._table):
             self._uncleaned = (
                 "cleanSource is suspended, because this context is a restored copy. If no other table reads the "
                 "folder, resume it with CREATE OR REFRESH STREAMING TABLE."
             )
             return
-        yesterday, tracks = (
-            (time.time() - 86400) * 1e6,
-            map(tracker.tracks.all.__getitem__, tracker.tracks.at.values()),
+        is_complete = is_set(self._files.source, "assumeComplete")
+        finished, self._uncleaned = cleaning.select(
+            tracker, self._folder.has_writer, time.time(), assume_complete=is_complete
         )
-        kept = [
-            one.path
-            for one in tracks
-            if (one.role == "live" or one.is_doubtful) and one.stat.modified < yesterday
-        ]
-        if len(kept) >= MANY_KEPT:
-            self._uncleaned = (
-                f"cleanSource keeps {len(kept)} old files that may grow or were reported, such as {kept[0]}."
-            )
-        finished = [one for one in tracker.finished() if not self._folder.has_writer(one.path)]
-        if finished and self._tables.begin_cleaning(self._name, self._table):
+        if not finished:
+            self._clean_at += IDLE_FACTOR * (time.monotonic() - began)
+        elif self._tables.begin_cleaning(self._name, self._table):
             results = self._folder.remove(finished)
             tracker.cleaned([path for path, error in results.items() if not error])
             failed = (

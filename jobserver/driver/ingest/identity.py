@@ -44,6 +44,11 @@ def is_log_name(path: str) -> bool:
     return bool(_LOG.search("/" + basename(path)))
 
 
+def is_below(path: str, other: str) -> bool:
+    """Whether a file is in the folder of another one, or in a subfolder."""
+    return path.startswith(dirname(other) + "/")
+
+
 def unpacked(path: str) -> str:
     return path.rpartition(".")[0] if path.endswith(PACKED) else path
 
@@ -96,14 +101,14 @@ def verdict(
     if track.status == "cleaned":
         return Verdict.SAME if track.path == unpacked(path) else Verdict.NEW
     if not is_prompt:
-        is_late = _is_rotation(track.path, path) and family(path) != unpacked(basename(path))
+        is_late = is_rotation(track.path, path) and family(path) != unpacked(basename(path))
         return (
             Verdict.PROBABLY_SAME
             if is_unchanged or is_late or (is_live and is_derived and has_grown)
             else Verdict.NEW
         )
     is_log = is_live and (is_derived or (has_grown and is_log_name(track.path)))
-    if is_log or _is_rotation(track.path, path):
+    if is_log or is_rotation(track.path, path):
         return Verdict.SAME
     is_sibling = family(path) == family(track.path)  # another day, or another partition
     return (
@@ -113,7 +118,7 @@ def verdict(
     )
 
 
-def _is_rotation(old: str, new: str) -> bool:
+def is_rotation(old: str, new: str) -> bool:
     """A rotation changes a file's number, but never its date."""
     if basename(old) == basename(new):
         return dirname(new).startswith(dirname(old) + "/")

@@ -2,11 +2,42 @@
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
-from itertools import islice
+from itertools import accumulate, islice
+from posixpath import basename, dirname
 
 from jobserver.driver.ingest import identity
-from jobserver.driver.ingest.file_facts import UNMEASURED, DamagedFile, Folder, Head, Scan, Track
+from jobserver.driver.ingest.file_facts import UNMEASURED, DamagedFile, Folder, Head, Scan, Stat, Track
+
+
+def match(logged: Mapping[str, int], listed: Mapping[str, Stat]) -> tuple[dict[str, int], list[str]]:
+    """The listed files that count as read, with their logged times, and a report for each other file that may have been read.
+
+    A rotation keeps a file's time, so the only file with the time of a logged one, and with a rotated name, is that file.
+    """
+    left = {path for path, at in logged.items() if path not in listed or not _has_time(listed[path], at)}
+    index, moved, doubts = defaultdict[int | str, list[str]](list), set(), []
+    for path in sorted(left):
+        index[logged[path] // 1000].append(path)
+        index[basename(path)].append(path)
+    times, counts = {}, Counter(stat.modified // 1000 for stat in listed.values())
+    for path, stat in listed.items():
+        if not stat.size or (path in logged and path not in left):
+            continue
+        alike = [old for old in index.get(stat.modified // 10**6, ()) if _has_time(stat, logged[old])]
+        if len(alike) == 1 == counts[stat.modified // 1000] and _is_rotated(alike[0], path, stat):
+            times[path] = logged[alike[0]]
+            moved.add(alike[0])
+        elif path not in logged:
+            named = [old for name in identity.former_names(path) for old in index.get(name, ())]
+            moved.update(old for old in named if identity.is_log_name(old) and identity.is_below(path, old))
+            above = [old for folder in _folders(path) if (old := f"{folder}/{basename(path)}") in left]
+            doubts += [
+                f"{path} may be the renamed file {old}, which an earlier release had read. Both were stored."
+                for old in [*alike, *named, *above][:1]
+            ]
+    return {path: at for path, at in logged.items() if path in listed and path not in moved} | times, doubts
 
 
 def tracks(folder: Folder, times: Mapping[str, int]) -> Iterator[Track]:
@@ -20,11 +51,27 @@ def tracks(folder: Folder, times: Mapping[str, int]) -> Iterator[Track]:
             if isinstance(head, str) or isinstance(scan := scans.get(path), str):
                 raise DamagedFile(path, str(scans.get(path, head)))
             if head.data and (scan or head.is_packed):
-                precision = 1000 if head.stat.modified % 10**6 == 0 else 1
-                has_changed = head.stat.modified // 1000 // precision != times[path] // precision
+                has_changed = not _has_time(head.stat, times[path])
                 yield _track(
                     path, head, scan or Scan(head.stat, 1, 1, {1: UNMEASURED}), has_changed or head.is_open
                 )
+
+
+def _is_rotated(old: str, new: str, stat: Stat) -> bool:
+    """Numbered deliveries can share a time too, so only logs with precise times count."""
+    is_log = identity.is_log_name(identity.family(old)) and stat.modified % 10**6 != 0
+    return old == identity.unpacked(new) or (
+        is_log and identity.is_below(new, old) and identity.is_rotation(old, new)
+    )
+
+
+def _folders(path: str) -> Iterator[str]:
+    return accumulate(dirname(path).split("/"), "{}/{}".format)
+
+
+def _has_time(stat: Stat, milliseconds: int) -> bool:
+    precision = 1000 if stat.modified % 10**6 == 0 else 1
+    return stat.modified // 1000 // precision == milliseconds // precision
 
 
 def _track(path: str, head: Head, scan: Scan, has_changed: bool) -> Track:

@@ -195,8 +195,10 @@ class Poll:
                 self._pending[path].original = self._tracks.all[number].path
             elif verdict is Verdict.SAME or not looks[path].is_held:
                 yield path, number, self._moved(number, path, scans[path], verdict)
+        returned = []
         for path in strangers:
             if path not in self._tracks.at and not (look := looks[path]).is_held:
+                returned += [path] if self._pending[path].may_be_forgotten else []
                 if (other := self._pending[path].original or self._hard_link(look)) and self._is_stored(look):
                     self._tracker.doubt(
                         f"{path} ({scans[path].length} bytes) may repeat lines that were read from {other}. Both were stored."
@@ -207,6 +209,11 @@ class Poll:
                     self._tracks.new_number(),
                     track._replace(role="live") if identity.is_log_name(path) else track,
                 )
+        if returned:
+            self._tracker.doubt(
+                f"Files that may have been stored before: {len(returned)}, such as {returned[0]}. They have the modification "
+                "times of removed files that the stream has forgotten. They were read from the start."
+            )
 
     def _hard_link(self, look: _Look) -> str | None:
         if self._folder.has_objects or not look.head.stat.tag:

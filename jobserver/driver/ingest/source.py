@@ -20,7 +20,10 @@ from jobserver.model.sql_text import Token
 
 KAFKA = "kafka"
 
-_EVERY_FILE = "schema partitionColumns pathGlobFilter recursiveFileLookup maxFilesPerTrigger cleanSource sourceArchiveDir"
+_EVERY_FILE = (
+    "schema partitionColumns pathGlobFilter recursiveFileLookup maxFilesPerTrigger cleanSource sourceArchiveDir "
+    "assumeComplete"
+)
 _TEXTUAL = "mode multiLine timestampFormat timestampNTZFormat dateFormat timeZone locale decimal dates"
 _FILE_OPTIONS = {
     "json": f"{_EVERY_FILE} {_TEXTUAL} allowComments allowUnquotedFieldNames allowUnquotedControlChars",

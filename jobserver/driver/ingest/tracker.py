@@ -1,12 +1,14 @@
-"""Knows which files of a streaming table must be examined, searched for, forgotten or cleaned up. No I/O but the `Folder`'s."""
+"""Knows which files of a streaming table must be examined, searched for or forgotten. No I/O but the `Folder`'s."""
 
 from __future__ import annotations
 
+import pickle
 from collections import OrderedDict
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import chain, islice
 from posixpath import basename
+from typing import Any
 
 from jobserver.driver.ingest import identity
 from jobserver.driver.ingest.file_facts import (
@@ -29,7 +31,10 @@ MAX_HEAD_BYTES = 128 << 20
 
 @dataclass(slots=True)
 class _Pending:
-    """A file that is not fully read. `listing` first showed it. It has been unchanged `since`, and is examined when `due`."""
+    """A file that is not fully read. `listing` first showed it. It has been unchanged `since`, and is examined when `due`.
+
+    It `may_be_forgotten` if its modification time was in `Tracks.forgotten` when it was listed.
+    """
 
     listing: int
     since: float
@@ -37,6 +42,7 @@ class _Pending:
     missed_in: int = 0
     original: str | None = None
     error: str | None = None
+    may_be_forgotten: bool = False
 
 
 class Tracker:
@@ -45,7 +51,7 @@ class Tracker:
     `absent` has, for each track without a file, the number of the listing and the time at which it disappeared.
     """
 
-    def __init__(self, folder: Folder, saved: Mapping[int, Track], limit: int, now: float) -> None:
+    def __init__(self, folder: Folder, saved: Mapping[int, Any], limit: int, now: float) -> None:
         self.tracks, self.notices = Tracks(saved), list[tuple[NoticeKind, str]]()
         self.last_arrival = self.now = self._started = self._empty_at = now
         self.folder, self._limit, self.listings = folder, limit, 0
@@ -53,9 +59,9 @@ class Tracker:
         self.pending: dict[str, _Pending] = {}
         self._active: dict[str, None] = {}
         self.read_at: dict[int, float] = {}
-        self.absent = {number: (0, now) for number, one in saved.items() if one.status != "present"}
-        self.missing = {number for number, one in saved.items() if one.status == "missing"}
-        self._search_until = 0
+        self.absent = {number: (0, now) for number, one in self.tracks.all.items() if one.status != "present"}
+        self.missing = {number for number, one in self.tracks.all.items() if one.status == "missing"}
+        self._search_until = self._peak = 0
         self._unexamined: list[tuple[int, float, str, Stat]] = []
 
     @property
@@ -84,6 +90,20 @@ class Tracker:
         if fully or not self.folder.has_objects:
             self.refresh(None if fully else tuple(self._active))
 
+    def shrink(self) -> bool:
+        """Moves the state to new memory if most of it has been forgotten, and returns whether it did.
+
+        Python does not shrink a dictionary or a set that loses entries, and scattered objects keep their pages allocated.
+        """
+        size = len(self.tracks.all)
+        self._peak = max(self._peak, size)
+        if self.tracks.unsaved or self._peak < 2 * size + MAX_GONE:
+            return False
+        folder, state = self.folder, pickle.dumps({**vars(self), "folder": None, "_peak": size})
+        vars(self).clear()
+        vars(self).update(pickle.loads(state), folder=folder)
+        return True
+
     def undo(self, pieces: Collection[Piece]) -> None:
         """Takes back the last poll's pieces, which were not stored. Their files stay known, so that a loss is reported."""
         for number, before, after, *_ in pieces:
@@ -93,22 +113,11 @@ class Tracker:
             self.pending[after.path] = _Pending(self.listings, self.now)
         self._search_until = self.listings
 
-    def finished(self) -> Iterator[Track]:
-        """The fully read files that nothing suggests may still grow."""
-        listed = self.tracks.listed
-        newest = max((stat.modified for stat in listed.values()), default=0)
+    def quiet_tracks(self) -> Iterator[tuple[Track, float]]:
+        """The fully read files, each with the seconds since it was last read."""
         for path, number in self.tracks.at.items():
-            track, quiet = self.tracks.all[number], self.now - self.read_at.get(number, self._started)
-            if quiet < QUIET or path in self.pending or track.is_doubtful:
-                continue
-            if self.folder.has_objects or (
-                track.role != "live" and path.endswith((*identity.PACKED, ".parquet"))
-            ):
-                yield track
-            elif track.role != "live" and quiet >= LONG_QUIET and track.stat.modified < newest:
-                is_reopened = all(listed[one].size for one in self.tracks.originals(path))
-                if is_reopened and not any(path + suffix in self.pending for suffix in identity.PACKED):
-                    yield track
+            if path not in self.pending:
+                yield self.tracks.all[number], self.now - self.read_at.get(number, self._started)
 
     def cleaned(self, paths: Collection[str]) -> None:
         for number in [self.tracks.at[path] for path in paths]:
@@ -154,6 +163,8 @@ class Tracker:
             self._backlog_bytes += stat.size
         elif track is None or track.stat != stat or track.offset < track.length or track.is_open:
             self.pending[path] = _Pending(self.listings, self.now)
+        if unread := self.pending.get(path) or self._backlog.get(path):
+            unread.may_be_forgotten = self.tracks.was_forgotten(stat.modified)
 
     def _leave_backlog(self, path: str) -> None:
         if path in self._backlog:
@@ -245,8 +256,9 @@ class Tracker:
             if self.now - since < LONG_QUIET or number in self.missing:
                 break
             expired.append(number)
+        if expired:
+            tracks.forget(expired)
         for number in expired:
-            tracks.put(number, None)
             del self.absent[number]
             self.read_at.pop(number, None)
 

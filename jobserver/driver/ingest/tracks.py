@@ -3,23 +3,31 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Mapping
+from collections import ChainMap
+from collections.abc import Collection, Mapping
+from itertools import pairwise
 from posixpath import basename, dirname
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from jobserver.driver.ingest import identity
 from jobserver.driver.ingest.file_facts import Head, Key, Stat, Track
 
 MAX_NAMESAKES = 32
 """If more folders have a file of one name, a copy's original is sought only in its own folder and above."""
+FORGOTTEN, MAX_PERIODS = 0, 32
+"""The number of the stored record that has `Tracks.forgotten`, and the length of that list."""
 K = TypeVar("K")
 V = TypeVar("V")
 
 
 class Tracks:
-    """`all` has the tracks by number, and `at` the numbers of the present ones by path. `unsaved` lists changed numbers."""
+    """`all` has the tracks by number, and `at` the numbers of the present ones by path. `unsaved` lists changed numbers.
 
-    def __init__(self, saved: Mapping[int, Track]) -> None:
+    `forgotten` has periods that include the modification times of all forgotten files. `saved` has the stored `records`.
+    """
+
+    def __init__(self, saved: Mapping[int, Any]) -> None:
+        self.forgotten: list[tuple[int, int]] = [(first, last) for first, last in saved.get(FORGOTTEN, ())]
         self.all: dict[int, Track] = {}
         self.at: dict[str, int] = {}
         self.listed: dict[str, Stat] = {}
@@ -27,9 +35,14 @@ class Tracks:
         self._by_key: dict[int, dict[int, set[int]]] = {}
         self._by_name: dict[str, set[str]] = {}
         self._last = max(saved, default=0)
-        for number, track in saved.items():
-            self.put(number, track)
+        for number, row in saved.items():
+            if number != FORGOTTEN:
+                self.put(number, Track.of(row))
         self.unsaved.clear()
+
+    @property
+    def records(self) -> Mapping[int, Any]:
+        return ChainMap[int, Any](self.all, {FORGOTTEN: self.forgotten}) if self.forgotten else self.all
 
     def new_number(self) -> int:
         self._last += 1
@@ -54,6 +67,22 @@ class Tracks:
             self._by_key.setdefault(track.key[0], {}).setdefault(track.key[1], set()).add(number)
             if track.status == "present":
                 self.at[track.path] = number
+
+    def forget(self, numbers: Collection[int]) -> None:
+        """Removes these tracks, and merges their times into `forgotten`, which keeps only its widest gaps."""
+        times = {self.all[number].stat.modified for number in numbers}
+        periods = sorted([*self.forgotten, *((at, at) for at in times if not self.was_forgotten(at))])
+        gaps = [(before[1], after[0]) for before, after in pairwise(periods)]
+        widest = sorted(sorted(gaps, key=lambda gap: gap[0] - gap[1])[: MAX_PERIODS - 1])
+        edges = [periods[0][0], *(edge for gap in widest for edge in gap), periods[-1][1]]
+        self.forgotten = list(zip(edges[::2], edges[1::2], strict=True))
+        self.unsaved.add(FORGOTTEN)
+        for number in numbers:
+            self.put(number, None)
+
+    def was_forgotten(self, modified: int) -> bool:
+        """Whether a file with this modification time may have been forgotten."""
+        return any(first <= modified <= last for first, last in self.forgotten)
 
     def set_listed(self, path: str, stat: Stat | None) -> None:
         if stat is not None:

@@ -49,7 +49,7 @@ public final class InputListing {
         }
         String sinkLog = this.pattern + "/_spark_metadata"; // lists the files that a Spark stream has committed
         if (!found.containsKey(this.pattern) && InputFile.stat(sinkLog, this.conf) != null) {
-            found.keySet().retainAll(this.inSparkLog(sinkLog, -1L, found).keySet());
+            found.keySet().retainAll(this.inSparkLog(sinkLog, -1L, found, new HashSet()).keySet());
         }
         for (Object path : found.keySet().toArray()) {
             if (this.known.get(path) == null && isLinkInto(InputFile.local((String) path), found)) {
@@ -81,13 +81,20 @@ public final class InputListing {
         return NamedTables.JSON.writeValueAsString(changed);
     }
 
-    /** JSON that maps those listed files that Spark's file source has read, up to its entry `last`, to their times back then. */
-    public String readBySpark(String log, long last) throws IOException {
-        return NamedTables.JSON.writeValueAsString(this.inSparkLog(log, last, this.known));
+    /**
+     * JSON that maps files that Spark's file source has read, up to its entry `last`, to their times back then. It has the listed
+     * files, and those whose name or time in seconds is in the JSON array `hints`.
+     */
+    public String readBySpark(String log, long last, String hints) throws IOException {
+        Set wanted = new HashSet();
+        for (String hint : NamedTables.strings(hints)) {
+            wanted.add(hint);
+        }
+        return NamedTables.JSON.writeValueAsString(this.inSparkLog(log, last, this.known, wanted));
     }
 
     /** Reads line by line, because such a log can have millions of paths. A negative `last` stands for the newest entry. */
-    private Map inSparkLog(String log, long last, Map wanted) throws IOException {
+    private Map inSparkLog(String log, long last, Map wanted, Set hints) throws IOException {
         Map found = new HashMap(), entries = this.children(new Path(log).toString());
         long number = last;
         for (Object name : entries.keySet()) {
@@ -105,7 +112,10 @@ public final class InputListing {
                 for (String line = lines.readLine(); line != null; line = lines.readLine()) {
                     JsonNode entry = NamedTables.JSON.readTree(line);
                     String path = new Path(URI.create(entry.required("path").asText())).toString();
-                    if (wanted.get(path) != null) {
+                    long seconds = entry.has("timestamp") ? entry.required("timestamp").asLong() / 1000L : -1L;
+                    if (wanted.get(path) != null
+                            || hints.contains(path.substring(path.lastIndexOf('/') + 1))
+                            || hints.contains(String.valueOf(seconds))) {
                         found.put(path, entry.get("timestamp"));
                     }
                 }

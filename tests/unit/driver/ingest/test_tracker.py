@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import random
 from pathlib import Path
 
 import pytest
@@ -9,9 +10,10 @@ import pytest
 from checkpoint import stream_positions
 from checkpoint.errors import Corrupt
 from checkpoint.stores.local import LocalFiles
-from jobserver.driver.ingest import tracker
+from jobserver.driver.ingest import cleaning, inherited, tracker
 from jobserver.driver.ingest.file_facts import DamagedFile, Stat, Track
-from tests.fakes.input_folder import Folder, Stream
+from jobserver.driver.ingest.tracks import Tracks
+from tests.fakes.input_folder import File, Folder, Stream
 
 
 @pytest.fixture
@@ -114,6 +116,100 @@ def test_files_that_are_gone_are_forgotten_unless_the_whole_folder_is_empty(fold
     assert (len(stream.tracker.tracks.all), kinds(stream)) == (3, [])
 
 
+def test_a_file_that_returns_after_it_was_forgotten_is_reported(folder, stream, monkeypatch):
+    monkeypatch.setattr(tracker, "MAX_GONE", 2)
+    older = File(b"older\n", 0, 0)
+    files = [folder.put(f"/in/{number}", b"%d\n" % number) for number in range(100)]
+    stream.run()
+    folder.files = {"/in/99": files[99]}
+    stream.run(1000)
+    stream.crash()
+    folder.put("/in/new", b"new\n")
+    folder.files["/in/older"] = older
+    assert (len(stream.run()), kinds(stream)) == (102, [])
+    folder.files |= {"/in/7": files[7], "/in/renamed": files[50]}
+    assert (len(stream.run()), kinds(stream)) == (104, ["ambiguous"])
+    assert "before: 2, such as /in/7" in stream.notices[0][1]
+    copy = folder.put("/in/8")  # cp -p sets the time last
+    stream.tracker.observe(stream.now, fully=True)
+    copy.data, copy.modified = files[8].data, files[8].modified
+    folder.files["/in/new"] = files[9]
+    stream.run(100)
+    assert "before: 2, such as" in stream.notices[1][1]
+
+
+def test_a_bounded_number_of_periods_covers_the_times_of_all_forgotten_files():
+    rng, tracks = random.Random(1), Tracks({})
+    times = [rng.randrange(10**6) + rng.choice([0, 10**9]) for _ in range(3000)]
+    for first in range(0, len(times), 50):
+        for number in range(first, first + 50):
+            tracks.put(number + 1, Track(f"/in/{number}", Stat(1, times[number]), (1, number)))
+        tracks.forget(range(first + 1, first + 51))
+    assert all(map(tracks.was_forgotten, times))
+    assert not tracks.was_forgotten(10**8)
+    assert len(json.dumps([*tracks.records.items()])) < 1000
+
+
+def test_a_tracker_that_has_shrunk_continues_where_it_was(folder, stream, monkeypatch):
+    monkeypatch.setattr(tracker, "MAX_GONE", 2)
+    log = folder.put("/in/a.log", b"a\nb")
+    for number in range(100):
+        folder.put(f"/in/{number}", b"%d\n" % number)
+    stored, tracks = stream.run(), stream.tracker.tracks
+    folder.files = {"/in/a.log": log}
+    for _ in range(10):
+        folder.append("/in/a.log", b"b")
+        stream.run(20)
+    folder.append("/in/a.log", b"\n")
+    assert stream.tracker.tracks is not tracks
+    assert (stream.run(), kinds(stream)) == ([*stored, b"b" * 11], [])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "modified", "is_read", "is_reported"),
+    [
+        ("a.log", "a.log.1", 1001, True, False),
+        ("a.log.1", "old/a.log.2.gz", 1001, True, False),
+        ("a.json", "a.json.gz", 1001, True, False),
+        ("a.log", "a.log.1", 2001, False, True),
+        ("a.json", "b.json", 1001, False, True),
+        ("part.1", "part.2", 1001, False, True),
+        ("h1/a.log.1", "h2/a.log.2", 1001, False, True),
+        ("a.json", "done/a.json", 2001, False, True),
+        ("a.json", "b.json", 1002, False, False),
+    ],
+)
+def test_a_file_that_is_renamed_during_the_upgrade_is_recognized_or_reported(
+    old, new, modified, is_read, is_reported
+):
+    times, doubts = inherited.match({f"/in/{old}": 1001}, {f"/in/{new}": Stat(2, modified * 1000)})
+    assert (times, len(doubts)) == ({f"/in/{new}": 1001} if is_read else {}, is_reported)
+
+
+@pytest.mark.parametrize(("modified", "read"), [(1001, {"/in/a.log.1": 1001}), (2001, {})])
+def test_a_log_that_begins_during_the_upgrade_is_read_from_its_start(modified, read):
+    listed = {"/in/a.log": Stat(2, 3001000), "/in/a.log.1": Stat(2, modified * 1000)}
+    times, doubts = inherited.match({"/in/a.log": 1001}, listed)
+    assert (times, bool(doubts)) == (read, not read)
+
+
+@pytest.mark.parametrize(("time", "names"), [(1001, ["a.log.2", "a.log.3"]), (1000, ["a.log.2"])])
+def test_a_time_that_several_files_can_share_does_not_skip_a_file_during_the_upgrade(time, names):
+    times, doubts = inherited.match(
+        {"/in/a.log.1": time}, {f"/in/{name}": Stat(2, time * 1000) for name in names}
+    )
+    assert (times, len(doubts)) == ({}, len(names))
+
+
+def test_the_log_of_another_host_does_not_show_that_a_server_has_reopened_its_log(folder, stream):
+    folder.put("/in/h1/a.log", b"1\n")
+    stream.run(10)
+    folder.rename("/in/h1/a.log", "/in/h1/a.log.1")
+    folder.put("/in/h2/a.log", b"2\n")
+    stream.run(10**6)
+    assert removable(stream, has_writer=None)[0] == []
+
+
 def test_an_incomplete_file_is_first_a_warning_and_then_damaged(folder, stream):
     folder.put("/in/a.gz", b"1\n").is_whole = False
     assert stream.run(30) == []
@@ -122,9 +218,31 @@ def test_an_incomplete_file_is_first_a_warning_and_then_damaged(folder, stream):
         stream.run(60)
 
 
+def removable(stream, has_writer, assume_complete=False):
+    tracks, warning = cleaning.select(
+        stream.tracker, lambda _: has_writer, 0, assume_complete=assume_complete
+    )
+    return sorted(one.path.removeprefix("/in/") for one in tracks), warning
+
+
+def test_a_log_that_may_have_paused_stays_with_a_warning_if_its_writer_cannot_be_seen(folder, stream):
+    for name in ("events.json", "done.gz", "web.log"):
+        folder.put(f"/in/{name}", f"{name}\n".encode())
+    stream.run(10)
+    folder.rename("/in/web.log", "/in/web.log.1")
+    folder.put("/in/web.log", b"reopened\n")
+    stream.run(10**6)
+    names, warning = removable(stream, has_writer=None)
+    assert names == ["done.gz", "web.log.1"]
+    assert "open: 1, such as /in/events.json" in warning
+    everything = ["done.gz", "events.json", "web.log.1"], None
+    assert removable(stream, has_writer=None, assume_complete=True) == removable(stream, False) == everything
+    assert removable(stream, has_writer=True, assume_complete=True) == ([], None)
+
+
 def test_a_file_that_may_still_grow_is_not_finished(folder, stream):
     def finished():
-        return sorted(one.path.removeprefix("/in/") for one in stream.tracker.finished())
+        return removable(stream, has_writer=False)[0]
 
     for name in ("done.json", "done.gz", "quiet.log", "grown.json", "web.log"):
         folder.put(f"/in/{name}", f"{name}\n".encode())
@@ -167,8 +285,10 @@ def test_the_frozen_state_is_readable(tmp_path):
     )
     for name, layer in sample["layers"].items():
         files.write_new(f"s/files/{name}", gzip.compress(json.dumps(layer).encode()))
-    [row] = stream_positions.Layers(files, "s").load(sample["batch"][3]["position"]).values()
-    assert Track.of(row)._asdict() == {
+    tracks = Tracks(stream_positions.Layers(files, "s").load(sample["batch"][3]["position"]))
+    [track] = tracks.all.values()
+    assert tracks.forgotten == [(1798800000000000, 1798800005000000)]
+    assert track._asdict() == {
         "path": "file:/in/a.log.1", "stat": Stat(size=14, modified=1798900000000000, tag=7), "key": (14, 3615564885),
         "lines": "71c4", "length": 14, "offset": 10, "mark": "ae91cf4b8752d119", "role": "rotated", "status": "present",
         "is_cut": False, "is_open": True, "is_doubtful": False,
