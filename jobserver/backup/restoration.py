@@ -44,7 +44,13 @@ from jobserver.model.access.tokens import resigned_token, token_ids
 from jobserver.model.cells import SAVED
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.errors import BackupFailed
-from jobserver.store.restored_rows import RestoredContext, RowChanges, continues, unassigned_uploads
+from jobserver.store.restored_rows import (
+    RestoredContext,
+    RowChanges,
+    continues,
+    moved_view_schedules,
+    unassigned_uploads,
+)
 from jobserver.store.rows import Values, micros
 
 
@@ -105,7 +111,10 @@ class Restoration:
             job["id"]: self._last_attempt(job["id"], states.get(job["context_id"])) for job in rows["jobs"]
         }
         uncertain, now = set(index.uncertain_jobs if index else ()), site.database.now()
-        changes = RowChanges(now, restored, uncertain, attempts, skip_due_runs=index is None)
+        schedules = moved_view_schedules(rows["schedules"], ids)
+        changes = RowChanges(
+            now, restored, uncertain, attempts, skip_due_runs=index is None, view_schedules=schedules
+        )
         row = {
             "number": incarnation.number,
             "id": incarnation.id,
@@ -152,11 +161,11 @@ class Restoration:
         return Restored({name: restored.id}, (), self._problems, {name: old}, self._warnings)
 
     def _read_rows(self) -> dict[str, list[Values]]:
-        """Checks the whole export, and returns the rows that decide which files are restored."""
+        """Checks the whole export, and returns the rows that decide which files are restored and how other rows change."""
         self.site.say("reading the backup")
         rows = defaultdict[str, list[Values]](list)
         for table, row in self.source.rows():
-            if table in ("contexts", "context_binaries", "incarnations", "ownership") or (
+            if table in ("contexts", "context_binaries", "incarnations", "ownership", "schedules") or (
                 table == "jobs" and continues(row)
             ):
                 rows[table].append(row)

@@ -116,6 +116,11 @@ class Schedule:
         return f"schedule:{self.id}:{time:%Y-%m-%dT%H:%M:%SZ}"
 
 
+def view_schedule_name(context: str, view: str, context_id: str) -> str:
+    """The name of a materialized view's schedule."""
+    return f"{context[:100]}.{view}.{context_id[-8:]}"
+
+
 def claimed(schedule: Schedule, now: datetime) -> Schedule:
     """Makes the oldest due run pending, after skipping those that are too late. The previous run's job must have ended."""
     timing, time = schedule.timing, schedule.next_time

@@ -17,7 +17,7 @@ from jobserver.model.errors import BadRequest, CallerError, OwnerUnavailable
 from jobserver.model.ids import new_id
 from jobserver.model.messages.requests import ConfirmUpkeep
 from jobserver.model.schedule_times import timing_of
-from jobserver.model.schedules import RunAs, Schedule, Target, edited
+from jobserver.model.schedules import RunAs, Schedule, Target, edited, view_schedule_name
 from jobserver.model.streams import StreamState
 from jobserver.owner.jobs.context_jobs import ContextJobs
 from jobserver.owner.streams import ContextStreams
@@ -61,7 +61,7 @@ class ContextUpkeep:
     async def _set_schedule(
         self, takeover: Takeover, context: ContextRecord, entry: Upkeep, user: str
     ) -> None:
-        name, now = f"{context.name[:100]}.{entry.name}.{context.id[-8:]}", self._store.now()
+        name, now = view_schedule_name(context.name, entry.name, context.id), self._store.now()
         old, clause = await self._store.schedules.find(name), entry.schedule
         if clause is None:
             written = old is None or await self._store.schedules.delete(name, takeover.fence)

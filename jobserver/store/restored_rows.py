@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 
 from jobserver.model import ContextState, ErrorInfo, JobState, OnFailover
 from jobserver.model.access.grants import Kind
 from jobserver.model.contexts.settings import RESTORE_FROM
-from jobserver.model.schedules import Run, SkipReason, recorded, skipping
+from jobserver.model.schedules import Run, Schedule, SkipReason, recorded, skipping, view_schedule_name
 from jobserver.store.rows import Values, error_text, json_text, micros, spec_of
 from jobserver.store.schedules import DOCUMENT
 from jobserver.store.transfer import TableRow
@@ -40,6 +40,7 @@ class RowChanges:
     """`contexts` is keyed by the IDs in the backup. `attempts` has each job's highest attempt that has left files in the store.
 
     `skip_due_runs` is for a store that is newer than the database, and so may contain the writes of runs that look overdue.
+    `view_schedules` is the result of `moved_view_schedules`.
     """
 
     now: datetime
@@ -47,6 +48,7 @@ class RowChanges:
     uncertain_jobs: Collection[str] = ()
     attempts: Mapping[str, int] = field(default_factory=dict)
     skip_due_runs: bool = False
+    view_schedules: Mapping[str, Schedule] = field(default_factory=dict)
     ended_jobs: dict[str, int] = field(default_factory=dict)
     """The jobs that `of_cluster` has ended, with their attempts."""
 
@@ -55,6 +57,7 @@ class RowChanges:
             "contexts": self._context,
             "fences": self._fence,
             "jobs": self._job,
+            "ownership": self._ownership,
             "schedules": self._schedule,
         }
         for table, row in rows:
@@ -110,16 +113,33 @@ class RowChanges:
             "error": error_text(INTERRUPTED),
         }
 
+    def _ownership(self, row: Values) -> Values:
+        moved = self.view_schedules.get(row["name"]) if row["kind"] == Kind.SCHEDULE.value else None
+        return {} if moved is None else {"name": moved.name}
+
     def _schedule(self, row: Values) -> Values:
-        if not self.skip_due_runs:
-            return {}
-        schedule = DOCUMENT.validate_json(row["document"])
-        if schedule.pending is not None:
+        schedule = self.view_schedules.get(row["name"]) or DOCUMENT.validate_json(row["document"])
+        if self.skip_due_runs and schedule.pending is not None:
             schedule = recorded(schedule, Run(schedule.pending.time, error=_UNKNOWN_RUN))
-        if not schedule.paused:
+        if self.skip_due_runs and not schedule.paused:
             schedule = skipping(schedule, self.now, SkipReason.LATE)
         due_at = schedule.due_at and micros(schedule.due_at)
-        return {"document": DOCUMENT.dump_json(schedule).decode(), "due_at": due_at}
+        return {"name": schedule.name, "document": DOCUMENT.dump_json(schedule).decode(), "due_at": due_at}
+
+
+def moved_view_schedules(rows: Iterable[Values], ids: Mapping[str, str]) -> dict[str, Schedule]:
+    """The schedules of materialized views, by their old names, moved to their contexts' new `ids`."""
+    moved = {}
+    for row in rows:
+        old = DOCUMENT.validate_json(row["document"])
+        if (context_id := ids.get(old.target.view_context or "")) is not None:
+            target, parameters = replace(old.target, view_context=context_id), old.target.parameters
+            name = view_schedule_name(parameters["context"], parameters["refresh"], context_id)
+            pending = old.pending and replace(
+                old.pending, target=replace(old.pending.target, view_context=context_id)
+            )
+            moved[old.name] = replace(old, name=name, target=target, pending=pending)
+    return moved
 
 
 def unassigned_uploads(

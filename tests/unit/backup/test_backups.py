@@ -37,7 +37,7 @@ from jobserver.model.access.grants import Kind, Level, Ownership
 from jobserver.model.access.tokens import TokenRecord, token_bytes, token_of
 from jobserver.model.errors import BackupFailed, BadRequest, ContextExists, SettingsRefused
 from jobserver.model.schedule_times import Interval
-from jobserver.model.schedules import RunAs, Schedule, Target
+from jobserver.model.schedules import RunAs, Schedule, Target, claimed
 from jobserver.service.backup_age import BackupAge
 from jobserver.service.kept_checkpoints import KeptCheckpoints
 from jobserver.service.signed_files import scan
@@ -315,6 +315,25 @@ def test_a_plain_copy_repeats_no_job_and_no_scheduled_run(old, new, tmp_path):
     assert new.take_over() == old.table.rows()
     assert new.job(2).state is JobState.ERROR
     assert new.run(new.store.schedules.find("hourly")).schedule.next_time > began
+
+
+def test_the_schedule_of_a_view_moves_to_the_restored_context_with_its_team_and_pending_run(old, new, target):
+    refresh = Target({"context": "ctx", "refresh": "v"}, "{}", RunAs("ann"), view_context=CONTEXT)
+    schedule = claimed(Schedule(f"ctx.v.{CONTEXT[-8:]}", "id", Interval(60), refresh, T0, T0, T0), T0)
+    owner = OwnershipRow(Ownership("sales", "ann"), 0, "v")
+    old.run(old.store.schedules.replace(None, ScheduleRow(schedule, "v")))
+    old.run(old.store.ownership.replace(Kind.SCHEDULE, schedule.name, None, owner))
+    old.back_up(target)
+    context_id = new.restore(target).contexts["ctx"]
+    name = f"ctx.v.{context_id[-8:]}"
+    found = new.run(new.store.schedules.find(name)).schedule
+    assert new.run(new.store.schedules.page(5)) == [found]
+    assert (found.name, found.target.view_context, found.pending.target.view_context) == (
+        name,
+        context_id,
+        context_id,
+    )
+    assert new.run(new.store.ownership.find(Kind.SCHEDULE, [schedule.name, name])) == {name: owner}
 
 
 def test_a_slow_plain_copy_returns_to_its_newest_whole_state_only_on_request(old, new, tmp_path):
