@@ -12,6 +12,7 @@ import shutil
 import socket
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -335,10 +336,12 @@ def spark_runs(spark: Spark) -> bool:
 
 def spark_ended(spark: Spark) -> bool:
     """Whether Spark has stopped, or its JVM no longer accepts calls. Blocks while the JVM is frozen."""
-    try:
+    with contextlib.suppress(Py4JError, OSError):
         return not spark_runs(spark)
-    except (Py4JError, OSError):
-        return True
+    # A kill interrupts and closes the connection of a job's thread. A new thread has its own connection.
+    with ThreadPoolExecutor(1, "spark-check") as other, contextlib.suppress(Py4JError, OSError):
+        return not other.submit(spark_runs, spark).result()
+    return True
 
 
 def shut_down(spark: Spark) -> None:
