@@ -23,6 +23,8 @@ failed too, because the host is then the more likely cause."""
 _ANALYSIS_ERROR = re.compile(r"AnalysisException|ParseException")
 _OUTAGE = re.compile(r"FAILED_JDBC|HiveException")
 """Matches an AnalysisException that is caused by an unreachable database or metastore. A restart may then succeed."""
+_MISSING_PATH = "PATH_NOT_FOUND"
+"""For a stream that has worked before, a missing path is an outage, such as a mount that is not ready after a failover."""
 _PROCESS_ENDED = "JobProcessEnded"
 
 
@@ -85,7 +87,7 @@ def _restart_may_help(job: JobRecord, status: StreamStatus | None, error: ErrorI
     query_failed = status is not None and (status.failed or error.error_class == _PROCESS_ENDED)
     if is_healthy(job):
         return query_failed
-    if _is_analysis_error(status, error):
+    if _is_analysis_error(status, error) and not (history.last_healthy and _MISSING_PATH in error.message):
         return False
     if not history.last_healthy:
         # The stream has never worked, so it gets only the attempts of an ordinary job.

@@ -59,6 +59,7 @@ def after_crash(record, evidence, *, server_lost=False):
         pytest.param(job(), FAILED, OUTAGE, id="the first batch"),
         pytest.param(restarted(500), FAILED, OUTAGE, id="a long outage"),
         pytest.param(restarted(), None, OUTAGE, id="an outage before the query starts"),
+        pytest.param(restarted(), None, NO_PATH, id="a source folder that is missing after a failover"),
         pytest.param(restarted(), StreamStatus(QUERIES, active=True), OUTAGE, id="before the second query"),
         pytest.param(restarted(), None, replace(NO_PATH, message="[FAILED_JDBC.CONNECTION]"), id="JDBC"),
         pytest.param(
@@ -76,7 +77,10 @@ def test_a_stream_is_restarted_after(record, status, error):
     [
         pytest.param(job(), None, OUTAGE, id="no query"),
         pytest.param(job(), replace(FAILED, analysis_error=True), OUTAGE, id="a wrong schema"),
-        pytest.param(restarted(), None, NO_PATH, id="a missing source"),
+        pytest.param(job(2, StreamHistory(QUERIES)), FAILED, NO_PATH, id="a source that never existed"),
+        pytest.param(
+            restarted(), None, replace(NO_PATH, message="[UNRESOLVED_COLUMN]"), id="a dropped column"
+        ),
         pytest.param(job(3, StreamHistory(QUERIES)), FAILED, OUTAGE, id="it has never worked"),
         pytest.param(job(), StreamStatus(QUERIES, healthy=True), OUTAGE, id="the code after the query"),
         pytest.param(restarted(), StreamStatus(QUERIES), OUTAGE, id="the code after an empty query"),
