@@ -243,13 +243,11 @@ def _service(
         store, registry, coordination, owners, ready_timeout=settings.driver.start_timeout
     )
     jobs = _jobs(settings, secret, ports, owners, contexts, binaries)
-    replicas = ReplicaDirectory(
-        store,
-        coordination,
-        owners,
-        ports.connect,
-        lambda context: from_settings.jobs_settings(settings, context).max_jobs,
-    )
+
+    def max_jobs(context: ContextRecord) -> int:
+        return from_settings.jobs_settings(settings, context).max_jobs
+
+    replicas = ReplicaDirectory(store, coordination, owners, ports.connect, max_jobs)
 
     def answered(job: JobRecord) -> None:
         registry.queries.add(job.engine)
@@ -321,7 +319,9 @@ def _service(
         tokens=Tokens(files, secret, store.now),
         rotation=SecretRotation(secret, me, store, files, coordination, owners),
         switchover=switchover,
-        reconfiguration=Reconfiguration(store, contexts, coordination, owners, settings.driver.start_timeout),
+        reconfiguration=Reconfiguration(
+            store, contexts, coordination, owners, settings.driver.start_timeout, max_jobs
+        ),
         health_monitor=health_monitor,
         monitoring=Monitoring(activity, sources),
         coordination=coordination,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from ha.coordination import Coordination
@@ -13,6 +14,7 @@ from jobserver.model.access.team_limits import Limit
 from jobserver.model.access.users import Caller
 from jobserver.model.contexts.changes import Settings, digest, needs_new_driver, not_set
 from jobserver.model.contexts.settings import ContextSettings
+from jobserver.model.derived import STREAM_JOB
 from jobserver.model.errors import (
     BadRequest,
     ContextInitFailed,
@@ -40,13 +42,17 @@ class Reconfigured:
 
 @dataclass(frozen=True, slots=True)
 class Reconfiguration:
-    """Changes the settings of contexts. `start_timeout` is how long a driver may take to start, in seconds."""
+    """Changes the settings of contexts. `start_timeout` is how long a driver may take to start, in seconds.
+
+    `max_jobs` returns the number of a context's job slots.
+    """
 
     store: Metadata
     contexts: Contexts
     coordination: Coordination
     owners: Owners
     start_timeout: float
+    max_jobs: Callable[[ContextRecord], int]
 
     async def run(self, caller: Caller, name: str, changes: Settings, grace: float) -> Reconfigured:
         """Applies `changes`, in which None unsets a key, and returns once jobs run with the new settings.
@@ -59,6 +65,7 @@ class Reconfiguration:
         if digest(after.settings) == digest(before.settings):
             return Reconfigured(changed=False, new_driver=False, warnings=tuple(warnings))
         await self._check_limits(caller, before, after)
+        await self._check_slots(before, after)
         await self._apply(before, after, grace)
         if name in self.contexts.predefined:
             warnings.append(
@@ -91,6 +98,16 @@ class Reconfiguration:
                 "the context counts against no team's limits, so adding memory requires the permission *"
             )
         await self.store.check_growth(before, after)
+
+    async def _check_slots(self, before: ContextRecord, after: ContextRecord) -> None:
+        """Without a free slot, not even DROP TABLE could run."""
+        if (slots := self.max_jobs(after)) < self.max_jobs(before):
+            jobs = await self.store.unfinished_jobs(before.id)
+            if (streams := sum(job.spec.main_class == STREAM_JOB for job in jobs)) >= slots:
+                raise BadRequest(
+                    f"streaming tables would occupy all {slots} job slots of the context. "
+                    f"Set max-jobs to at least {streams + 1}, or stop their streams first"
+                )
 
     async def _apply(self, before: ContextRecord, after: ContextRecord, grace: float) -> None:
         order = Configure(

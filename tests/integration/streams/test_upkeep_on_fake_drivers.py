@@ -9,8 +9,9 @@ import pytest
 
 from jobserver.api.auth.principals import NoAuthentication
 from jobserver.model import JobState
+from jobserver.model.access.users import Caller
 from jobserver.model.derived import STREAM_JOB, ScheduleClause, Upkeep
-from jobserver.model.errors import NotFound
+from jobserver.model.errors import BadRequest, NotFound
 from jobserver.model.messages.replies import Done
 from jobserver.model.refreshes import REFRESH_JOB
 from jobserver.model.schedule_times import Interval
@@ -91,6 +92,15 @@ async def test_streaming_tables_leave_one_job_slot_for_statements(cluster, serve
     with pytest.raises(AssertionError):
         await need("other", stream="1")
     assert "Raise its setting max-jobs" in cluster.driver().errors[-1]
+
+
+async def test_a_change_of_max_jobs_leaves_one_job_slot_for_statements(server, need):
+    for name in "ab":
+        await need(name, stream="1")
+    configure = server.service.reconfiguration.run
+    with pytest.raises(BadRequest, match="Set max-jobs to at least 3"):
+        await configure(Caller("ann"), "ctx", {"max-jobs": 2}, 1.0)
+    assert (await configure(Caller("ann"), "ctx", {"max-jobs": 3}, 1.0)).changed
 
 
 async def test_a_schedule_follows_its_view_and_a_repeated_report_keeps_its_state(cluster, server, need):
