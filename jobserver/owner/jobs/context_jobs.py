@@ -168,7 +168,7 @@ class ContextJobs:
         self._open, self._opened_at = True, now()
         for job in self._recovery.take_undelivered():
             if self.table.rows.get(job.id) is job:
-                self._begin(job.id, self._deliver_again(job))
+                self._begin(job.id, self._deliver(job))
             else:  # the job ended before it was delivered, so free its slot here; the driver will send no outcome
                 self.table.release(job.id)
         self._start_next()
@@ -313,7 +313,7 @@ class ContextJobs:
         self.table.attach(job)
         self.table.teams.started(job.team)
         self._limits.begin(job)
-        self._begin(job.id, self._deliver_again(job))
+        self._begin(job.id, self._deliver(job))
 
     async def _tell_missed_ends(self) -> None:
         """Notifies callers that are still waiting for a job that has ended, which can happen if it ended in an earlier epoch."""
@@ -419,7 +419,7 @@ class ContextJobs:
         self.table.teams.started(job.team)
         _settle(accepted, job)
         self._limits.begin(job)
-        await self._delivery.deliver(job)
+        await self._deliver(job)
 
     def _tracked(self, job: JobRecord) -> JobRecord | None:
         """The job with this driver as its `tracked_by`. None if nothing must be stored before the job's next attempt."""
@@ -441,7 +441,7 @@ class ContextJobs:
         self.table.rows[job.id] = running
         self.table.teams.started(job.team)
         self._limits.begin(running)
-        await self._delivery.deliver(running)
+        await self._deliver(running)
 
     async def _began_late(self, job: JobRecord) -> bool:
         """Handles the rejection of a write that starts an attempt. Returns True if this owner had already started the attempt.
@@ -464,8 +464,8 @@ class ContextJobs:
         await self._outcomes.not_ours(job)
         return False
 
-    async def _deliver_again(self, job: JobRecord) -> None:
-        """Delivers an attempt that is recorded in the database but never reached the driver."""
+    async def _deliver(self, job: JobRecord) -> None:
+        """Delivers a recorded attempt. If the driver has had it before, no outcome will come, so the attempt counts as lost."""
         if not await self._delivery.deliver(job):
             self.table.admission.release(job.id)
             await self._recovery.carry_out(after_loss(job))

@@ -93,7 +93,7 @@ def after_loss(job: JobRecord) -> Rerun | Fail:
     """Retries or fails a job whose attempt the driver has lost. The attempt is used up, but no driver crash is counted."""
     error = ErrorInfo(f"The driver received attempt {job.attempt} but has no outcome for it")
     if job.spec.on_failover is OnFailover.FAIL or job.attempt >= job.spec.last_attempt:
-        return Fail(job, error)
+        return Fail(job, ErrorInfo(error.message + _advice(job)))
     return Rerun(restart_policy.after_crash(job), died=False, error=error)
 
 

@@ -8,11 +8,22 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
 
-from jobserver.model import AttemptOutcome, AttemptRef, Fence, JobRecord, JobSpec, JobState, OutcomeKind
+from jobserver.launch.link import RefusedByDriver
+from jobserver.model import (
+    AttemptOutcome,
+    AttemptRef,
+    Fence,
+    JobRecord,
+    JobSpec,
+    JobState,
+    OnFailover,
+    OutcomeKind,
+)
 from jobserver.model.access.team_limits import TeamLimits
 from jobserver.model.errors import StoreUnavailable
 from jobserver.model.messages.replies import Done
 from jobserver.model.messages.requests import Acknowledge, Kill, Run
+from jobserver.model.protocol import Refused
 from jobserver.owner import writes
 from jobserver.owner.jobs.context_jobs import ContextJobs, JobsSettings
 from jobserver.owner.jobs.waiters import JobWaiters
@@ -205,3 +216,23 @@ async def test_a_row_that_was_read_before_its_job_ended_is_no_job_in_the_queue()
     await jobs.arrive(RUNNING)
     assert news.done()
     assert jobs.table.admission.waiting == 0
+
+
+async def test_an_attempt_that_the_driver_has_had_before_frees_its_slot() -> None:
+    """After the database has lost its last transactions, finished jobs are queued again."""
+
+    class Experienced(Link):
+        async def request(self, request, *, timeout):
+            if request.ref.attempt == 1:
+                raise RefusedByDriver(Refused.DUPLICATE, "attempt 1 has already started")
+            return await super().request(request, timeout=timeout)
+
+    query = replace(RUNNING, state=JobState.QUEUED, attempt=0)
+    write = replace(query, id="write", spec=JobSpec("m.C", (), on_failover=OnFailover.FAIL))
+    store, link = Store(write, query), Experienced()
+    jobs = jobs_on(store, link, JobWaiters(), max_jobs=1)
+    await jobs.recover({})
+    jobs.open_gate()
+    await until(lambda: (Run, "j", 2) in link.told)
+    assert (store.rows["write"].state, store.rows["write"].attempt) == (JobState.ERROR, 1)
+    assert jobs.running == {"j"}
