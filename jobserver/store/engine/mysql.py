@@ -20,7 +20,7 @@ from functools import partial
 from typing import Any, Final
 
 import pymysql
-from pymysql.constants import CLIENT, CR
+from pymysql.constants import CLIENT, CR, ER
 from sqlalchemy import URL, Connection, Engine, QueuePool, create_engine, event
 from sqlalchemy.engine import Dialect, ExceptionContext
 from sqlalchemy.engine.interfaces import DBAPIConnection
@@ -42,6 +42,15 @@ SMALLEST_PACKET: Final = 16 << 20
 """The minimum supported value of `max_allowed_packet`, in bytes."""
 READ_ONLY: Final = frozenset({1290, 1792, 1836})
 """Error codes of a read-only database server. A write that fails with one of them, even at COMMIT, is rolled back."""
+_DEMOTED: Final = "the database server is read-only"
+CHECK_PRIMARY: Final = (
+    f"SET SESSION foreign_key_checks = IF(CONCAT(@@global.read_only) IN ('0', 'OFF'), 'ON', '{_DEMOTED}')"
+)
+"""Fails if `read_only` is set, and otherwise changes nothing. The database itself exempts privileged users from that setting.
+
+It precedes each transaction, so that none starts on a demoted primary, and follows it, so that none is acknowledged if the
+demotion came in between. Outside stored programs, MySQL has no conditional error other than an invalid value.
+"""
 STILL_OPEN: Final = (
     "could not close this server's previous connection ({}); its commit may be waiting for a replica"
 )
@@ -66,14 +75,35 @@ class SizedConnection(pymysql.Connection):
     """The database's maximum packet size, in bytes."""
 
     def query(self, sql: str | bytes, unbuffered: bool = False) -> int:
-        """Like PyMySQL's `query`, but raises TooLarge for an oversized statement."""
+        """Like PyMySQL's `query`, but raises TooLarge for an oversized statement, and translates the error of `CHECK_PRIMARY`."""
         data = sql.encode(self.encoding, "surrogateescape") if isinstance(sql, str) else sql
         if len(data) + 1 >= self.largest:  # a command byte precedes the statement
             raise TooLarge(
                 f"the statement has {len(data)} bytes, but the database accepts fewer than {self.largest};"
                 " send less data, or increase max_allowed_packet"
             )
-        return super().query(data, unbuffered)
+        try:
+            return super().query(data, unbuffered)
+        except pymysql.MySQLError as error:
+            if _code_of(error) == ER.WRONG_VALUE_FOR_VAR and _DEMOTED in str(error):
+                raise pymysql.OperationalError(ER.OPTION_PREVENTS_STATEMENT, _DEMOTED) from None
+            raise
+
+
+class WritingConnection(SizedConnection):
+    """A connection that accepts multiple statements in a query, and checks after each commit that it reaches a primary."""
+
+    def commit(self) -> None:
+        self.query(f"COMMIT;{CHECK_PRIMARY}")
+        self.confirm_commit()
+
+    def confirm_commit(self) -> None:
+        """Reads the reply to a `CHECK_PRIMARY` that follows a commit. The error's code means an unknown outcome."""
+        try:
+            self.next_result()
+        except pymysql.MySQLError as error:
+            reason = f"{_DEMOTED} now" if _DEMOTED in str(error) else str(error)
+            raise pymysql.OperationalError(CR.CR_UNKNOWN_ERROR, reason) from error
 
 
 class DatabaseClock:
@@ -149,7 +179,7 @@ def writing_engine(address: MysqlAddress, *, timeout: float, name: str) -> Engin
         _take_name(connection, name)
 
     event.listen(engine, "connect", prepare)
-    event.listen(engine, "begin", start_transaction)
+    event.listen(engine, "begin", _start_on_primary)
     event.listen(engine, "handle_error", _leave_read_only)
     return engine
 
@@ -193,7 +223,9 @@ def _engine(
             **_tls(address),
         },
     )
-    event.listen(engine, "do_connect", partial(_connect, address))
+    event.listen(
+        engine, "do_connect", partial(_connect, WritingConnection if writes else SizedConnection, address)
+    )
     event.listen(engine, "connect", _prepare_session)
     event.listen(engine, "checkin", note_use)
     event.listen(engine, "checkout", _ping_idle)
@@ -213,6 +245,7 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
 
 
 def _connect(
+    kind: type[SizedConnection],
     address: MysqlAddress,
     _dialect: Dialect,
     entry: ConnectionPoolEntry,
@@ -223,7 +256,7 @@ def _connect(
     entry.info["begun"] = time.monotonic()  # recorded before the host name is resolved
     try:
         # Pass bytes, because a str would be sent as Latin-1, unlike what MySQL stores.
-        return SizedConnection(*arguments, **options, password=address.current_password().encode())
+        return kind(*arguments, **options, password=address.current_password().encode())
     except pymysql.MySQLError:
         raise
     except Exception as error:
@@ -310,6 +343,11 @@ def _ping_idle(
 
 def start_transaction(connection: Connection) -> None:
     connection.exec_driver_sql("START TRANSACTION")
+
+
+def _start_on_primary(connection: Connection) -> None:
+    connection.exec_driver_sql(CHECK_PRIMARY)
+    start_transaction(connection)
 
 
 def evict(context_id: str, but: str) -> Any:

@@ -6,7 +6,8 @@ The outcome of a failed packet depends on the error:
 
 * there was no connection, or an error occurred before COMMIT: nothing was written;
 * a statement or the COMMIT found the database server read-only: the packet is rolled back and retried once on a new connection;
-* the reply was lost, or COMMIT failed for any other reason: the packet may have been committed (OutcomeUnknown).
+* the reply was lost, COMMIT failed for any other reason, or the database server was read-only just after it: the packet may have
+  been committed (OutcomeUnknown).
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from sqlalchemy.exc import SQLAlchemyError
 
 from jobserver.model.errors import JobServerError, OutcomeUnknown, StoreUnavailable, TooLarge
 from jobserver.store.engine.change import Change
-from jobserver.store.engine.mysql import READ_ONLY
+from jobserver.store.engine.mysql import CHECK_PRIMARY, READ_ONLY, WritingConnection
 from jobserver.store.engine.transaction import Outcome, Work, run_alone, unavailable
 
 CONFLICT_TRIES: Final = 5
@@ -270,7 +271,7 @@ def _send_once(engine: Engine, statements: Sequence[str]) -> _SendResult:
     except (SQLAlchemyError, pymysql.MySQLError, OSError) as error:
         return _SendResult(_SendStatus.NOT_SENT, error=error)
     connection = pooled.driver_connection
-    assert isinstance(connection, pymysql.Connection)
+    assert isinstance(connection, WritingConnection)
     sent = _exchange(connection, statements)
     clean = sent.end is _SendStatus.COMMITTED or (sent.end is _SendStatus.FAILED and _rolled_back(connection))
     if clean:
@@ -280,18 +281,19 @@ def _send_once(engine: Engine, statements: Sequence[str]) -> _SendResult:
     return sent
 
 
-def _exchange(connection: pymysql.Connection[Any], statements: Sequence[str]) -> _SendResult:
+def _exchange(connection: WritingConnection, statements: Sequence[str]) -> _SendResult:
     alone = len(statements) == 1
-    text = statements[0] if alone else ";".join(["START TRANSACTION", *statements, "COMMIT"])
+    transaction = statements if alone else ["START TRANSACTION", *statements, "COMMIT"]
     counts: list[int] = []
     try:
-        counts.append(connection.query(text))
+        connection.query(";".join([CHECK_PRIMARY, *transaction, CHECK_PRIMARY]))
         if not alone:
-            # the first reply is that of START TRANSACTION
-            counts.clear()
-            for _ in statements:
-                counts.append(connection.next_result())
-            connection.next_result()
+            connection.next_result()  # START TRANSACTION
+        for _ in statements:
+            counts.append(connection.next_result())
+        if not alone:
+            connection.next_result()  # COMMIT
+        connection.confirm_commit()
     except pymysql.MySQLError as error:
         return _SendResult(_how_it_ended(error, counts, statements), counts, error)
     except TooLarge as error:  # an oversized change has its own packet, so no other change fails

@@ -13,10 +13,12 @@ import pytest
 
 from jobserver.local.mariadb import MariaDbServer
 from jobserver.local.ports import free_ports
+from jobserver.local.processes import wait_until
 from jobserver.model import ContextRecord, ContextState, JobRecord, JobSpec, JobState
-from jobserver.model.errors import StoreUnavailable
+from jobserver.model.errors import OutcomeUnknown, StoreUnavailable
 from jobserver.model.history import Operation
-from jobserver.store.engine import mysql
+from jobserver.store.engine import mysql, packets
+from jobserver.store.engine.database import Database
 from jobserver.store.metadata import Metadata
 from tests.mariadb import Databases, address_of, connected, of_server, rows, served
 from tests.sql_proxy import SqlProxy, proxy_to
@@ -72,6 +74,17 @@ async def pair(servers: Pair) -> AsyncIterator[Pair]:
     servers.take_writes("old")
     yield servers
     servers.take_writes("old", "new")
+
+
+@pytest.fixture
+async def administrator(pair: Pair) -> AsyncIterator[SqlProxy]:
+    """Like `address`, for a user whom the database exempts from `read_only`."""
+    for server in pair.servers.values():
+        server.run(f"GRANT ALL ON *.* TO admin@'{server.host}' IDENTIFIED BY 'pw'")
+    async with proxy_to(f"mysql://admin:pw@{pair.urls['old'].partition('@')[2]}") as proxy:
+        yield proxy
+    for server in pair.servers.values():
+        server.run(f"DROP USER admin@'{server.host}'")
 
 
 @pytest.fixture
@@ -159,3 +172,58 @@ def test_a_commit_that_a_read_only_server_refuses_is_rolled_back(pair: Pair) -> 
     seen = connected(pair.urls["old"])
     assert rows(seen, "SELECT name FROM contexts WHERE id = 'old'") == (("old",),)
     seen.close()
+
+
+WRITES = {
+    "jobs": lambda store: store.insert_job(a_job("j1"), queue_limit=99),
+    "contexts": lambda store: store.create_context(
+        ContextRecord("c2", "c2", {}, ContextState.STARTED, False, T0)
+    ),
+    "audit": lambda store: store.audit.add(Operation(T0, "me", "action", "x")),
+}
+
+
+@pytest.mark.parametrize("table", WRITES)
+async def test_a_user_with_all_privileges_does_not_write_to_the_old_server(
+    pair: Pair, administrator: SqlProxy, table: str
+) -> None:
+    store = await Metadata.open(administrator.url, timeout=5)
+    await store.insert_job(a_job("before"), queue_limit=99)
+    count = f"SELECT count(*) FROM {address_of(administrator.url).database}.{table}"
+    [(on_old,)], [(on_new,)] = (server.run(count) for server in pair.servers.values())
+    pair.take_writes("new")
+    administrator.target = pair.urls["new"]
+    await WRITES[table](store)
+    administrator.target = pair.urls["old"]
+    other = await Metadata.open(administrator.url, timeout=5)
+    with pytest.raises(StoreUnavailable, match="the database server is read-only"):
+        await WRITES[table](other)
+    assert [server.run(count) for server in pair.servers.values()] == [[(on_old,)], [(on_new + 1,)]]
+    await store.close()
+    await other.close()
+
+
+async def test_a_transaction_during_which_the_server_is_demoted_is_not_acknowledged(
+    pair: Pair, administrator: SqlProxy
+) -> None:
+    database = Database.open(administrator.url, timeout=5)
+    with pytest.raises(OutcomeUnknown, match="read-only now"):
+        await database.write(lambda _: pair.take_writes("new"))
+    await database.close()
+
+
+@pytest.mark.parametrize("more", [[], ["DO 1"]])
+async def test_a_packet_during_which_the_server_is_demoted_is_not_acknowledged(
+    pair: Pair, administrator: SqlProxy, more: list[str]
+) -> None:
+    database = Database.open(administrator.url, timeout=5)
+    waiting = "SELECT 1 FROM information_schema.processlist WHERE state = 'User lock'"
+    with connected(pair.urls["old"]) as holder:
+        rows(holder, "DO GET_LOCK('pause', 0)")
+        sending = asyncio.create_task(
+            asyncio.to_thread(packets._send, database.writing, ["DO GET_LOCK('pause', 10)", *more])
+        )
+        assert await asyncio.to_thread(wait_until, lambda: bool(pair.servers["old"].run(waiting)), 10)
+        pair.take_writes("new")
+    assert (await sending).end is packets._SendStatus.UNKNOWN
+    await database.close()
