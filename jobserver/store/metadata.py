@@ -144,7 +144,7 @@ class Metadata:
         return await incarnation.bind(self._database, stop)
 
     async def replication_warnings(self) -> list[str]:
-        """Describes the database's settings that defeat its synchronous replication."""
+        """Describes the database's settings with which promoting a replica could lose writes."""
         return await self._database.read(replication.warnings)
 
     async def schema_current(self) -> str | None:

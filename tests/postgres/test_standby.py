@@ -112,3 +112,15 @@ async def test_a_commit_level_that_ignores_the_standby_is_only_a_warning(store, 
     await later.check()
     (warning,) = await later.replication_warnings()
     assert "synchronous_commit = local" in warning
+
+
+async def test_an_asynchronous_standby_causes_a_warning(pair, opened, url):
+    primary, _ = pair
+    primary.stop()
+    primary.options = []
+    start(primary)
+    assert await asyncio.to_thread(
+        wait_until, lambda: bool(run(url, "SELECT 1 FROM pg_stat_replication")), 30
+    )
+    (warning,) = await (await opened(url)).replication_warnings()
+    assert "has a standby, but synchronous_standby_names is empty" in warning

@@ -160,3 +160,12 @@ async def test_db_check_warns_of_each_setting_that_exposes_an_unreplicated_write
     assert not run(pair.replica, "SELECT id FROM replicated.contexts")
     (warning,) = await asyncio.to_thread(pair.warnings)
     assert f"{PREFIX}{name} = {value}" in warning
+
+
+async def test_db_check_warns_of_asynchronous_replication(pair, stores):
+    pair.configure({"enabled": "OFF"})
+    run(pair.replica, "STOP REPLICA IO_THREAD")
+    await stores[0].create_context(a_context("c2", "new"))
+    assert not run(pair.replica, "SELECT id FROM replicated.contexts")
+    (warning,) = await asyncio.to_thread(pair.warnings)
+    assert "any replica is asynchronous" in warning
