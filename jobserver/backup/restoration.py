@@ -1,6 +1,6 @@
 """Restores a cluster or one context.
 
-Files are written first, and the database last, in one transaction. An interrupted restore is therefore invisible to servers, and
+Files are written first, and the database last, in one last commit. An interrupted restore is therefore invisible to servers, and
 can be run again. Every active context gets a new ID, and with it a folder, a fence and an owner that no earlier process knows.
 """
 

@@ -10,21 +10,38 @@ import os
 from collections.abc import Callable
 from contextlib import closing, suppress
 
-from sqlalchemy import event
+from sqlalchemy import Connection, event
 from sqlalchemy.engine.interfaces import DBAPIConnection
 
+from jobserver.model.errors import SettingsRefused
 from jobserver.store.engine.database import Database
 
 _NEWEST = "SELECT id FROM incarnations ORDER BY number DESC LIMIT 1"
+UNFINISHED = "unfinished"
+"""The ID of the newest incarnation while a restore has committed only some of its rows (`large_restores.py`)."""
+
+
+def is_unfinished(connection: Connection) -> bool:
+    return connection.exec_driver_sql(_NEWEST).scalar() == UNFINISHED
+
+
+def finished(connection: Connection) -> str | None:
+    """The ID of the newest incarnation, if there is one. Raises SettingsRefused if its restore is unfinished."""
+    newest: str | None = connection.exec_driver_sql(_NEWEST).scalar()
+    if newest == UNFINISHED:
+        raise SettingsRefused(
+            "The database has only part of a backup. Wait for `jobserver backup restore`, or run it again if it was interrupted."
+        )
+    return newest
 
 
 async def bind(database: Database, stop: Callable[[str], None]) -> str | None:
-    """Returns the incarnation's ID, or None if the cluster was never restored. Raises StoreUnavailable.
+    """Returns the incarnation's ID, or None if the cluster was never restored. Raises StoreUnavailable or SettingsRefused.
 
     If the database changes its incarnation, `stop` is called with the reason, before any caller gets a result. It is called on
     any thread, and must not return.
     """
-    mine: str | None = await database.read(lambda connection: connection.exec_driver_sql(_NEWEST).scalar())
+    mine = await database.read(finished)
 
     def check_connection(connection: DBAPIConnection, _entry: object) -> None:
         with closing(connection.cursor()) as cursor:

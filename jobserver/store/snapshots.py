@@ -14,7 +14,7 @@ from sqlalchemy.exc import DBAPIError
 from jobserver.model import ContextRecord, JobState
 from jobserver.model.access.grants import Kind
 from jobserver.model.errors import ContextExists, StoreUnavailable
-from jobserver.store import binaries, transfer
+from jobserver.store import binaries, incarnation, large_restores, transfer
 from jobserver.store.engine.database import Database
 from jobserver.store.rows import context_of, micros
 from jobserver.store.tables import contexts, jobs, ownership
@@ -69,14 +69,21 @@ class Snapshots:
             return any(connection.scalar(select(jobs.c.id).where(sign).limit(1)) for sign in signs)
 
     def check_empty(self) -> None:
-        """Raises BadRequest unless the database is empty."""
+        """Raises BadRequest unless the database is empty, or has only the rows of an interrupted restore."""
         with transaction(self._database.reading, reading=True) as connection:
-            transfer.check_empty(connection)
+            if not incarnation.is_unfinished(connection):
+                transfer.check_empty(connection)
 
     def fill(self, rows: Iterable[TableRow]) -> None:
-        """Atomically inserts the rows into an empty database."""
+        """Inserts the rows into a database that passes `check_empty`. Servers see all of them or none."""
         with transaction(self._database.writing, reading=False) as connection:
-            transfer.fill(connection, rows)
+            if incarnation.is_unfinished(connection):
+                _disconnect_servers(connection)  # also ends that restore if it is still running
+                large_restores.discard(connection)
+            if limit := large_restores.transaction_limit(connection):
+                large_restores.fill(connection, rows, limit, lambda: _disconnect_servers(connection))
+            else:
+                transfer.fill(connection, rows)
             _disconnect_servers(connection)
         # A server that reconnected before the commit has not seen the new incarnation.
         with transaction(self._database.writing, reading=False) as connection:

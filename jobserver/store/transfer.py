@@ -20,7 +20,7 @@ from sqlalchemy import Connection, Engine, Table, func, insert, select
 from sqlalchemy.exc import SQLAlchemyError
 
 from jobserver.model.errors import BadRequest, StoreUnavailable
-from jobserver.store import schema
+from jobserver.store import incarnation, schema
 from jobserver.store.engine.database import Database
 from jobserver.store.engine.transaction import unavailable
 from jobserver.store.tables import metadata
@@ -99,7 +99,8 @@ def _export(engine: Engine, file: TextIO) -> Counts:
 
 
 def write_rows(connection: Connection, file: TextIO) -> Counts:
-    """Exports what the connection's transaction sees."""
+    """Exports what the connection's transaction sees. Raises SettingsRefused during a restore."""
+    incarnation.finished(connection)
     counts: Counts = dict.fromkeys(TABLES, 0)
     _write(file, _header())
     for name, table in TABLES.items():

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import io
 import shutil
 
 import pytest
 
-from jobserver.model.errors import JobServerError, StoreUnavailable
+from jobserver.model.errors import JobServerError, SettingsRefused, StoreUnavailable
+from jobserver.store import large_restores
 from tests.contract.metadata.store_records import a_context
 
 RESTORED = [("incarnations", {"number": 1, "id": "new", "backup": "b", "restored_at": 0})]
@@ -39,6 +41,35 @@ async def test_a_restore_to_the_same_database_server_stops_an_old_server(mariadb
     await assert_stopped(old, reasons, "a backup was restored")
     assert await restoring.bind_to_incarnation(pytest.fail) == "new"
     await restoring.create_context(a_context())
+
+
+async def test_a_restore_in_several_transactions_is_refused_until_it_is_complete_and_can_be_repeated(
+    mariadb_servers, monkeypatch
+):
+    """MariaDB has no group replication, so its limit is simulated."""
+    monkeypatch.setattr(large_restores, "transaction_limit", lambda _: 4000)
+    other, restoring = mariadb_servers
+    rows = [("team_locks", {"team": f"team {number}"}) for number in range(100)]
+
+    def interrupted():
+        yield from rows
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        restoring.snapshots.fill(interrupted())
+    count = await other._database.read(
+        lambda one: one.exec_driver_sql("SELECT count(*) FROM team_locks").scalar()
+    )
+    assert 0 < count < len(rows)
+    with pytest.raises(SettingsRefused, match="only part of a backup"):
+        await other.bind_to_incarnation(pytest.fail)
+    with pytest.raises(SettingsRefused, match="only part of a backup"):
+        await other.transfer.export(io.StringIO())
+    other.snapshots.check_empty()
+    other.snapshots.fill(rows + RESTORED)
+    assert await other.bind_to_incarnation(pytest.fail) == "new"
+    counts = await other.transfer.export(io.StringIO())
+    assert (counts["team_locks"], counts["incarnations"]) == (len(rows), 1)
 
 
 async def test_a_replaced_sqlite_file_stops_an_old_server(sqlite_servers, empty_file, tmp_path):
