@@ -280,7 +280,8 @@ def _client(access: S3Access) -> Any:
     )
     client = session.create_client("s3", access.signing_region, endpoint_url=access.endpoint, config=config)
     client.meta.events.register("before-sign.s3.PutObject", _skip_continue)
-    client.meta.events.register("before-sign.s3.DeleteObjects", _add_md5)
+    for operation in ("DeleteObjects", "PutObject", "UploadPart"):
+        client.meta.events.register(f"before-sign.s3.{operation}", _add_md5)
     return client
 
 
@@ -291,7 +292,10 @@ def _skip_continue(request: Any, **_: Any) -> None:
 
 
 def _add_md5(request: Any, **_: Any) -> None:
-    """Adds Content-MD5 to a bulk delete. Stores that do not support the newer checksums require this header."""
+    """Without the newer checksums, a bulk delete needs Content-MD5, and so does an upload to a bucket with Object Lock."""
     if "Content-MD5" not in request.headers:
-        digest = hashlib.md5(request.body, usedforsecurity=False).digest()
+        body = request.body or b""
+        digest = hashlib.md5(
+            body if isinstance(body, bytes) else body.getbuffer(), usedforsecurity=False
+        ).digest()
         request.headers["Content-MD5"] = base64.b64encode(digest).decode()

@@ -52,6 +52,8 @@ class S3Proxy(http.server.ThreadingHTTPServer):
         self.endpoint = f"http://{LOOPBACK}:{self.server_port}"
         self.requests: list[str] = []
         self.planned: list[tuple[str, Fault]] = []
+        self.has_object_lock = False
+        """If set, uploads need Content-MD5, as with a retention period on Amazon S3. MinIO does not require it."""
 
     def inject(self, pattern: str, fault: Fault, times: int = 1) -> None:
         """Applies the fault to the next requests that match a regular expression."""
@@ -75,7 +77,10 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
     def handle_request(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        response = self.server.fault_for(f"{self.command} {self.path}")(lambda: self._forward(body))
+        fault = self.server.fault_for(f"{self.command} {self.path}")
+        if self.server.has_object_lock and self.command == "PUT" and "Content-MD5" not in self.headers:
+            fault = error(400, "InvalidRequest")
+        response = fault(lambda: self._forward(body))
         if response is None:
             self.close_connection = True
             return

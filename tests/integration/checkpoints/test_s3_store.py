@@ -513,3 +513,12 @@ class TestStartupCheck:
         files.write_new("a", b"x")
         files.write_new("b", b"x")
         assert proxy.count(COMPLETE) == 1
+
+
+@pytest.mark.parametrize("data", [b"", b"small", LARGE], ids=len)
+def test_a_bucket_with_object_lock_accepts_uploads(faulty, files, proxy, monkeypatch, data) -> None:
+    monkeypatch.setattr(proxy, "has_object_lock", True)
+    faulty.write_new("file", data)
+    assert files.read("file") == data
+    faulty.replace("file", b"other")
+    assert files.read("file") == b"other"
