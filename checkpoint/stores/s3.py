@@ -68,6 +68,16 @@ class S3Files:
     def tree(self, folder: str) -> dict[str, int]:
         return {name: size for name, size in self._sizes(f"{self._key(folder)}/").items() if name}
 
+    def archived(self, folder: str) -> set[str]:
+        """The files of `tree` that a lifecycle rule has moved to a storage class in which they cannot be read."""
+        prefix = f"{self._key(folder)}/"
+        return {
+            entry["Key"].removeprefix(prefix)
+            for page in self._bucket.pages(prefix)
+            for entry in page.get("Contents", ())
+            if entry.get("StorageClass") in ("GLACIER", "DEEP_ARCHIVE")
+        }
+
     def copy(self, source: str, target: str) -> None:
         size = self.size(source)
         with self._creating(target) as creation:

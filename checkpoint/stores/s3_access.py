@@ -11,6 +11,8 @@ from checkpoint.errors import StoreUnavailable
 
 _ROOT = re.compile(r"s3://([a-z0-9][a-z0-9._-]{1,61}[a-z0-9])((?:/[\w=+~-][\w=+~.-]*)*)/?", re.ASCII)
 """Matches s3://bucket/prefix. The prefix cannot contain characters that are special in Hadoop paths, such as globs and colons."""
+ARCHIVED = "InvalidObjectState"
+"""The `kind` of the error for reading an object that a lifecycle rule has archived."""
 
 
 class UnsafeStore(StoreUnavailable):

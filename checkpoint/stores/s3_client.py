@@ -25,7 +25,7 @@ from botocore.config import Config
 
 from checkpoint.errors import AlreadyExists, CheckpointError, Missing, StoreFailure, StoreUnavailable
 from checkpoint.files import CHUNK_SIZE
-from checkpoint.stores.s3_access import S3Access
+from checkpoint.stores.s3_access import ARCHIVED, S3Access
 
 T = TypeVar("T")
 
@@ -222,6 +222,9 @@ def error_of(status: int, details: dict[str, Any], url: str) -> CheckpointError:
         return Missing(f"{url} does not exist")
     if status == 412:
         return AlreadyExists(f"{url} already exists")
+    if code == ARCHIVED:
+        text = f"{url} is in an archive storage class; restore it in S3 first"
+        return StoreUnavailable(text, StoreFailure.REFUSED, code)
     if code in _FULL or status == 507:
         return StoreUnavailable(f"S3 is out of space or over quota: {reason}", StoreFailure.FULL, code)
     if code in _REFUSED or status in (401, 403):

@@ -77,7 +77,7 @@ def create(site: Site, repository: Repository) -> tuple[Index, list[str]]:
 
 
 def _reusable(repository: Repository, cluster: str) -> dict[str, Entry]:
-    """The files of the previous backup that are still in the target."""
+    """The files of the previous backup that can still be read in the target."""
     previous = next(repository.intact_indexes(), None)
     if previous is None:
         return {}
@@ -85,7 +85,8 @@ def _reusable(repository: Repository, cluster: str) -> dict[str, Entry]:
         raise BackupFailed(
             f"the target holds backups of cluster {previous.cluster}; give each cluster its own target"
         )
-    blobs = repository.blobs()
+    archived = repository.archived_blobs()
+    blobs = {blob: size for blob, size in repository.blobs().items() if blob not in archived}
     return {path: entry for path, entry in previous.files.items() if blobs.get(entry.blob) == entry.size}
 
 

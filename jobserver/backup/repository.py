@@ -14,9 +14,10 @@ from contextlib import suppress
 from functools import partial
 
 from checkpoint import holds
-from checkpoint.errors import Corrupt, Missing
+from checkpoint.errors import Corrupt, Missing, StoreUnavailable
 from checkpoint.files import FileStore
 from checkpoint.sealing import persist, seal
+from checkpoint.stores.s3_access import ARCHIVED
 from jobserver.backup.index import Index, decode, encode
 from jobserver.backup.view import BackupFiles
 from jobserver.backup.workers import Workers
@@ -50,7 +51,12 @@ class Repository:
         if backup_id is not None and backup_id not in self.ids():
             raise BackupFailed(f"there is no backup {backup_id}; `jobserver backup list` shows the IDs")
         path = f"{_INDEXES}/{backup_id or self.newest_id()}"
-        return decode(persist(lambda: self.files.read(path)), self.files.url(path))
+        try:
+            return decode(persist(lambda: self.files.read(path)), self.files.url(path))
+        except StoreUnavailable as error:
+            if error.kind == ARCHIVED:
+                raise BackupFailed(str(error)) from error
+            raise
 
     def intact_indexes(self) -> Iterator[Index]:
         """The indexes that can be read, newest first."""
@@ -65,6 +71,11 @@ class Repository:
         """The size of each stored file."""
         found = persist(lambda: self.files.tree(_FILES))
         return {f"{_FILES}/{name}": size for name, size in found.items() if not name.endswith("/")}
+
+    def archived_blobs(self) -> set[str]:
+        """The stored files that are listed, but cannot be read. Only S3 has such files."""
+        archived = getattr(self.files, "archived", lambda _: ())
+        return {f"{_FILES}/{name}" for name in persist(lambda: archived(_FILES))}
 
     def publish(self, index: Index) -> None:
         """Completes a backup. Its files can have been pruned if it was frozen until its hold expired."""

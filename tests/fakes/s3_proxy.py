@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
+from urllib.parse import unquote
 
 LOOPBACK = "127.0.0.1"
 
@@ -54,6 +55,8 @@ class S3Proxy(http.server.ThreadingHTTPServer):
         self.planned: list[tuple[str, Fault]] = []
         self.has_object_lock = False
         """If set, uploads need Content-MD5, as with a retention period on Amazon S3. MinIO does not require it."""
+        self.archived: set[str] = set()
+        """The keys that are listed with the storage class GLACIER, and cannot be read."""
 
     def inject(self, pattern: str, fault: Fault, times: int = 1) -> None:
         """Applies the fault to the next requests that match a regular expression."""
@@ -80,6 +83,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         fault = self.server.fault_for(f"{self.command} {self.path}")
         if self.server.has_object_lock and self.command == "PUT" and "Content-MD5" not in self.headers:
             fault = error(400, "InvalidRequest")
+        if self.command == "GET" and self.path.split("/", 2)[-1] in self.server.archived:
+            fault = error(403, "InvalidObjectState")
         response = fault(lambda: self._forward(body))
         if response is None:
             self.close_connection = True
@@ -99,7 +104,15 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             upstream.request(self.command, self.path, body, dict(self.headers))
             response = upstream.getresponse()
             headers = {name: value for name, value in response.getheaders() if name != "Transfer-Encoding"}
-            return Response(response.status, response.read(), headers)
+            content = response.read()
+        if self.server.archived and "list-type=2" in self.path:
+            content = re.sub(rb"<Key>(.*?)</Key>.*?</StorageClass>", self._with_storage_class, content)
+            headers["Content-Length"] = str(len(content))
+        return Response(response.status, content, headers)
+
+    def _with_storage_class(self, entry: re.Match[bytes]) -> bytes:
+        is_archived = unquote(entry[1].decode()) in self.server.archived
+        return entry[0].replace(b"STANDARD", b"GLACIER") if is_archived else entry[0]
 
     def log_message(self, *_: object) -> None:
         pass

@@ -30,6 +30,7 @@ from jobserver.model.errors import SettingsRefused
 from jobserver.settings import Settings, settings_of
 from tests import minio as real
 from tests.contract.test_file_store import FileStorePromises
+from tests.fakes import backups
 from tests.fakes.interleavings import Exploration
 from tests.fakes.s3_proxy import Response, S3Proxy, error, ignore_precondition, lose_response, proxied
 from tests.minio import BUCKET, Minio
@@ -522,3 +523,15 @@ def test_a_bucket_with_object_lock_accepts_uploads(faulty, files, proxy, monkeyp
     assert files.read("file") == data
     faulty.replace("file", b"other")
     assert files.read("file") == b"other"
+
+
+@pytest.mark.parametrize("folder", ["backup.files", "backup."], ids=["files", "files and index"])
+def test_a_backup_does_not_rely_on_archived_files(faulty, proxy, raw, prefix, monkeypatch, folder) -> None:
+    with backups.cluster() as old, backups.cluster() as new:
+        old.start().work(4)
+        old.back_up(faulty)
+        listed = raw.list_objects_v2(Bucket=BUCKET, Prefix=f"{prefix}/{folder}")["Contents"]
+        monkeypatch.setattr(proxy, "archived", {entry["Key"] for entry in listed})
+        assert not old.back_up(faulty).problems
+        assert not new.restore(faulty).problems
+        assert new.take_over() == old.table.rows()
