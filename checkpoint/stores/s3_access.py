@@ -21,7 +21,10 @@ class UnsafeStore(StoreUnavailable):
 
 @dataclass(frozen=True, slots=True)
 class S3Access:
-    """S3 settings. `endpoint` is None for Amazon S3. `timeout` is in seconds. `jars` is the folder of Spark's S3 connector."""
+    """S3 settings. `endpoint` is None for Amazon S3. `timeout` is in seconds. `jars` is the folder of Spark's S3 connector.
+
+    `profile` names a profile in the AWS files, which then replaces the keys in the environment. Only backup targets have one.
+    """
 
     endpoint: str | None = None
     region: str | None = None
@@ -30,6 +33,7 @@ class S3Access:
     jars: str | None = None
     encryption: str | None = None
     kms_key: str | None = None
+    profile: str | None = None
 
     @property
     def encryption_parameters(self) -> dict[str, str]:

@@ -237,6 +237,9 @@ def error_of(status: int, details: dict[str, Any], url: str) -> CheckpointError:
 
 def _client_error(error: Exception, url: str) -> StoreUnavailable:
     name = type(error).__name__
+    if isinstance(error, exceptions.ProfileNotFound):
+        text = f"the AWS credentials and config files have no profile {error.kwargs['profile']!r}"
+        return StoreUnavailable(text, StoreFailure.REFUSED, name)
     if any(word in name for word in ("Credential", "Profile", "Token", "Config")):
         return StoreUnavailable(
             f"no usable AWS credentials were found ({name}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, "
@@ -257,7 +260,7 @@ def _mark(path: str) -> object:
 
 
 def _client(access: S3Access) -> Any:
-    session = botocore.session.Session()
+    session = botocore.session.Session(profile=access.profile)
     # The session's defaults also apply to the STS client that renews a web identity or an assumed role.
     retries = {"mode": "standard", "total_max_attempts": 1}
     session.set_default_client_config(

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
@@ -38,19 +39,22 @@ def open_target(settings: Settings, target: str, *, below: str = "", create: boo
     if not urlsplit(location).path:
         raise BackupFailed(f"{target} has no path; name a folder, such as {location}/backups")
     parent, _, name = location.rpartition("/")
-    there = _settings_at(settings, parent, url.query)
+    parameters = dict(parse_qsl(url.query, keep_blank_values=True))
+    profile = None if is_hdfs(parent) else parameters.pop("profile", None)
+    there = _settings_at(settings, parent, parameters)
+    s3 = from_settings.s3_access(there)
     try:
-        return open_store(parent, name, from_settings.hdfs_access(there), from_settings.s3_access(there))
+        return open_store(parent, name, from_settings.hdfs_access(there), s3 and replace(s3, profile=profile))
     except UnknownStore as error:
         raise BackupFailed(str(error).replace("checkpoint location", "backup target")) from error
 
 
-def _settings_at(settings: Settings, root: str, query: str) -> Settings:
-    """The settings of a cluster whose store is `root`. The URL's `query` overrides those of `webhdfs` or `s3`."""
+def _settings_at(settings: Settings, root: str, parameters: Mapping[str, str]) -> Settings:
+    """The settings of a cluster whose store is `root`. The URL's `parameters` override those of `webhdfs` or `s3`."""
     name = "webhdfs" if is_hdfs(root) else "s3"
     given: dict[str, object] = {
         key: value.split(",") if key == "namenodes" else _LITERALS.get(value, value)
-        for key, value in parse_qsl(query, keep_blank_values=True)
+        for key, value in parameters.items()
     }
     if is_hdfs(root) and urlsplit(settings.checkpoint.root).netloc != urlsplit(root).netloc:
         given.setdefault("namenodes", [])  # the configured ones belong to another HDFS

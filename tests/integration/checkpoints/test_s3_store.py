@@ -24,6 +24,7 @@ from checkpoint.stores import s3_client, s3_uploads
 from checkpoint.stores.s3 import S3Files
 from checkpoint.stores.s3_access import S3Access, UnsafeStore
 from checkpoint.writer import Changes, CheckpointWriter
+from jobserver.backup.targets import open_target
 from jobserver.daemon.from_settings import check_store, checkpoint_files
 from jobserver.local.ports import LOOPBACK
 from jobserver.model.errors import SettingsRefused
@@ -535,3 +536,17 @@ def test_a_backup_does_not_rely_on_archived_files(faulty, proxy, raw, prefix, mo
         assert not old.back_up(faulty).problems
         assert not new.restore(faulty).problems
         assert new.take_over() == old.table.rows()
+
+
+def test_a_backup_target_can_have_its_own_credentials(minio, prefix, new_login, tmp_path) -> None:
+    keys = f"aws_access_key_id = {real.ACCESS_KEY}\naws_secret_access_key = {real.SECRET_KEY}\n"
+    (tmp_path / "credentials").write_text(f"[backups]\n{keys}")
+    new_login.setenv("AWS_SHARED_CREDENTIALS_FILE", str(tmp_path / "credentials"))
+    new_login.setenv("AWS_SECRET_ACCESS_KEY", "of-another-store")
+    target = f"s3://{BUCKET}/{prefix}?endpoint={minio.endpoint}"
+    open_target(Settings(), f"{target}&profile=backups").write_new("file", b"x")
+    assert open_target(Settings(), f"{target}&profile=backups").top() == ["file"]
+    with pytest.raises(StoreUnavailable, match="denied access"):
+        open_target(Settings(), target).top()
+    with pytest.raises(StoreUnavailable, match="no profile 'typo'"):
+        open_target(Settings(), f"{target}&profile=typo").top()
