@@ -52,6 +52,13 @@ def digest_of_pieces(content: Iterable[bytes]) -> str:
     return found.hexdigest()
 
 
+def names_after(files: FileStore, folder: str, after: str) -> list[str]:
+    """The `names` that sort after `after`. A store that can skip the earlier ones has a method of this name."""
+    if (own := getattr(files, "names_after", None)) is not None:
+        return list(own(folder, after))
+    return [name for name in files.names(folder) if name > after]
+
+
 class FileStore(Protocol):
     """Durable, write-once files. Every method may raise `StoreUnavailable`."""
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from checkpoint import layout
 from checkpoint.base import Base, base_of, deltas_after, load, newest_good, read_manifest
 from checkpoint.contents import applied
 from checkpoint.epoch import list_manifests
 from checkpoint.errors import Damaged, Missing, Superseded
-from checkpoint.fence import markers_in, overtaken_by
-from checkpoint.files import FileStore
+from checkpoint.fence import manifests_in, markers_in, overtaken_by
+from checkpoint.files import FileStore, names_after
 from checkpoint.keys import Secret
 from checkpoint.sealing import persist
 
@@ -22,7 +24,7 @@ def follow(files: FileStore, context_id: str, known: Base, secret: Secret) -> Ba
     The manifests read here are durable, but their commits may never have been acknowledged. A standby that takes over must
     therefore start from the first manifest of its own epoch. The returned state only makes that manifest faster to load.
     """
-    return _newest_of(files, context_id, list_manifests(files, context_id), known, secret)
+    return _newest_of(files, context_id, _names_from(files, context_id, known), known, secret)
 
 
 def confirm(files: FileStore, context_id: str, known: Base, secret: Secret) -> Base:
@@ -30,7 +32,7 @@ def confirm(files: FileStore, context_id: str, known: Base, secret: Secret) -> B
 
     Raises Superseded while a later epoch has a marker but no manifest, and Damaged instead of returning an older state.
     """
-    names = list_manifests(files, context_id)
+    names = _names_from(files, context_id, known)
     if not names:
         raise Missing("the context has no manifests")
     markers = markers_in(persist(lambda: files.names(layout.marker_folder(context_id))))
@@ -40,6 +42,15 @@ def confirm(files: FileStore, context_id: str, known: Base, secret: Secret) -> B
     if newest.name is None or newest.name < names[-1]:
         raise Damaged("manifest", names[-1], "it or one of its predecessors cannot be loaded")
     return newest
+
+
+def _names_from(files: FileStore, context_id: str, known: Base) -> tuple[str, ...]:
+    """The known manifest and all later ones. If none of them exists, all manifests."""
+    if known.name is not None:  # its file name has an extension, and so sorts after it
+        found = persist(partial(names_after, files, layout.manifest_folder(context_id), known.name))
+        if names := manifests_in(found):
+            return names
+    return list_manifests(files, context_id)
 
 
 def _newest_of(
@@ -53,7 +64,10 @@ def _newest_of(
             known = _advanced(files, context_id, known, name, secret)
         return known if known.name is not None else load(files, context_id, new[-1], secret)
     except Damaged:
-        return newest_good(files, context_id, names, secret)
+        if (newest := newest_good(files, context_id, names, secret)).name is not None:
+            return newest
+    earlier = [name for name in list_manifests(files, context_id) if name < names[0]]
+    return newest_good(files, context_id, [*earlier, *names], secret) if earlier else newest
 
 
 def resume(files: FileStore, context_id: str, known: Base, name: str, secret: Secret) -> Base:

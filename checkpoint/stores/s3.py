@@ -62,6 +62,11 @@ class S3Files:
     def names(self, folder: str) -> list[str]:
         return self._names(f"{self._key(folder)}/")
 
+    def names_after(self, folder: str, after: str) -> list[str]:
+        """In a versioned bucket, a listing slows down with each deleted object in its range."""
+        prefix = f"{self._key(folder)}/"
+        return self._names(prefix, StartAfter=prefix + after)
+
     def top(self) -> list[str]:
         return self._names(f"{self._prefix}/")
 
@@ -195,9 +200,9 @@ class S3Files:
             for entry in page.get("Contents", ())
         }
 
-    def _names(self, prefix: str) -> list[str]:
+    def _names(self, prefix: str, **start: str) -> list[str]:
         keys = set[str]()
-        for page in self._bucket.pages(prefix, Delimiter="/"):
+        for page in self._bucket.pages(prefix, Delimiter="/", **start):
             keys.update(entry["Key"] for entry in page.get("Contents", ()))
             keys.update(entry["Prefix"] for entry in page.get("CommonPrefixes", ()))
         names = {key.removeprefix(prefix).removesuffix("/") for key in keys}

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import IO, TypeVar
 
 from checkpoint.errors import StoreFailure, StoreUnavailable
-from checkpoint.files import Content, FileStore
+from checkpoint.files import Content, FileStore, names_after
 
 T = TypeVar("T")
 
@@ -54,6 +54,9 @@ class WatchedFiles:
 
     def names(self, folder: str) -> list[str]:
         return self._counted(lambda: self._files.names(folder))
+
+    def names_after(self, folder: str, after: str) -> list[str]:
+        return self._counted(lambda: names_after(self._files, folder, after))
 
     def top(self) -> list[str]:
         return self._counted(self._files.top)

@@ -17,12 +17,15 @@ from types import SimpleNamespace
 import pytest
 
 from checkpoint import removal
+from checkpoint.base import Base
 from checkpoint.epoch import begin_epoch
 from checkpoint.errors import AlreadyExists, Missing, StoreFailure, StoreUnavailable, Superseded
 from checkpoint.files import CHUNK_SIZE
+from checkpoint.follow import confirm, follow
 from checkpoint.stores import s3_client, s3_uploads
 from checkpoint.stores.s3 import S3Files
 from checkpoint.stores.s3_access import S3Access, UnsafeStore
+from checkpoint.stores.watched import StoreFailureCounts, WatchedFiles
 from checkpoint.writer import Changes, CheckpointWriter
 from jobserver.backup.targets import open_target
 from jobserver.daemon.from_settings import check_store, checkpoint_files
@@ -550,3 +553,15 @@ def test_a_backup_target_can_have_its_own_credentials(minio, prefix, new_login, 
         open_target(Settings(), target).top()
     with pytest.raises(StoreUnavailable, match="no profile 'typo'"):
         open_target(Settings(), f"{target}&profile=typo").top()
+
+
+@pytest.mark.parametrize("read", [confirm, follow])
+def test_a_replica_lists_only_the_manifests_from_the_one_that_it_knows(faulty, files, proxy, read) -> None:
+    writer = CheckpointWriter(files, "c", 1, "one", begin_epoch(files, "c", 1, "one", "secret"), "secret")
+    replica = WatchedFiles(faulty, StoreFailureCounts())
+    known = read(replica, "c", Base(None), "secret")
+    proxy.requests.clear()
+    assert read(replica, "c", known, "secret") is known
+    newest = writer.commit(Changes(begun={"job": 1}))
+    assert read(replica, "c", known, "secret").name == newest
+    assert proxy.count(f"{LIST}.*manifest") == proxy.count(f"start-after=[^&]*{known.name}") == 2
