@@ -2,6 +2,7 @@
 
 CheckpointError                   cause                meaning, and what to do
 ├── StoreUnavailable              the store            retry later; the outcome of a write is unknown
+│   ├── UnsafeStore               the configuration    fencing cannot work on this store or mount; change it
 │   └── LoginFailed               Kerberos             the request was not executed; fix the keytab, the ticket or the KDC
 ├── Corrupt                       the store's disks    the store reports that all replicas are corrupt, which proves damage
 ├── Missing                       the caller           no such file; this proves damage only if a manifest references it
@@ -51,6 +52,10 @@ class LoginFailed(StoreUnavailable):
 
     def __init__(self, text: str) -> None:
         super().__init__(text, StoreFailure.REFUSED)
+
+
+class UnsafeStore(StoreUnavailable):
+    """The store lacks a property that fencing depends on, so nothing may be written to it."""
 
 
 class Corrupt(CheckpointError):

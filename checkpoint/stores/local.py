@@ -18,9 +18,10 @@ from typing import IO
 from uuid import uuid4
 
 from checkpoint import reserve
-from checkpoint.errors import AlreadyExists, Missing, StoreFailure, StoreUnavailable
+from checkpoint.errors import AlreadyExists, Missing, StoreFailure, StoreUnavailable, UnsafeStore
 from checkpoint.files import CHUNK_SIZE, Content, below_root, opened, pieces
 from checkpoint.privacy import is_private
+from checkpoint.stores import nfs
 
 WRITEBACK_BYTES = 8 * 2**20
 """A large file is sent to the disk in steps of this size, and dropped from the page cache. The disk then works while the file is
@@ -30,9 +31,12 @@ MAX_SYNCED_FOLDERS = 1000
 
 
 class LocalFiles:
-    """`FileStore` in a directory, which is created if necessary when the store is opened."""
+    """`FileStore` in a directory, which is created if necessary when the store is opened.
 
-    def __init__(self, root: Path) -> None:
+    Raises UnsafeStore if the mount can hide the writes of other machines, unless the caller only `reads_backups`.
+    """
+
+    def __init__(self, root: Path, *, reads_backups: bool = False) -> None:
         self._root = root.absolute()
         self._synced: set[str] = set()
         # Temporary files that are being written. `discard_unfinished` must skip them.
@@ -40,25 +44,31 @@ class LocalFiles:
         self._lock = threading.Lock()
         with _trouble(str(root)):
             self._root.mkdir(parents=True, exist_ok=True)
+            self._nfs_options = nfs.mount_options(self._root)
+        if "nocto" in (self._nfs_options or ()) and not reads_backups:
+            raise UnsafeStore(
+                f"{self._root} is on an NFS mount with the option nocto, which hides the writes of other machines, so "
+                "acknowledged updates or backups could be lost; mount it without that option"
+            )
 
     def read(self, path: str) -> bytes:
-        target = self._at(path)
+        target = self._current(path)
         with _trouble(path), self._missing(path):
             return target.read_bytes()
 
     def read_into(self, path: str, file: IO[bytes]) -> None:
-        target = self._at(path)
+        target = self._current(path)
         with _trouble(path), self._missing(path), target.open("rb") as stored:
             shutil.copyfileobj(stored, file, CHUNK_SIZE)
 
     def open(self, path: str) -> IO[bytes]:
         """Opens a file for reading. Raises the same errors as `read`."""
-        target = self._at(path)
+        target = self._current(path)
         with _trouble(path), self._missing(path):
             return target.open("rb")
 
     def digest(self, path: str) -> str:
-        target = self._at(path)
+        target = self._current(path)
         with _trouble(path), self._missing(path), target.open("rb") as file:
             return hashlib.file_digest(file, "sha256").hexdigest()
 
@@ -90,7 +100,7 @@ class LocalFiles:
                     unfinished.unlink()
 
     def names(self, folder: str) -> list[str]:
-        target = self._at(folder)
+        target = self._current(folder)
         with _trouble(folder):
             try:
                 return sorted(name for name in os.listdir(target) if not name.startswith("."))  # noqa: PTH208 - paths are slow
@@ -105,25 +115,25 @@ class LocalFiles:
 
     def tree(self, folder: str) -> dict[str, int]:
         with _trouble(folder):
-            found = dict(_walk(self._at(folder), ""))
+            found = dict(_walk(self._current(folder), ""))
             self._check_root()
         return found
 
     def copy(self, source: str, target: str) -> None:
         """See FileStore. Creates a hard link, which is safe because files are immutable."""
-        origin, place = self._at(source), self._at(target)
+        origin, place = self._current(source), self._at(target)
         with _trouble(target), self._missing(source):
             origin.stat()
             self._make_folder(place.parent)
             self._link(origin, place)
 
     def size(self, path: str) -> int:
-        target = self._at(path)
+        target = self._current(path)
         with _trouble(path), self._missing(path):
             return target.stat().st_size
 
     def remove(self, path: str) -> None:
-        target = self._at(path)
+        target = self._current(path)
         with _trouble(path):
             self._forget(target)
             try:
@@ -147,7 +157,7 @@ class LocalFiles:
                 self._forget(target)
 
     def seal_tree(self, folder: str) -> dict[str, int]:
-        top = self._at(folder)
+        top = self._current(folder)
         found: dict[str, int] = {}
         with _trouble(folder), self._missing(folder):
             top.stat()
@@ -177,6 +187,13 @@ class LocalFiles:
 
     def _at(self, path: str) -> Path:
         return self._root / below_root(path)
+
+    def _current(self, path: str) -> Path:
+        """Like `_at`, for a path that another machine may just have created."""
+        target = self._at(path)
+        if self._nfs_options is not None:
+            nfs.revalidate(target)
+        return target
 
     def _check_root(self) -> None:
         """Raises StoreUnavailable if the root is missing, so that an unmounted store is not mistaken for an empty one."""

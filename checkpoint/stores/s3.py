@@ -15,9 +15,9 @@ from typing import IO
 from uuid import uuid4
 
 from checkpoint import layout
-from checkpoint.errors import AlreadyExists, CheckpointError, Missing, StoreUnavailable
+from checkpoint.errors import AlreadyExists, CheckpointError, Missing, StoreUnavailable, UnsafeStore
 from checkpoint.files import Content, below_root, digest_of_pieces, opened
-from checkpoint.stores.s3_access import S3Access, UnsafeStore
+from checkpoint.stores.s3_access import S3Access
 from checkpoint.stores.s3_client import NOT_IMPLEMENTED, Bucket
 from checkpoint.stores.s3_uploads import PART, Creation, abort_uploads
 

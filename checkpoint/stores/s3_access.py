@@ -7,16 +7,10 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from checkpoint.errors import StoreUnavailable
-
 _ROOT = re.compile(r"s3://([a-z0-9][a-z0-9._-]{1,61}[a-z0-9])((?:/[\w=+~-][\w=+~.-]*)*)/?", re.ASCII)
 """Matches s3://bucket/prefix. The prefix cannot contain characters that are special in Hadoop paths, such as globs and colons."""
 ARCHIVED = "InvalidObjectState"
 """The `kind` of the error for reading an object that a lifecycle rule has archived."""
-
-
-class UnsafeStore(StoreUnavailable):
-    """The store lacks a property that fencing depends on, so nothing may be written to it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
-from urllib.parse import parse_qsl, quote, unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 from pydantic import ValidationError
 
 from checkpoint.files import FileStore
+from checkpoint.stores.local import LocalFiles
 from checkpoint.stores.opening import UnknownStore, is_hdfs, open_store
 from jobserver.backup.repository import Repository
 from jobserver.daemon import from_settings
@@ -34,7 +35,7 @@ def open_target(settings: Settings, target: str, *, below: str = "", create: boo
         needed = folder.parent if create and not folder.exists() else folder
         if not needed.is_dir():
             raise BackupFailed(f"{needed} is not a directory")
-        return open_store(quote(str(folder.parent)), folder.name)
+        return LocalFiles(folder, reads_backups=not create)
     location = f"{target.partition('?')[0].rstrip('/')}/{below}".rstrip("/")
     if not urlsplit(location).path:
         raise BackupFailed(f"{target} has no path; name a folder, such as {location}/backups")

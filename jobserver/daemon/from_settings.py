@@ -142,15 +142,18 @@ def database_password(settings: Settings) -> Callable[[], str] | None:
 
 
 def check_store(settings: Settings) -> None:
-    """Raises SettingsRefused if the S3 store lacks conditional writes, or rejects the bucket or the credentials. Blocks.
+    """Raises SettingsRefused for an unsafe mount, or if S3 lacks conditional writes or rejects the bucket or login. Blocks.
 
     A server may start while the store is unavailable or full. In that case, the check is repeated before the first write.
     """
     access = s3_access(settings)
-    if access is None:
+    if access is None and is_hdfs(settings.checkpoint.root):
         return
     try:
-        open_s3(checkpoint_root(settings), settings.cluster.name, access).verify_fencing()
+        if access is None:
+            checkpoint_files(settings)
+        else:
+            open_s3(checkpoint_root(settings), settings.cluster.name, access).verify_fencing()
     except StoreUnavailable as error:
         if error.trouble not in (StoreFailure.AWAY, StoreFailure.FULL):
             raise SettingsRefused(f"checkpoint.root cannot be used: {error}.") from error

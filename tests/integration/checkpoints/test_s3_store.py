@@ -19,12 +19,12 @@ import pytest
 from checkpoint import removal
 from checkpoint.base import Base
 from checkpoint.epoch import begin_epoch
-from checkpoint.errors import AlreadyExists, Missing, StoreFailure, StoreUnavailable, Superseded
+from checkpoint.errors import AlreadyExists, Missing, StoreFailure, StoreUnavailable, Superseded, UnsafeStore
 from checkpoint.files import CHUNK_SIZE
 from checkpoint.follow import confirm, follow
 from checkpoint.stores import s3_client, s3_uploads
 from checkpoint.stores.s3 import S3Files
-from checkpoint.stores.s3_access import S3Access, UnsafeStore
+from checkpoint.stores.s3_access import S3Access
 from checkpoint.stores.watched import StoreFailureCounts, WatchedFiles
 from checkpoint.writer import Changes, CheckpointWriter
 from jobserver.backup.targets import open_target

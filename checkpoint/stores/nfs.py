@@ -1,0 +1,33 @@
+"""Makes a directory on NFS show what other machines have written to it.
+
+Linux caches listings and failed lookups for up to a minute. Opening a folder checks with the server whether its cached entries
+are still valid, unless the mount has the option `nocto`. See nfs(5), "Data and metadata coherence".
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+MOUNTS = Path("/proc/self/mountinfo")
+
+
+def mount_options(folder: Path) -> list[str] | None:
+    """The options of the NFS mount that holds the folder, or None on any other file system. See proc_pid_mountinfo(5)."""
+    device = folder.stat().st_dev
+    with suppress(OSError):
+        for line in MOUNTS.read_text(errors="replace").splitlines():
+            kind, *_, options = line.partition(" - ")[2].split(" ")
+            if kind in ("nfs", "nfs4") and line.split(" ")[2] == f"{os.major(device)}:{os.minor(device)}":
+                return options.split(",")
+    return None
+
+
+def revalidate(path: Path) -> None:
+    """If the path seems to be missing, discards the failed lookups that are cached for its nearest existing folder."""
+    if not os.access(path, os.F_OK):
+        for folder in path.parents:
+            with suppress(OSError):  # the caller's own access reports any error
+                os.close(os.open(folder, os.O_RDONLY | os.O_DIRECTORY))
+                return
