@@ -146,6 +146,7 @@ class ReplicaDirectory:
             if link.link.closed or (now() - link.listed_at > LINGER and (link.silent or not link.assigned)):
                 await drivers.links.pop(driver_id).close()
         drivers.measure()
+        drivers.backlog.advance()  # the query of another server may have freed a slot
 
     async def _find(self, drivers: ContextDrivers, server: str) -> None:
         links = drivers.links.values()

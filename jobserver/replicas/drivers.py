@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import math
+import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 
 from ha.clock import now
@@ -16,6 +18,7 @@ from jobserver.model.messages.replies import Offer
 from jobserver.model.messages.requests import OfferQuery
 from jobserver.model.replica_status import ReplicaStatus
 from jobserver.model.replicas import least_loaded
+from jobserver.replicas.backlog import Backlog
 from jobserver.replicas.links import CHECK_INTERVAL, QueryLink
 from jobserver.store.metadata import Metadata
 
@@ -45,6 +48,10 @@ class Route:
     fence: Fence | None
 
 
+class Full:
+    """A replica should run the query, but none has a free slot."""
+
+
 class ContextDrivers:
     """The drivers of one context, by driver ID. `is_steady` asks the owner whether it starts jobs, and may raise or hang."""
 
@@ -54,6 +61,7 @@ class ContextDrivers:
         self.name = ""
         self.max_jobs = 0
         self.active: QueryLink | None = None
+        self.backlog = Backlog()
         self.status: dict[str, ReplicaStatus] = {}
         """The status of each replica, by server ID."""
         self._store = store
@@ -65,7 +73,7 @@ class ContextDrivers:
         self._failed_at: float | None = None
         self._checking: asyncio.Task[bool] | None = None
 
-    async def route(self, words: tuple[str, ...], *, avoid_owner: bool = False) -> Route | None:
+    async def route(self, words: tuple[str, ...], *, avoid_owner: bool = False) -> Route | Full | None:
         """Returns None if the owner should run the query. Raises StoreUnavailable."""
         responsive = [link for link in self.links.values() if not link.silent]
         replicas = [link for link in responsive if link.server is not None]
@@ -87,14 +95,16 @@ class ContextDrivers:
             default=None,
         )
         owner, self.active = None if active is None else offers[active], active or self.active
-        chosen = least_loaded(
+        choose = partial(
+            least_loaded,
             owner,
             {link: offer for link, offer in offers.items() if not offer.active},
-            self.max_jobs,
             avoid_owner=avoid_owner or not self._owner_available,
             wins_tie=self._chance.randrange(len(replicas) + 1) == 0,
         )
-        if chosen is None or chosen.server is None:
+        if (chosen := choose(self.max_jobs)) is None:
+            return None if choose(sys.maxsize) is None else Full()
+        if chosen.server is None:
             return None
         if owner is None or owner.manifest is None:
             return await self.confirmed_by_store(chosen, words)

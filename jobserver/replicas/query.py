@@ -3,6 +3,8 @@
 The query goes to the least loaded driver. If that driver or the owner stops responding, the attempt is ended in the database and
 another driver starts the next one, so a wrong suspicion costs only time. A replica's attempt can only succeed or be killed. After
 any error, the owner runs the query, and reports the error if it persists.
+
+If the replicas are full, the query waits both in the owner's queue and in the `Backlog`, and runs wherever a slot is free first.
 """
 
 from __future__ import annotations
@@ -25,7 +27,8 @@ from jobserver.owner.jobs.delivery import run_request
 from jobserver.owner.jobs.suspects import SUSPECT_AFTER
 from jobserver.owner.writes import retried
 from jobserver.peers.requests import Accepted, NewJob, Until
-from jobserver.replicas.drivers import PATIENCE, ContextDrivers, Route
+from jobserver.replicas.backlog import Backlog
+from jobserver.replicas.drivers import PATIENCE, ContextDrivers, Full, Route
 from jobserver.replicas.links import CHECK_INTERVAL, QueryLink
 from jobserver.store.acceptance import check_same_request
 from jobserver.store.metadata import Metadata
@@ -85,11 +88,16 @@ class Query:
 
     async def run(self) -> None:
         """Returns when the job has ended. Raises the errors of `Metadata.insert_job`."""
+        backlog, in_turn = self._drivers.backlog, False
         try:
+            if backlog:
+                backlog.wait(self._new.record.id)
+                in_turn = await self._wait_for_owner()
             while self.job is None or not self.job.state.final:
-                if not (self._attempts_left and await self._try_replica()):
-                    await self._wait_for_owner()
+                has_run = self._attempts_left and await self._try_replica(in_turn=in_turn)
+                in_turn = not has_run and await self._wait_for_owner()
         finally:
+            backlog.leave(self._new.record.id)
             self._leave_owner()
         if (
             self.job.replica is not None and self._owner_since
@@ -105,20 +113,24 @@ class Query:
 
     # On the owner
 
-    async def _wait_for_owner(self) -> None:
-        """Returns when the job has ended, or when the owner does not respond and a replica could run the query."""
+    async def _wait_for_owner(self) -> bool:
+        """Returns when the job has ended, or when the owner does not respond and a replica could run the query.
+
+        Returns True if, instead, the query has its turn in the backlog.
+        """
         if self.job is not None and self.job.state.final:
-            return
+            return False
         if self._with_owner is None:
             self._with_owner, self._owner_since = asyncio.create_task(self._ask_owner()), now()
-        task = self._with_owner
+        task, turn = self._with_owner, self._drivers.backlog.turn_of(self._new.record.id)
         with _assigned(self._drivers.active):
             if self._attempts_left:
-                await _watch(task, self._owner_since, self._drivers.owner_responds)
+                await _watch(task, self._owner_since, self._drivers.owner_responds, *([turn] if turn else []))
             else:
                 await asyncio.wait([task])
         if task.done():
             task.result()
+        return turn is not None and turn.done()
 
     async def _ask_owner(self) -> None:
         owner, done = self._parts.owner, False
@@ -146,18 +158,23 @@ class Query:
 
     # On a replica
 
-    async def _try_replica(self) -> bool:
+    async def _try_replica(self, *, in_turn: bool) -> bool:
         """Returns whether a replica has had an attempt."""
+        avoid_owner = self._with_owner is not None and not in_turn
         try:
-            route = await self._drivers.route(self._words, avoid_owner=self._with_owner is not None)
-            if route is None:
+            if (route := await self._route(avoid_owner=avoid_owner)) is None:
                 return False
-            with _assigned(route.replica):
-                job = await self._start(route)
-                if job is None and route.fence is not None and not (self.job and self.job.state.final):
+            with _assigned(route.replica, self._drivers.backlog):
+                job = await self._start(route, avoid_owner=avoid_owner)
+                if (
+                    job is None
+                    and route.fence is not None
+                    and not in_turn
+                    and not (self.job and self.job.state.final)
+                ):
                     # The driver that confirmed the manifest may have been superseded.
                     route = await self._drivers.confirmed_by_store(route.replica, self._words)
-                    job = None if route is None else await self._start(route)
+                    job = None if route is None else await self._start(route, avoid_owner=avoid_owner)
                 if route is None or job is None:
                     return False
                 self._leave_owner()
@@ -168,7 +185,17 @@ class Query:
             return False
         return True
 
-    async def _start(self, route: Route) -> JobRecord | None:
+    async def _route(self, *, avoid_owner: bool) -> Route | None:
+        """The query is in the backlog afterwards only if the replicas are full."""
+        route: Route | Full | None = None
+        try:
+            route = await self._drivers.route(self._words, avoid_owner=avoid_owner)
+        finally:
+            backlog = self._drivers.backlog
+            (backlog.wait if isinstance(route, Full) else backlog.leave)(self._new.record.id)
+        return route if isinstance(route, Route) else None
+
+    async def _start(self, route: Route, *, avoid_owner: bool) -> JobRecord | None:
         """Records an attempt on the replica. Returns None if the database refuses it, or if the job is running elsewhere."""
         rows, new = self._store.replica_jobs, self._new
         if self.job is None:
@@ -179,7 +206,7 @@ class Query:
             return None
         check_same_request(job, new.record)
         self.note(job)
-        if job.state is JobState.RUNNING and not job.on_replica and self._with_owner is not None:
+        if job.state is JobState.RUNNING and not job.on_replica and avoid_owner:
             job = await rows.pass_on(job, "The owner or its driver did not respond") or job
         is_waiting = job.state in (JobState.QUEUED, JobState.RESTARTING)
         return (
@@ -276,7 +303,8 @@ async def _watch(
 
 
 @contextlib.contextmanager
-def _assigned(link: QueryLink | None) -> Iterator[None]:
+def _assigned(link: QueryLink | None, backlog: Backlog | None = None) -> Iterator[None]:
+    """Counts a query toward the load of a driver. Afterwards, its slot is offered to `backlog`."""
     if link is None:
         yield
         return
@@ -285,6 +313,8 @@ def _assigned(link: QueryLink | None) -> Iterator[None]:
         yield
     finally:
         link.assigned -= 1
+        if backlog is not None:
+            backlog.advance()
 
 
 def _set(event: asyncio.Future[None]) -> None:

@@ -39,6 +39,20 @@ def test_the_owner_stops_its_attempt_of_a_query_that_has_moved_to_a_replica():
     assert any(job.replica and job.attempt == 2 for job in report.jobs)
 
 
+def test_under_overload_a_free_replica_takes_the_oldest_waiting_query():
+    requests = [Request(0.0, SERVERS[0], "c1", APPEND, True, 10.0)]
+    requests += [Request(3.0 + n / 4, SERVERS[0], "c1", f"{QUERY} 2.0{n}", True, 60.0) for n in range(40)]
+    report = run(Scenario(1, ("c1",), False, 1, 2, 0.0, (), tuple(requests), hot=True, replicas=1))
+    assert not report.broken, told(report)
+    queries = sorted(report.jobs, key=lambda job: job.submitted_at)[1:]
+    assert [(job.state, job.attempt) for job in queries] == [(JobState.FINISHED, 1)] * 40
+    assert sum(job.replica is not None for job in queries) >= 18
+    by_start = sorted(queries, key=lambda job: job.started_at)
+    assert (
+        max(abs(by_start.index(job) - place) for place, job in enumerate(queries)) < 4
+    )  # the number of slots
+
+
 def test_a_query_on_a_replica_keeps_its_context_awake():
     requests = [
         Request(0.0, SERVERS[0], "c1", APPEND, True, 10.0),
