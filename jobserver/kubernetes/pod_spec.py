@@ -36,7 +36,7 @@ _KUBECTL_DEFAULT: Final = (
 
 # The server adds these keys to a launch spec, so that only contexts that need the same pod share warm drivers.
 _TEAM: Final = "spark.jobserver.pod.team"
-_ACCELERATOR: Final = "spark.jobserver.pod.acceleratorMemory"
+ACCELERATOR_MEMORY: Final = "spark.jobserver.pod.acceleratorMemory"
 _AVOID: Final = "spark.jobserver.pod.avoid"
 
 
@@ -79,8 +79,8 @@ def for_pod(spec: LaunchSpec, team: str | None, accelerator_memory: int | None) 
 
     Values that a user has given for these keys are dropped, so that a context cannot select another team's template.
     """
-    conf = {key: value for key, value in spec.spark_conf if key not in (_TEAM, _ACCELERATOR, _AVOID)}
-    conf[_ACCELERATOR] = str(ACCELERATOR_DEFAULT if accelerator_memory is None else accelerator_memory)
+    conf = {key: value for key, value in spec.spark_conf if key not in (_TEAM, ACCELERATOR_MEMORY, _AVOID)}
+    conf[ACCELERATOR_MEMORY] = str(ACCELERATOR_DEFAULT if accelerator_memory is None else accelerator_memory)
     return replace(spec, spark_conf=tuple(sorted((conf if team is None else {**conf, _TEAM: team}).items())))
 
 
@@ -100,7 +100,7 @@ def pod_memory(spec: LaunchSpec) -> int:
         raise BadRequest(
             f"context setting {OVERHEAD} is {conf[OVERHEAD][:100]!r}; it must be a size, such as 2g"
         ) from error
-    return heap + overhead + int(conf.get(_ACCELERATOR, ACCELERATOR_DEFAULT))
+    return heap + overhead + int(conf.get(ACCELERATOR_MEMORY, ACCELERATOR_DEFAULT))
 
 
 def pod_cores(settings: PodSettings, spec: LaunchSpec) -> int:

@@ -22,6 +22,7 @@ from pyspark.sql import functions
 
 from checkpoint.appends import is_ancestor
 from checkpoint.manifest import Kind, NamedObject
+from jobserver.driver.accelerator import sizes
 from jobserver.driver.accelerator.shapes import Shapes
 from jobserver.driver.config import DriverConfig
 from jobserver.driver.jvm import java_classes
@@ -32,6 +33,8 @@ from jobserver.jvm.build import accelerator_jar, is_accelerator_built
 from jobserver.model.contexts.accelerator import MIXED, EngineUse
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.errors import LocalPartFailed
+from jobserver.process_cores import usable_cores
+from jobserver.process_memory import cgroup_limits
 from jobserver.pyspark_compat import handles
 
 log = logging.getLogger(__name__)
@@ -271,10 +274,21 @@ class Accelerator:
                 self._summary = summary
                 time.sleep(SUMMARY_INTERVAL)
 
+    def _default_memory(self) -> int:
+        cores, limits = usable_cores(), [limit.size for limit in cgroup_limits()]
+        if self._spark.java.scala_context.isLocal():
+            cores = min(cores, self._spark.context.defaultParallelism)
+        return sizes.default_memory(self._config.spark_conf, cores, limits)
+
     def _start(self) -> None:
         context = self._spark.context
         jar = accelerator_jar(find_java(self._config).executable, self._config.archive_dir)
-        arguments = self._spark.java.scala_context, self._memory or 0, self._disk, "\n".join(ENGINE)
+        arguments = (
+            self._spark.java.scala_context,
+            self._memory or self._default_memory(),
+            self._disk,
+            "\n".join(ENGINE),
+        )
         java = java_classes.new_from_jar(context, jar, JAVA_CLASS, *arguments)
         with self._lock:
             for group in self._excluded:

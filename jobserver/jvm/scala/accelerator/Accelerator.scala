@@ -24,18 +24,14 @@ import org.apache.spark.util.Utils
 /**
  * The planner strategy that hands queries on named DataFrames and lake tables to DuckDB, and the entry point for
  * `jobserver/driver/accelerator/accelerator.py`. `command` starts the engine, with one argument on each line.
- * A `memorySetting` of 0 selects the default.
  */
-final class Accelerator(context: SparkContext, memorySetting: Long, disk: Long, command: String) extends SparkStrategy {
+final class Accelerator(context: SparkContext, memory: Long, disk: Long, command: String) extends SparkStrategy {
   import Accelerator._
 
   private val cores = {
     val processors = Runtime.getRuntime.availableProcessors
     if (context.isLocal) context.defaultParallelism.min(processors) else processors
   }
-  private val memory =
-    if (memorySetting > 0) memorySetting
-    else context.getConf.getLong(PodMemory, DefaultMemory.max(cores * ThreadMemory))
   private val threads = cores.min((memory / ThreadMemory).max(2).toInt)
   private val copies = {
     val folder = Utils.createTempDir(Utils.getLocalDir(context.getConf), "accelerator")
@@ -294,12 +290,8 @@ object Accelerator {
   private val Setting = "spark.jobserver.accelerator"
   private val MaxReports = 10000
 
-  /** `ACCELERATOR_DEFAULT` in `settings.py`. A machine with many cores gets more, because each thread needs some. */
-  private val DefaultMemory = 512L << 20
+  /** `THREAD_MEMORY` in `sizes.py`. */
   private val ThreadMemory = 128L << 20
-
-  /** The accelerator's share of a driver pod's memory (`pod_spec.py`). */
-  private val PodMemory = "spark.jobserver.pod.acceleratorMemory"
 
   /** The divisors for the shares of the disk that queries may spill to, and of the memory that small tables may take. */
   private val SpillShare = 4
