@@ -226,7 +226,7 @@ def spec(settings: Settings, context_settings: Mapping[str, Any], team: str | No
     )
     if pods.driver_template is None:
         return built
-    return for_pod(built, team if team in pods.team_templates else None, own.accelerator_memory)
+    return for_pod(built, team if team in pods.team_templates else None, own)
 
 
 def names_master(settings: Settings) -> bool:

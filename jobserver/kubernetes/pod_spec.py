@@ -12,7 +12,7 @@ from typing import Any, Final
 from jobserver.kubernetes.pod_status import LAUNCH_VOLUME, Manifest
 from jobserver.model import DriverRecord
 from jobserver.model.contexts.launch_spec import LaunchSpec, heap_bytes
-from jobserver.model.contexts.settings import ACCELERATOR_DEFAULT, DRIVER_CORES
+from jobserver.model.contexts.settings import ACCELERATOR_DEFAULT, DRIVER_CORES, ContextSettings
 from jobserver.model.errors import BadRequest
 from jobserver.model.units import size_of
 
@@ -29,6 +29,9 @@ LAUNCH_FILE: Final = "/var/run/jobserver/launch.json"
 """The path at which a driver's pod finds its configuration. The file comes from a Secret that the pod owns."""
 WORK_DIR: Final = "/var/lib/jobserver"
 OVERHEAD: Final = "spark.driver.memoryOverhead"
+DEFAULT_DISK: Final = 4 * 2**30
+"""The default of `accelerator-disk` in a pod. The pod requests it, so several must fit on a node with a small disk."""
+_STORAGE: Final = "ephemeral-storage"
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 _KUBECTL_DEFAULT: Final = (
     "kubectl.kubernetes.io/default-container"  # otherwise, `kubectl logs` may show a sidecar
@@ -37,6 +40,7 @@ _KUBECTL_DEFAULT: Final = (
 # The server adds these keys to a launch spec, so that only contexts that need the same pod share warm drivers.
 _TEAM: Final = "spark.jobserver.pod.team"
 ACCELERATOR_MEMORY: Final = "spark.jobserver.pod.acceleratorMemory"
+ACCELERATOR_DISK: Final = "spark.jobserver.pod.acceleratorDisk"
 _AVOID: Final = "spark.jobserver.pod.avoid"
 
 
@@ -74,13 +78,15 @@ def check_template(template: Any) -> None:
     raise ValueError("it must be a manifest of kind Pod whose first container has a name and an image")
 
 
-def for_pod(spec: LaunchSpec, team: str | None, accelerator_memory: int | None) -> LaunchSpec:
+def for_pod(spec: LaunchSpec, team: str | None, settings: ContextSettings) -> LaunchSpec:
     """Adds what a pod depends on besides Spark's settings. `team` is None unless the context's team has its own template.
 
     Values that a user has given for these keys are dropped, so that a context cannot select another team's template.
     """
-    conf = {key: value for key, value in spec.spark_conf if key not in (_TEAM, ACCELERATOR_MEMORY, _AVOID)}
-    conf[ACCELERATOR_MEMORY] = str(ACCELERATOR_DEFAULT if accelerator_memory is None else accelerator_memory)
+    conf = {key: value for key, value in spec.spark_conf if key not in (_TEAM, _AVOID)}
+    memory, disk = settings.accelerator_memory, settings.accelerator_disk
+    conf[ACCELERATOR_MEMORY] = str(ACCELERATOR_DEFAULT if memory is None else memory)
+    conf[ACCELERATOR_DISK] = str(0 if memory == 0 else DEFAULT_DISK if disk is None else disk)
     return replace(spec, spark_conf=tuple(sorted((conf if team is None else {**conf, _TEAM: team}).items())))
 
 
@@ -127,6 +133,7 @@ def driver_pod(settings: PodSettings, spec: LaunchSpec, driver_id: str) -> Manif
     _mount(pod, LAUNCH_FILE.rpartition("/")[0], {"name": LAUNCH_VOLUME, "secret": {"secretName": name}})
     if all(mount["mountPath"] != WORK_DIR for mount in container["volumeMounts"]):
         _mount(pod, WORK_DIR, {"name": "jobserver-work", "emptyDir": {}})
+        _request_storage(container["resources"], int(conf.get(ACCELERATOR_DISK, 0)))
     _avoid(pod, settings.labels, weight=1)
     if _AVOID in conf:
         _avoid(pod, {DRIVER_LABEL: conf[_AVOID]}, weight=100)
@@ -192,6 +199,12 @@ def _set_resources(resources: dict[str, Any], spec: LaunchSpec) -> None:
         requests["cpu"] = cores
     elif "cpu" not in limits:  # with a limit and no request, Kubernetes requests the limit
         requests.setdefault("cpu", "1")
+
+
+def _request_storage(resources: dict[str, Any], size: int) -> None:
+    """The template's own values win. No limit is set, because Spark's shuffle files would then get the pod evicted."""
+    if size and _STORAGE not in resources["limits"]:
+        resources["requests"].setdefault(_STORAGE, f"{math.ceil(size / 2**20)}Mi")
 
 
 def _mount(pod: dict[str, Any], path: str, volume: Manifest) -> None:

@@ -113,7 +113,8 @@ class Accelerator:
     def configure(self, settings: Mapping[str, Any]) -> None:
         if self._strategy is not None:
             own, before = ContextSettings.stored(settings), self.is_on
-            self._memory, self._disk = own.accelerator_memory, own.accelerator_disk
+            self._memory = own.accelerator_memory
+            self._disk = sizes.disk(own.accelerator_disk, self._config.spark_conf)
             if self.is_on and not before:
                 threading.Thread(target=self._await_read, name="accelerator-watch", daemon=True).start()
 

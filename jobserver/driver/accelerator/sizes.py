@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from jobserver.kubernetes.pod_spec import ACCELERATOR_MEMORY
+from jobserver.kubernetes.pod_spec import ACCELERATOR_DISK, ACCELERATOR_MEMORY
 from jobserver.model.contexts.settings import ACCELERATOR_DEFAULT
 
+DISK = 32 * 2**30
 THREAD_MEMORY = 128 * 2**20
 """The memory that each of DuckDB's threads needs, as in `Accelerator.scala`."""
 CGROUP_SHARE = 16
@@ -19,3 +20,8 @@ def default_memory(spark_conf: Mapping[str, str], cores: int, cgroup_limits: Ite
         return int(spark_conf[ACCELERATOR_MEMORY])
     wanted = min([cores * THREAD_MEMORY, *(limit // CGROUP_SHARE for limit in cgroup_limits)])
     return max(ACCELERATOR_DEFAULT, wanted)
+
+
+def disk(setting: int | None, spark_conf: Mapping[str, str]) -> int:
+    """In bytes. A driver's own pod stays within the ephemeral storage that it has requested."""
+    return int(spark_conf.get(ACCELERATOR_DISK, DISK)) if setting is None else setting

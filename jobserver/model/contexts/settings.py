@@ -132,9 +132,9 @@ class ContextSettings:
     accelerator_memory: Annotated[int | None, Setting(
         "accelerator-memory", types.size_or_zero(64 * 2**20), "The memory of the [query accelerator](accelerator.md"
         "#configuration).", "512MiB, or more with over four cores", fallback="0", common=True)] = None
-    accelerator_disk: Annotated[int, Setting(
+    accelerator_disk: Annotated[int | None, Setting(
         "accelerator-disk", types.size_or_zero(), "The local disk space of the [query accelerator](accelerator.md"
-        "#configuration).", "32GiB", fallback="0")] = 32 * 2**30
+        "#configuration).", "32GiB, or 4GiB in a driver pod", fallback="0")] = None
     reuse_memory: Annotated[int, Setting(
         "reuse-memory", types.size_or_zero(), "The size of the [result cache](result-cache.md).", "64MiB", fallback="0",
         common=True)] = 64 * 2**20

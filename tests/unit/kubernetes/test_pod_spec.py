@@ -63,7 +63,26 @@ def test_a_pod_and_its_secret_are_valid_and_the_pod_owns_the_secret():
 )
 def test_resources_come_from_the_settings_of_the_context(settings, memory, cpu):
     resources = pod_of(settings)["spec"]["containers"][0]["resources"]
+    resources["requests"].pop("ephemeral-storage", None)
     assert resources == {"requests": {"memory": memory, "cpu": cpu}, "limits": {"memory": memory}}
+
+
+@pytest.mark.parametrize(
+    ("settings", "container", "storage"),
+    [
+        ({}, {}, "4096Mi"),
+        ({"accelerator-disk": "20g"}, {}, "20480Mi"),
+        ({"accelerator-memory": "0"}, {}, None),
+        ({}, {"resources": {"requests": {"ephemeral-storage": "9Gi"}}}, "9Gi"),
+        ({}, {"resources": {"limits": {"ephemeral-storage": "1Gi"}}}, None),
+        ({}, {"volumeMounts": [{"name": "fast", "mountPath": "/var/lib/jobserver"}]}, None),
+    ],
+)
+def test_a_pod_requests_the_disk_space_of_its_accelerator_unless_the_template_decides(
+    settings, container, storage
+):
+    pod = pod_of(settings, pods=pod_spec.PodSettings("shop", template(container), {}, 150))
+    assert pod["spec"]["containers"][0]["resources"]["requests"].get("ephemeral-storage") == storage
 
 
 def test_an_invalid_overhead_is_rejected_when_the_context_is_created():

@@ -24,3 +24,8 @@ def test_the_memory_grows_with_the_cores_up_to_a_share_of_the_container(cores, l
 
 def test_a_driver_pod_uses_the_memory_that_it_has_reserved():
     assert sizes.default_memory(dict(spec_of().spark_conf), 64, [64 * GIB]) == GIB / 2
+
+
+def test_a_driver_pod_uses_only_the_disk_space_that_it_has_requested():
+    assert sizes.disk(None, dict(spec_of().spark_conf)) == 4 * GIB
+    assert (sizes.disk(None, {}), sizes.disk(0, {})) == (32 * GIB, 0)
