@@ -74,6 +74,7 @@ class ServerInfo:
     * `zone`: the server's failure domain, or None if it has not been given one.
     * `replicas`: the ids in `hot` whose hot driver is a replica.
     * `near_drivers`: ids of the active drivers on this machine, or in pods of this zone, whose owners are elsewhere.
+    * `pod_zones`: pairs of a context's id and the zone of the pod that is this server's driver or hot standby for it.
     """
 
     id: str
@@ -101,6 +102,7 @@ class ServerInfo:
     cores: int = 2
     zone: str | None = None
     near_drivers: tuple[str, ...] = ()
+    pod_zones: tuple[tuple[str, str], ...] = ()
     replicas: tuple[str, ...] = ()
 
     def lets_sleep(self, context_id: str) -> bool:

@@ -37,6 +37,7 @@ def server_of(data: bytes) -> ServerInfo:
         key: tuple(values.get(key, ()))
         for key in ("hot", "readying", "leaving", "kept", "warm_for", "near_drivers", "replicas")
     }
+    lists["pod_zones"] = tuple(map(tuple, values.get("pod_zones", ())))
     if values.get("awake") is not None:
         lists["awake"] = tuple(values["awake"])
     if memory := values.get("memory"):

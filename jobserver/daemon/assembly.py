@@ -112,8 +112,8 @@ class Ports:
     """Returns how many errors of each kind this server has received from the checkpoint store."""
     pod_settings: PodSettings | None = None
     """None if drivers are child processes of their servers."""
-    pod_in_zone: Callable[[DriverRecord], bool] = lambda driver: False
-    """Returns whether a driver has its own pod in this server's zone."""
+    pod_zone: Callable[[DriverRecord], str | None] = lambda driver: None
+    """Returns the zone of a driver's own pod, if it has one and the zone is known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -349,7 +349,8 @@ def _standbys(settings: Settings, secret: Secret, ports: Ports, pool: DriverPool
             cluster=settings.cluster.name,
             secret=secret,
         ),
-        lambda driver: ports.launcher.runs_here(driver) or ports.pod_in_zone(driver),
+        ports.launcher.runs_here,
+        ports.pod_zone,
     )
 
 

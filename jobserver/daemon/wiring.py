@@ -131,7 +131,7 @@ def wire(settings: Settings, store: Metadata) -> Parts:
         ports = replace(
             ports, launcher=pods, start_lock=no_lock, memory_ledger=None, resolve_packages=resolved_by_driver
         )
-        ports = replace(ports, pod_settings=pods.pod_settings, pod_in_zone=pods.in_zone)
+        ports = replace(ports, pod_settings=pods.pod_settings, pod_zone=pods.zone_of)
     follow_users_file(settings, store.limits)
     core = assemble(settings, secret, ports)
     internal = internal_routes(core.peer_handlers.respond, secret, core.service.request_memory)

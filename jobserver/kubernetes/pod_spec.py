@@ -62,8 +62,9 @@ class PodSettings:
         """The labels that select all driver pods of the cluster."""
         return {"jobserver/cluster": self.cluster[:63].rstrip("_-")}
 
-    def is_in_zone(self, pod: Manifest) -> bool:
-        return self.zone is not None and (pod["metadata"].get("labels") or {}).get(ZONE_LABEL) == self.zone
+    def zone_of(self, pod: Manifest) -> str | None:
+        """The zone in which the pod runs. None if it is unknown, or if this server ignores zones."""
+        return None if self.zone is None else (pod["metadata"].get("labels") or {}).get(ZONE_LABEL)
 
 
 def pod_name(driver_id: str) -> str:

@@ -63,7 +63,7 @@ class PodLauncher:
         self._pods = pods
         self._connect = connect
         self._unwanted: set[str] = set()
-        self._in_zone: set[str] = set()
+        self._zones: dict[str, str | None] = {}
         self._deleting: set[asyncio.Task[None]] = set()
         self._seen: dict[tuple[str, Stage], float] = {}
 
@@ -90,9 +90,9 @@ class PodLauncher:
     def runs_here(self, driver: DriverRecord) -> bool:
         return False
 
-    def in_zone(self, driver: DriverRecord) -> bool:
-        """Whether the last cleanup found the driver's pod in this server's zone."""
-        return pod_name(driver.driver_id) in self._in_zone
+    def zone_of(self, driver: DriverRecord) -> str | None:
+        """The zone in which the last cleanup found the driver's pod."""
+        return self._zones.get(pod_name(driver.driver_id))
 
     def hurry(self) -> None:
         """Does nothing, because Kubernetes divides CPU time among pods."""
@@ -234,7 +234,7 @@ class PodLauncher:
         `at` is the time on this server's monotonic clock, so that the clocks of the nodes do not matter. Raises RequestFailed.
         """
         pods = await self._pods.labeled(self.pod_settings.labels)
-        self._in_zone = {pod["metadata"]["name"] for pod in pods if self.pod_settings.is_in_zone(pod)}
+        self._zones = {pod["metadata"]["name"]: self.pod_settings.zone_of(pod) for pod in pods}
         before, self._seen = self._seen, {}
         for pod in pods:
             if (limit := leftover_after(pod, self._settings.start_timeout)) is not None:

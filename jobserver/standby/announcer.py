@@ -73,6 +73,7 @@ class Announcer:
                 readying=self._standbys.readying,
                 replicas=self._standbys.replicas,
                 near_drivers=self._standbys.near_drivers,
+                pod_zones=self._standbys.pod_zones,
                 awake=self._awake,
                 memory=self._pool.budget.report,
                 draining=self._drain.under_way,

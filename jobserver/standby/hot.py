@@ -68,7 +68,7 @@ class HotStandbys:
     """This server's hot standby drivers. Use only on the event loop.
 
     `taking_over(context_id)` returns whether this server is taking over that context. The standby is kept during the takeover.
-    `is_near` returns whether a driver runs on this machine, or in a pod of this server's zone.
+    `runs_here` returns whether a driver runs on this machine, and `pod_zone` the zone of its own pod, if known.
     """
 
     def __init__(
@@ -79,7 +79,8 @@ class HotStandbys:
         pool: DriverPool,
         spec_of: Callable[[ContextRecord], LaunchSpec],
         settings: StandbySettings,
-        is_near: Callable[[DriverRecord], bool],
+        runs_here: Callable[[DriverRecord], bool],
+        pod_zone: Callable[[DriverRecord], str | None],
     ) -> None:
         self._me = me
         self._coordination = coordination
@@ -87,7 +88,8 @@ class HotStandbys:
         self._pool = pool
         self._spec_of = spec_of
         self._settings = settings
-        self._is_near = is_near
+        self._runs_here = runs_here
+        self._pod_zone = pod_zone
         self._preparation = Preparation(me, coordination, pool, spec_of, settings.mode)
         self._bound: dict[str, StartedDriver] = {}
         self._starting: set[str] = set()
@@ -101,6 +103,8 @@ class HotStandbys:
         self._tending = asyncio.Lock()
         self.near_drivers: tuple[str, ...] = ()
         """See `ServerInfo.near_drivers`."""
+        self.pod_zones: tuple[tuple[str, str], ...] = ()
+        """See `ServerInfo.pod_zones`."""
         self.on_change: Callable[[], None] = lambda: None
         self.taking_over: Callable[[str], bool] = lambda context_id: False
 
@@ -136,6 +140,7 @@ class HotStandbys:
             await self._preparation.update(living.values())
             self._refill()
             self._note_near_drivers(living)
+            self._note_pod_zones(living)
             mine, kept = self._chosen(living)
             for context_id in [bound for bound in self._bound if bound not in kept]:
                 log.info(
@@ -156,15 +161,25 @@ class HotStandbys:
 
         def stayed(context: ContextRecord, driver: DriverRecord) -> bool:
             owner = servers.get(owners[context.id].server, me) if context.id in owners else me
-            return (owner.zone != me.zone if driver.in_pod else owner.host != me.host) and self._is_near(
-                driver
-            )
+            if driver.in_pod:
+                return me.zone is not None and owner.zone != me.zone == self._pod_zone(driver)
+            return owner.host != me.host and self._runs_here(driver)
 
         near = tuple(
             sorted(one.driver.driver_id for one in living.values() if one.driver and stayed(one, one.driver))
         )
         if near != self.near_drivers:
             self.near_drivers = near
+            self.on_change()
+
+    def _note_pod_zones(self, living: Mapping[str, ContextRecord]) -> None:
+        """A pod only prefers the zone of its server, so Kubernetes may have placed it elsewhere."""
+        owned = {one for one, owner in self._coordination.owners.items() if owner.server == self._me}
+        drivers = {one: driver.record for one, driver in self._bound.items()}
+        drivers |= {one.id: one.driver for one in living.values() if one.driver and one.id in owned}
+        zones = tuple((one, zone) for one in sorted(drivers) if (zone := self._pod_zone(drivers[one])))
+        if zones != self.pod_zones:
+            self.pod_zones = zones
             self.on_change()
 
     def _drop_outdated(self, context: ContextRecord) -> None:

@@ -21,8 +21,9 @@ def redundancy_warnings(context: ContextRecord, owner: str, servers: Mapping[str
             f"context {context.name} has {len(standbys)} of its {wanted} replicas; each needs another server with room "
             "for a hot standby"
         )
-    zone = driver_location(context.driver.driver_id if context.driver else None, servers[owner], servers).zone
-    if zone is not None and {info.zone for info in standbys} == {zone}:
+    near = driver_location(context.driver.driver_id if context.driver else None, servers[owner], servers)
+    zone = dict(servers[owner].pod_zones).get(context.id, near.zone)
+    if zone is not None and {dict(info.pod_zones).get(context.id, info.zone) for info in standbys} == {zone}:
         warnings.append(
             f"the driver and all hot standbys of context {context.name} are in zone {zone}; make room for a hot standby in "
             "another zone, or switch the context over"

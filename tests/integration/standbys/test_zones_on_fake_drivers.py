@@ -34,9 +34,9 @@ class Zones(FakeCluster):
             await until(lambda server=server: self._published(server), "the standbys are published")
 
     def _published(self, server):
-        mine = (server.standbys.hot, (), server.standbys.near_drivers)
+        mine = (server.standbys.hot, (), server.standbys.near_drivers, server.standbys.pod_zones)
         seen = (one.coordination.servers[server.me.id] for one in self.servers())
-        return all((info.hot, info.readying, info.near_drivers) == mine for info in seen)
+        return all((info.hot, info.readying, info.near_drivers, info.pod_zones) == mine for info in seen)
 
 
 @pytest.fixture
@@ -97,6 +97,22 @@ async def test_a_standby_leaves_its_owners_zone_when_its_replacement_is_ready(cl
         await cluster.tend(server)
         assert cluster.holders().keys() == expected
     assert await problems(owner) == []
+
+
+@pytest.mark.parametrize(
+    ("of_driver", "of_standby", "shared"), [("a", "a", "a"), ("b", "b", "b"), ("b", "a", "")]
+)
+async def test_the_zones_of_pods_count_and_not_those_of_their_servers(cluster, of_driver, of_standby, shared):
+    [owner] = await cluster.join("a1")
+    await owner.contexts.create("ctx", {"standby": "hot"})
+    [other] = await cluster.join("b1")
+    await cluster.tend()
+    assert await problems(owner) == []
+    owner.standbys._pod_zone, other.standbys._pod_zone = lambda _: of_driver, lambda _: of_standby
+    await cluster.tend()
+    assert await problems(owner) == [
+        f"the driver and all hot standbys of context ctx are in zone {zone}" for zone in shared
+    ]
 
 
 async def test_a_standby_leaves_the_zone_in_which_an_adopted_driver_has_stayed(cluster):

@@ -86,7 +86,7 @@ def test_beside_a_server_of_an_earlier_release_all_servers_ignore_zones_as_it_do
 
 
 def test_the_zone_and_the_drivers_are_published():
-    [info] = cluster("a1", a1={"near_drivers": ("driver",)}).values()
+    [info] = cluster("a1", a1={"near_drivers": ("driver",), "pod_zones": (("c", "b"),)}).values()
     assert server_of(server_data(info)) == info
 
 

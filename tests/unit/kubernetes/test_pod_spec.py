@@ -125,8 +125,8 @@ def test_a_pod_prefers_the_zone_of_its_server():
         {"metadata": {"labels": labels}}
         for labels in ({pod_spec.ZONE_LABEL: "west"}, {pod_spec.ZONE_LABEL: "east"}, {})
     ]
-    assert list(map(zoned.is_in_zone, pods)) == [True, False, False]
-    assert not any(map(PODS.is_in_zone, pods))
+    assert list(map(zoned.zone_of, pods)) == ["west", "east", None]
+    assert not any(map(PODS.zone_of, pods))
 
 
 def test_a_hot_standby_prefers_another_zone_and_node_than_its_driver():
