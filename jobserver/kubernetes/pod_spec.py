@@ -19,6 +19,8 @@ from jobserver.model.units import size_of
 DRIVER_LABEL: Final = "jobserver/driver"
 EXECUTOR_LABEL: Final = "jobserver/executor-of"
 """The labels of a driver's pod and of its executors' pods. Their value is the driver's ID."""
+APPLICATION_LABEL: Final = "jobserver/application"
+"""The driver's ID, on both its pod and its executors' pods, so that an affinity with `matchLabelKeys` can keep them together."""
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 """The label that names a node's zone. Since release 1.35, Kubernetes copies it to the node's pods."""
 OWNER_ANNOTATION: Final = "jobserver/owner-config-map"
@@ -147,7 +149,12 @@ def driver_pod(settings: PodSettings, spec: LaunchSpec, driver_id: str) -> Manif
         )
     pod["restartPolicy"] = "Never"  # only the context's owner may replace a driver
     pod.setdefault("terminationGracePeriodSeconds", settings.grace)
-    labels = {**(given.get("labels") or {}), **settings.labels, DRIVER_LABEL: driver_id}
+    labels = {
+        **(given.get("labels") or {}),
+        **settings.labels,
+        DRIVER_LABEL: driver_id,
+        APPLICATION_LABEL: driver_id,
+    }
     annotations = {_KUBECTL_DEFAULT: container["name"], **(given.get("annotations") or {})}
     metadata = {"name": name, "labels": labels, "annotations": annotations}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod}

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from checkpoint import driver_logs
 from jobserver.driver.config import DriverConfig
-from jobserver.kubernetes.pod_spec import EXECUTOR_LABEL
+from jobserver.kubernetes.pod_spec import APPLICATION_LABEL, EXECUTOR_LABEL
 from jobserver.kubernetes.pod_status import Manifest, RequestFailed, Stage, rejection_in, status_of
 
 log = logging.getLogger(__name__)
@@ -31,6 +31,7 @@ def executor_pod_settings(config: DriverConfig, environ: Mapping[str, str]) -> d
         return {}
     return {
         f"spark.kubernetes.executor.label.{EXECUTOR_LABEL}": config.driver_id,
+        f"spark.kubernetes.executor.label.{APPLICATION_LABEL}": config.driver_id,
         "spark.kubernetes.executor.disableConfigMap": str("SPARK_CONF_DIR" not in environ).lower(),
     }
 

@@ -45,7 +45,12 @@ def test_a_pod_and_its_secret_are_valid_and_the_pod_owns_the_secret():
     secret = pod_spec.launch_secret({"metadata": pod["metadata"] | {"uid": "u"}}, {"secret": "s"})
     for manifest in (pod, secret):
         kubernetes_validate.validate(manifest, "1.33", strict=True)
-    assert pod["metadata"]["labels"] == {"a": "b", "jobserver/cluster": "shop", "jobserver/driver": "d1"}
+    assert pod["metadata"]["labels"] == {
+        "a": "b",
+        "jobserver/cluster": "shop",
+        "jobserver/driver": "d1",
+        "jobserver/application": "d1",
+    }
     assert pod["spec"]["restartPolicy"] == "Never"
     assert [owner["uid"] for owner in secret["metadata"]["ownerReferences"]] == ["u"]
     assert json.loads(secret["stringData"]["launch.json"]) == {"secret": "s"}

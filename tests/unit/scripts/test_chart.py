@@ -10,6 +10,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
+from jobserver.kubernetes.pod_spec import APPLICATION_LABEL, DRIVER_LABEL, ZONE_LABEL
 from jobserver.settings import Settings
 from jobserver.settings.environment import filled
 from jobserver.settings.loading import settings_of
@@ -37,10 +38,12 @@ every_case = pytest.mark.parametrize("case", sorted(CASES))
 
 
 @functools.cache
-def objects(case: str) -> dict[tuple[str, str], dict[str, Any]]:
+def objects(case: str, kubernetes: str = "1.27") -> dict[tuple[str, str], dict[str, Any]]:
     """The objects by kind and name. The pod templates in ConfigMaps have the kind Pod and the name of their file."""
     found = {
-        (one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(render(*CASES[case])) if one
+        (one["kind"], one["metadata"]["name"]): one
+        for one in yaml.safe_load_all(render(*CASES[case], f"--kube-version={kubernetes}"))
+        if one
     }
     maps = [one["data"] for (kind, _), one in found.items() if kind == "ConfigMap"]
     files = {name: text for data in maps for name, text in data.items() if name != "cluster.yaml"}
@@ -114,6 +117,16 @@ def test_servers_take_their_zone_from_the_node_and_are_spread_over_zones() -> No
     assert source == {"fieldRef": {"fieldPath": "metadata.labels['topology.kubernetes.io/zone']"}}
     assert [one["topologyKey"] for one in pod["topologySpreadConstraints"]] == ["topology.kubernetes.io/zone"]
     assert "zone" not in str(objects("production")["ConfigMap", "jobserver"]["data"])  # 0.3.0 refuses it
+
+
+def test_executors_prefer_the_zone_of_their_drivers_pod() -> None:
+    pod = objects("everything", "1.31")["Pod", "executor-sales.yaml"]
+    kubernetes_validate.validate(pod, "1.31", strict=True)
+    [rules] = pod["spec"]["affinity"]["podAffinity"].values()
+    [term] = [rule["podAffinityTerm"] for rule in rules]
+    assert (term["topologyKey"], term["matchLabelKeys"]) == (ZONE_LABEL, [APPLICATION_LABEL])
+    assert term["labelSelector"] == {"matchExpressions": [{"key": DRIVER_LABEL, "operator": "Exists"}]}
+    assert objects("shared-pods", "1.31")["Pod", "executor.yaml"]["spec"]["affinity"] == {}
 
 
 def test_servers_can_listen_on_ipv6() -> None:

@@ -40,6 +40,21 @@ securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 {{- toYaml $affinity }}
 {{- end }}
 
+{{/* pods.affinity, plus a preference for the zone of the executor's driver, if that has its own pod. `matchLabelKeys`
+is enabled since Kubernetes 1.31. The argument has the keys `Values` and `Capabilities`. */}}
+{{- define "jobserver.executorAffinity" -}}
+{{- $affinity := deepCopy (.Values.pods.affinity | default dict) }}
+{{- if and .Values.drivers.ownPods (semverCompare ">=1.31.0-0" .Capabilities.KubeVersion.Version) }}
+{{- $preferred := "preferredDuringSchedulingIgnoredDuringExecution" }}
+{{- $drivers := dict "matchExpressions" (list (dict "key" "jobserver/driver" "operator" "Exists")) }}
+{{- $term := dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" $drivers "matchLabelKeys" (list "jobserver/application") }}
+{{- $rules := $affinity.podAffinity | default dict }}
+{{- $_ := set $rules $preferred (append (get $rules $preferred | default list) (dict "weight" 100 "podAffinityTerm" $term)) }}
+{{- $_ := set $affinity "podAffinity" $rules }}
+{{- end }}
+{{- toJson $affinity }}
+{{- end }}
+
 {{/* The pod template of an executor. Spark adds the image, the resources and the argument `executor`. */}}
 {{- define "jobserver.executor" -}}
 apiVersion: v1
@@ -49,7 +64,7 @@ metadata:
 spec:
   automountServiceAccountToken: false
   {{- include "jobserver.pod" . | nindent 2 }}
-  affinity: {{ toJson .Values.pods.affinity }}
+  affinity: {{ include "jobserver.executorAffinity" . }}
   volumes: {{ toJson .Values.pods.volumes }}
   containers:
     - name: executor

@@ -61,7 +61,7 @@ metadata:
 data:
   {{- range $team, $_ := .Values.drivers.teams }}
   executor-{{ $team }}.yaml: |
-    {{- include "jobserver.team" (dict "Values" $.Values "team" $team) | fromJson | include "jobserver.executor" | nindent 4 }}
+    {{- include "jobserver.team" (dict "Values" $.Values "team" $team) | fromJson | merge (dict "Capabilities" $.Capabilities) | include "jobserver.executor" | nindent 4 }}
   {{- end }}
 {{- else if or .Values.drivers.namespace .Values.drivers.teams }}
 {{- fail "drivers.namespace and drivers.teams require drivers.ownPods." }}
