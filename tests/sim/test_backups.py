@@ -40,12 +40,14 @@ class Calls:
 
         class Wrapped:
             def __getattr__(self, operation):
+                method = getattr(files, operation)  # some operations are optional
+
                 def call(*arguments):
                     calls.count += 1
                     calls.before(calls.count - 1)
-                    return getattr(files, operation)(*arguments)
+                    return method(*arguments)
 
-                return files.url if operation == "url" else call
+                return method if operation == "url" else call
 
         return Wrapped()
 
