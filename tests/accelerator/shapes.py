@@ -34,6 +34,7 @@ from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import AttemptRef, ResultFormat, SqlQuery
 from jobserver.model.contexts.accelerator import EngineUse
 from jobserver.model.jdbc import first_line, within_limit
+from jobserver.model.operations import Operation
 from jobserver.results.text_conversion import spark_take
 from tests.accelerator import queries, tables
 from tests.accelerator.comparison import Outcome, Verdict, difference
@@ -312,7 +313,8 @@ class ShapeRunner:
         return SqlJob(lambda: self._session, query, ResultFormat.JSON, _LIMIT, shaped)
 
     def _jdbc(self, request: Request) -> JdbcQuery:
-        return JdbcQuery(self._connection, request.text, self._enter_connection, lambda: True, None)
+        operation = Operation("connection", request.text)
+        return JdbcQuery(self._connection, operation, self._enter_connection, lambda: True, iter, 0, None)
 
 
 def _outcome(pieces: Any) -> Outcome:

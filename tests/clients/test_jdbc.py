@@ -160,6 +160,23 @@ def test_hive_jdbc_lists_reads_all_types_cancels_and_repeats_no_write(live, jdbc
     jdbc("drop table once")
 
 
+def test_hive_jdbc_gets_a_cached_result_until_the_table_changes(live, shop, jdbc):
+    def total():
+        rows = jdbc("select sum(n) from counts")
+        return rows, live.get(f"/jobs?context={shop}&limit=1")[0].get("reused", False)
+
+    jdbc("create table counts as select 1 as n")
+    assert [total(), total()] == [("[[1]]", False), ("[[1]]", True)]
+    for statement, rows in (
+        ("insert into counts values (2)", "[[3]]"),
+        ("delete from counts where n = 1", "[[2]]"),
+    ):
+        jdbc(statement)
+        assert [total(), total()] == [(rows, False), (rows, True)]
+    jdbc("drop table counts")
+    assert "TABLE_OR_VIEW_NOT_FOUND" in total()[0]
+
+
 @pytest.mark.parametrize("transport", ["address", "binary_address"])
 def test_hive_jdbc_4_reads_many_rows_and_learns_its_job(request, live, transport, tmp_path):
     with hive_jdbc(request.getfixturevalue(transport), tmp_path, version=4) as jdbc:

@@ -265,14 +265,14 @@ class Names:
         name, only_schema = request.name, isinstance(request, requests.GetSchema)
         if (confined := confined_versions(attempts)) is not None:
             version = confined.get(name)
-            return version and (version.schema if only_schema else plan_of(version.value))
+            return version and (version.schema if only_schema else _plan_for(attempts, version))
         if not self._serving:
             return None
         needs_plan = isinstance(request, requests.GetPlan)
         if not only_schema and (
             version := self._inputs.for_spark(name, attempts, found, may_block=needs_plan)
         ):
-            return plan_of(version.value)
+            return _plan_for(attempts, version)
         known = None if needs_plan else self._registry.frame_columns(name)
         return known[1] if known else None
 
@@ -334,3 +334,9 @@ class Names:
         with self._lock:
             busy = self._busy.get(caller.session) or _ActiveSession()
             return list(busy.attempts), busy.found
+
+
+def _plan_for(attempts: list[RunningAttempt], version: LiveVersion) -> Any:
+    for attempt in attempts:
+        attempt.query.record_lookup(version.serial)
+    return plan_of(version.value)

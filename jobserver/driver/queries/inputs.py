@@ -86,7 +86,7 @@ class InputSource(Protocol):
         """The inputs of a SQL job, which Spark's lookups then get too. Without `restore`, they may omit unrestored DataFrames."""
 
     def for_session(self, attempt: RunningAttempt, text: str, schema: str = "default") -> QueryInputs:
-        """The inputs for the shape of a JDBC or Spark Connect query. Restores nothing. Raises TimeoutError."""
+        """The inputs of a JDBC or Spark Connect query, except for Spark's lookups. Restores nothing. Raises TimeoutError."""
 
 
 class ActiveInputs:

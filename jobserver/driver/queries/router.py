@@ -4,7 +4,8 @@ A query takes the first of its protocol's routes that applies:
 
 * A SQL job: the result cache before the job is recorded (`cached_result`). Then, as a job (`sql_job`), the result cache, a
   planned shape and Spark's planner. On a replica, it has only the routes of a job.
-* JDBC, also on a replica, and Spark Connect: a planned shape (`session_shape`) and Spark's planner.
+* JDBC, also on a replica (`jdbc_result`): the result cache, a planned shape and Spark's planner.
+* Spark Connect: a planned shape (`session_shape`) and Spark's planner.
 * `INSERT … VALUES` as a SQL job (`planned_insert`) or over JDBC: the plan of an earlier one, and Spark's planner.
 * Livy statements and the code of jobs: only Spark's planner.
 
@@ -21,14 +22,15 @@ from typing import Any
 from jobserver.driver.accelerator.shapes import ShapedQuery, Shapes
 from jobserver.driver.objects.journal import ContextFolder
 from jobserver.driver.orders import RunnableJob, RunOrder
-from jobserver.driver.queries.inputs import ActiveInputs, InputSource, ReplicaInputs
+from jobserver.driver.queries.inputs import ActiveInputs, InputSource, QueryInputs, ReplicaInputs
 from jobserver.driver.queries.planned_inserts import Insert, InsertedJob, PlannedInserts
-from jobserver.driver.queries.sql_jobs import CachedSqlJob, ResultCaching, SqlJob
+from jobserver.driver.queries.sql_jobs import CacheableQuery, CachedQuery, CachedSqlJob, ResultCaching, SqlJob
 from jobserver.driver.result_cache.eligibility import EligibilityCheck
 from jobserver.driver.result_cache.entries import CacheKey, ResultCache
 from jobserver.driver.result_cache.hit_counts import HitCounts
 from jobserver.driver.threads.jobthreads import RunningAttempt
-from jobserver.model import ResultFormat, SqlQuery
+from jobserver.model import ALL_ROWS, ResultFormat, SqlQuery
+from jobserver.results.frames import Produced
 
 
 class QueryRouter:
@@ -100,17 +102,31 @@ class QueryRouter:
         if self.inserts and (insert := _insert_in(order)):
             job.on_analyzed = partial(self.inserts.learn, insert)
             return job
-        if caching is None or not inputs.allows_result_cache or (shaped and shaped.reads_clock):
-            return job
         key = CacheKey(query, form, inputs.serials)
-        return CachedSqlJob(job, key, attempt, caching, written=inputs.are_in_files)
+        cached = _cached(job, key, attempt, caching, inputs, shaped)
+        return CachedSqlJob(job, cached) if cached else job
+
+    def jdbc_result(
+        self,
+        attempt: RunningAttempt,
+        text: str,
+        scope: str,
+        schema: str,
+        create: Callable[[ShapedQuery | None], CacheableQuery],
+    ) -> Produced:
+        """Runs a JDBC query, which `create` builds from its shape. `scope` is as in `session_shape`. Raises Spark's errors."""
+        inputs = self._source(on_replica=attempt.query.on_replica).for_session(attempt, text, schema)
+        shaped = self._shape_in(attempt, text, scope, inputs)
+        job = create(shaped)
+        key = CacheKey(SqlQuery(text, limit=ALL_ROWS), ResultFormat.JSON, inputs.serials, scope)
+        return (_cached(job, key, attempt, self._caching, inputs, shaped) or job).run()
 
     def session_shape(
         self, attempt: RunningAttempt, text: str, scope: str, schema: str = "default"
     ) -> ShapedQuery | None:
-        """The shape of a JDBC or Spark Connect query. `scope` identifies the session's user, state and granted tables."""
+        """The shape of a Spark Connect query. `scope` identifies the session's user, state and granted tables."""
         inputs = self._source(on_replica=attempt.query.on_replica).for_session(attempt, text, schema)
-        return self._shapes.find(attempt, text, {}, scope, inputs.serials) if inputs.allows_shape else None
+        return self._shape_in(attempt, text, scope, inputs)
 
     def is_repeatable(self, text: str, plans: Any) -> bool:
         """Whether the result of a query with this QueryExecution depends only on the context's named DataFrames."""
@@ -125,11 +141,30 @@ class QueryRouter:
         """Statistics of the result cache, or None if the cache is disabled."""
         return self._caching.results.summary() if self._caching else None
 
+    def _shape_in(
+        self, attempt: RunningAttempt, text: str, scope: str, inputs: QueryInputs
+    ) -> ShapedQuery | None:
+        return self._shapes.find(attempt, text, {}, scope, inputs.serials) if inputs.allows_shape else None
+
     def _source(self, *, on_replica: bool) -> InputSource:
         """The attempt decides, and not the driver's role, which can change while the attempt runs."""
         source = self._replica if on_replica else self._active
         assert source is not None
         return source
+
+
+def _cached(
+    job: CacheableQuery,
+    key: CacheKey,
+    attempt: RunningAttempt,
+    caching: ResultCaching | None,
+    inputs: QueryInputs,
+    shaped: ShapedQuery | None,
+) -> CachedQuery | None:
+    if caching is None or not inputs.allows_result_cache or (shaped and shaped.reads_clock):
+        return None
+    is_planned = bool(shaped and shaped.is_valid)
+    return CachedQuery(job, key, attempt, caching, is_planned=is_planned, written=inputs.are_in_files)
 
 
 def _insert_in(order: RunOrder) -> Insert | None:

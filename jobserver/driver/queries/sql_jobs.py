@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from pyspark.errors import AnalysisException, IllegalArgumentException, ParseException
 from pyspark.sql import DataFrame
@@ -46,8 +46,6 @@ class SqlJob:
     ) -> None:
         self._tables = tables or query.tables
         self._shaped = shaped
-        self.is_planned = shaped is not None and shaped.is_valid
-        """Whether the query's shape has a plan. The query is then valid, and cacheable unless it reads the clock."""
         self.row_limit = -1 if query.limit == ALL_ROWS else query.limit + 1
         self.on_analyzed: Callable[[Any], None] = lambda frame: None
         """Gets the statement's Java DataFrame. A command has run by then."""
@@ -61,7 +59,7 @@ class SqlJob:
     def validate(self) -> list[str]:
         """Analyze the statement, and return any syntax error or unresolved name as a problem."""
         try:
-            if not self.is_planned:
+            if not (self._shaped and self._shaped.is_valid):
                 self._analyzed()
         except (ParseException, AnalysisException, IllegalArgumentException) as error:
             return [str(error).partition(";\n'")[0].strip()]
@@ -78,6 +76,10 @@ class SqlJob:
         if self._plans is None:
             self._plans = self.original().queryExecution()
         return self._plans
+
+    def is_alone(self) -> bool:
+        """Only a job with a session of its own gets to the result cache."""
+        return True
 
     def original(self) -> Any:
         return handles.java_frame(self._analyzed())
@@ -114,40 +116,55 @@ class ResultCaching:
     hit_counts: HitCounts
 
 
-class CachedSqlJob:
-    """An SQL job that bypasses Spark if its result is cached.
+class CacheableQuery(Protocol):
+    """A SQL job or a JDBC query. Methods raise Spark's errors."""
 
-    `job` must read exactly the DataFrame versions in `cache_key`. `written` means that Spark reads them
-    all from checkpoint files. Only then is the query plan kept for standby warm-ups, as other plans could hold rows in memory.
+    def plans(self) -> Any:
+        """The query's QueryExecution."""
+
+    def run(self) -> Produced:
+        """Computes the result."""
+
+    def is_alone(self) -> bool:
+        """Whether no other statement has run in its session so far. Such a statement could change the settings."""
+
+
+class CachedQuery:
+    """A query that bypasses Spark if its result is cached. Create it before Spark analyzes the query.
+
+    `is_planned` means that the query's shape has a plan, and does not read the clock. `written` means that Spark reads all
+    versions from checkpoint files. Only then is the plan kept for standby warm-ups, as other plans could hold rows in memory.
     """
 
     def __init__(
         self,
-        job: SqlJob,
+        job: CacheableQuery,
         cache_key: CacheKey,
         attempt: RunningAttempt,
         caching: ResultCaching,
         *,
+        is_planned: bool,
         written: bool,
     ) -> None:
+        attempt.query.record_cache_key(cache_key.versions)
+        self._is_planned = is_planned
         self._job = job
         self._cache_key = cache_key
         self._attempt = attempt
         self._caching = caching
         self._written = written
-        self._known = caching.results.contains(cache_key, attempt)
-
-    def validate(self) -> list[str]:
-        """Validate the query. Skips the check if the result is cached or being computed, because the query is then valid."""
-        return [] if self._known else self._job.validate()
+        self.is_known = caching.results.contains(cache_key, attempt)
+        """Whether the result is cached or being computed. The query is then valid."""
 
     def run(self) -> Produced:
         """Return the cached result if there is one. Otherwise, run the query and cache its result if it is eligible."""
         caching, query = self._caching, self._cache_key.query
-        if not (self._known or self._job.is_planned or self._is_cacheable()):
+        if not (self.is_known or self._is_planned or self._is_cacheable()):
             return self._job.run()
         began = time.monotonic()
-        produced = caching.results.get_or_compute(self._cache_key, self._attempt, self._job.run)
+        produced = caching.results.get_or_compute(
+            self._cache_key, self._attempt, self._job.run, self._matches_key
+        )
         if self._attempt.query.cached:
             caching.hit_counts.reused(query)
         elif (
@@ -159,9 +176,25 @@ class CachedSqlJob:
         return produced
 
     def _is_cacheable(self) -> bool:
-        """Whether the query is eligible for caching, and its cache key covers every named DataFrame that Spark has read."""
-        allowed = self._caching.is_repeatable(self._cache_key.query.text, self._job.plans())
-        return allowed and len(self._attempt.query.frames or ()) == len(self._cache_key.versions)
+        is_repeatable = self._caching.is_repeatable(self._cache_key.query.text, self._job.plans())
+        return is_repeatable and self._matches_key()
+
+    def _matches_key(self) -> bool:
+        return self._job.is_alone() and not self._attempt.query.has_read_others
+
+
+@dataclass(frozen=True, slots=True)
+class CachedSqlJob:
+    """A SQL job that runs through the result cache. Implements `orders.RunnableJob`."""
+
+    job: SqlJob
+    cached: CachedQuery
+
+    def validate(self) -> list[str]:
+        return [] if self.cached.is_known else self.job.validate()
+
+    def run(self) -> Produced:
+        return self.cached.run()
 
 
 def result_cache_memory(settings: Mapping[str, Any]) -> int:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import threading
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any
@@ -29,11 +29,20 @@ KILL_CHECK_INTERVAL = 0.05
 
 @dataclass(frozen=True, slots=True)
 class CacheKey:
-    """Everything that a query's result depends on. `versions` has the `LiveVersion.serial` of each DataFrame in the query."""
+    """Everything that a query's result depends on. `versions` has the `LiveVersion.serial` of each DataFrame in the query.
+
+    `scope` identifies the user and the state of a JDBC connection. It is empty for a SQL job, whose result has another format.
+    """
 
     query: SqlQuery
     form: ResultFormat
     versions: frozenset[int]
+    scope: str = ""
+
+    @property
+    def slot(self) -> Hashable:
+        """Equal for keys that differ only in their versions. The cache keeps one result for each slot."""
+        return self.query, self.form, self.scope
 
 
 @dataclass(slots=True)
@@ -46,8 +55,8 @@ class _Entry:
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
-        query = self.key.query
-        self.size = OVERHEAD + sum(map(sys.getsizeof, (self.rows, self.shown, query.text, query.args)))
+        texts = self.rows, self.shown, self.key.query.text, self.key.query.args, self.key.scope
+        self.size = OVERHEAD + sum(map(sys.getsizeof, texts))
 
     def produced(self) -> Produced:
         if isinstance(self.rows, str):
@@ -70,7 +79,7 @@ class ResultCache:
     def __init__(self, memory: int) -> None:
         self._memory = memory
         self._lock = threading.Lock()
-        self._entries: OrderedDict[tuple[SqlQuery, ResultFormat], _Entry] = OrderedDict()
+        self._entries: OrderedDict[Hashable, _Entry] = OrderedDict()
         # Keyed by pool too, so that an interactive job never waits for a job with a lower priority.
         self._runs: dict[tuple[CacheKey, str], _Run] = {}
         self._bytes = 0
@@ -95,9 +104,15 @@ class ResultCache:
             return entry.rows
 
     def get_or_compute(
-        self, key: CacheKey, attempt: RunningAttempt, make: Callable[[], Produced]
+        self,
+        key: CacheKey,
+        attempt: RunningAttempt,
+        make: Callable[[], Produced],
+        matches_key: Callable[[], bool] = lambda: True,
     ) -> Produced:
         """Returns the cached result, or waits for an identical running query, or else calls `make()`. Records a hit.
+
+        A new result is shared only if `matches_key()` is true once it is complete.
 
         If the running query is killed, one waiting attempt reruns it and shares the result. If the running query fails, each
         waiting attempt calls `make()`, whose errors propagate. Raises InterruptedError if this attempt is killed while waiting.
@@ -107,7 +122,7 @@ class ResultCache:
             if isinstance(found, _Entry):
                 return self._hit(found, attempt)
             if found.attempt is attempt:
-                return self._run(key, found, make)
+                return self._run(key, found, make, matches_key)
             _wait(found, attempt)
             if found.entry is not None:
                 return self._hit(found.entry, attempt)
@@ -129,12 +144,14 @@ class ResultCache:
         attempt.query.record_cache_hit()
         return entry.produced()
 
-    def _run(self, key: CacheKey, run: _Run, make: Callable[[], Produced]) -> Produced:
+    def _run(
+        self, key: CacheKey, run: _Run, make: Callable[[], Produced], matches_key: Callable[[], bool]
+    ) -> Produced:
         try:
             made = _gathered(key, make(), self._memory // ENTRY_SIZE_DIVISOR)
             if not isinstance(made, _Entry):
                 return made
-            if not run.attempt.killing:  # the result of a killed attempt may be incomplete
+            if matches_key() and not run.attempt.killing:  # the result of a killed attempt may be incomplete
                 run.entry = made
             return made.produced()
         finally:
@@ -148,16 +165,15 @@ class ResultCache:
     # Callers of the following methods hold the lock.
 
     def _find(self, key: CacheKey) -> _Entry | None:
-        slot = key.query, key.form
-        entry = self._entries.get(slot)
+        entry = self._entries.get(key.slot)
         if entry is None or entry.key.versions != key.versions:
             return None
-        self._entries.move_to_end(slot)
+        self._entries.move_to_end(key.slot)
         return entry
 
     def _keep(self, entry: _Entry) -> None:
         """Cache a result. It replaces any result that the same query produced from other versions of its DataFrames."""
-        slot = entry.key.query, entry.key.form
+        slot = entry.key.slot
         if older := self._entries.pop(slot, None):
             self._bytes -= older.size
         if entry.size <= self._memory // ENTRY_SIZE_DIVISOR:

@@ -19,6 +19,7 @@ from pyspark.sql import DataFrame
 
 from jobserver.driver.accelerator import values
 from jobserver.driver.accelerator.literals import Args
+from jobserver.driver.accelerator.shapes import ShapedQuery
 from jobserver.driver.catalog.names import Names
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.orders import JobFailed
@@ -34,7 +35,6 @@ from jobserver.driver.spark.root import Spark, prepare_thread
 from jobserver.driver.threads.jobthreads import RunningAttempt, set_entered
 from jobserver.job_process.loading import error_info
 from jobserver.model import ALL_ROWS, ErrorInfo, ResultFormat
-from jobserver.model.access.table_names import Tables
 from jobserver.model.jdbc import first_line, within_limit
 from jobserver.model.operations import Operation
 from jobserver.model.session_state import MAX_STATE_SIZE, loss_report
@@ -54,26 +54,40 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 @dataclass(slots=True)
 class JdbcQuery:
-    """Implements `shapes.Statement`. `enter` prepares the calling thread to use the session."""
+    """Implements `shapes.Statement` and `sql_jobs.CacheableQuery`.
+
+    `enter` prepares the calling thread to use the session, and `rows_of` computes the result of a Java DataFrame.
+    """
 
     session: JdbcSession
-    text: str
+    operation: Operation
     enter: Callable[[], None]
     is_alone: Callable[[], bool]
-    tables: Tables | None
+    rows_of: Callable[[Any], Iterator[str]]
+    result_limit: int
+    shaped: ShapedQuery | None
     frame: Any = None
     row_limit: int = -1
 
     converter = staticmethod(values.for_jdbc)
 
+    def run(self) -> Iterator[str]:
+        if self.shaped is not None and (result := self.shaped.run(self)) is not None:
+            return text_of(*result, self.result_limit)
+        return self.rows_of(self.original())
+
+    def plans(self) -> Any:
+        return self.original().queryExecution()
+
     def original(self) -> Any:
         if self.frame is None:
             self.enter()
-            self.frame = self.session.sql(self.text, self.tables)
+            self.frame = self.session.sql(self.operation.text, self.operation.tables)
         return self.frame
 
     def analyze(self, text: str, args: Args) -> Any:
-        return self.session.java.sql(text) if self.tables is None else self.session.sql(text, self.tables)
+        tables = self.operation.tables
+        return self.session.java.sql(text) if tables is None else self.session.sql(text, tables)
 
     def head(self) -> str:
         """Called last. Raises ValueError if another statement may have changed the session's settings during the planning."""
@@ -130,15 +144,27 @@ class JdbcEndpoint:
             if operation.tables is not None:
                 check_session(operation.details["state"], operation.details.get("settings", {}))
             with contextlib.ExitStack() as uses:
-                if accelerate and (result := self._shaped(attempt, operation)) is not None:
-                    yield from text_of(*result, self._result_limit)
-                    return
                 session = self._session(attempt, operation, uses)
                 is_alone = uses.enter_context(session.running())
+
+                def enter() -> None:
+                    self._enter(attempt, session)
+                    uses.callback(self._user.remove)
+                    self._user.set(operation.details["user"])
+
+                if accelerate and (scope := _query_scope(session, operation)) is not None:
+                    rows = partial(self._rows, session, operation)
+                    create = partial(JdbcQuery, session, operation, enter, is_alone, rows, self._result_limit)
+                    schema = schema_in(session.state)
+                    result = self._queries.jdbc_result(attempt, operation.text, scope, schema, create)
+                    assert not isinstance(result, Columns)
+                    yield from [result] if isinstance(result, str) else result
+                    return
                 inserts, insert = (
                     self._queries.inserts,
                     _insert_in(session, operation) if accelerate else None,
                 )
+                enter()
                 if inserts and insert and inserts.run(attempt, insert):
                     head = {"schema": [], **self._news(session, operation)}
                     yield from text_of(first_line(head), [], self._result_limit)
@@ -148,8 +174,6 @@ class JdbcEndpoint:
                     if inserts and insert and is_alone():  # another statement may change the settings
                         inserts.learn(insert, frame)
 
-                uses.callback(self._user.remove)
-                self._user.set(operation.details["user"])
                 yield from (
                     self._listing
                     if "patterns" in operation.details
@@ -159,26 +183,6 @@ class JdbcEndpoint:
             info = error_info(error)
             message = without_plan(info.message)
             raise JobFailed(ErrorInfo(message, info.error_class, info.stack)) from error
-
-    def _shaped(
-        self, attempt: RunningAttempt, operation: Operation
-    ) -> tuple[str, list[Sequence[Any]]] | None:
-        """The head and the rows of a query that runs with the plan of its shape. None for any other operation."""
-        details, text = operation.details, operation.text
-        if details.get("effect") != Effect.QUERY or details["settings"] or "rest" in details:
-            return None
-        with self._sessions.using(operation.session) as session:
-            if session is None:
-                return None
-            with session.running() as is_alone:
-                scope = session.shape_scope(text, details["user"], operation.tables)
-                if scope is None or session.state["version"] != details["state"]["version"]:
-                    return None
-                shaped = self._queries.session_shape(attempt, text, scope, schema_in(session.state))
-                query = JdbcQuery(
-                    session, text, lambda: self._enter(attempt, session), is_alone, operation.tables
-                )
-                return shaped.run(query) if shaped else None
 
     def _listing(self, session: JdbcSession, operation: Operation) -> Iterator[str]:
         head, rows = listing(
@@ -211,8 +215,11 @@ class JdbcEndpoint:
         elif rest:
             yield from self._rest_rows(DataFrame(frame, session.python), rest)
             return
+        yield from self._rows(session, operation, frame)
+
+    def _rows(self, session: JdbcSession, operation: Operation, frame: Any) -> Iterator[str]:
         head = {"schema": json.loads(session.catalog.columns(frame)), **self._news(session, operation)}
-        with session.using(settings):
+        with session.using(operation.details["settings"]):
             rows = java_classes.new(self._spark.context, "JdbcRows", frame, self._result_limit)
             with contextlib.closing(rows):
                 if (plan := rows.planToPrefetch()) is not None and executions.prefetch(plan):
@@ -239,11 +246,10 @@ class JdbcEndpoint:
     def _session(
         self, attempt: RunningAttempt, operation: Operation, uses: contextlib.ExitStack
     ) -> JdbcSession:
-        """Gets or restores the connection's session, and makes it active in this thread. It stays valid until `uses` closes."""
+        """Gets or restores the connection's session. It stays valid until `uses` closes."""
         state = operation.details["state"]
         session = uses.enter_context(self._sessions.using(operation.session))
         if session is not None and session.state["version"] >= state["version"]:
-            self._enter(attempt, session)
             return session
         session = uses.enter_context(self._sessions.using_new(self._new_session(operation.session)))
         self._enter(attempt, session)
@@ -270,6 +276,16 @@ class JdbcEndpoint:
         prepare_thread(self._spark, attempt, threading.get_ident(), session.java, None)
         set_entered(attempt)
         session_upkeep.refresh(self._spark, session.java)
+
+
+def _query_scope(session: JdbcSession, operation: Operation) -> str | None:
+    """The scope of a query that may use the result cache and planned shapes. None for any other operation."""
+    details = operation.details
+    if details.get("effect") != Effect.QUERY or details["settings"] or "rest" in details:
+        return None
+    scope = session.shape_scope(operation.text, details["user"], operation.tables)
+    # If the session's state is newer, the result must contain it.
+    return scope if session.state["version"] == details["state"]["version"] else None
 
 
 def _insert_in(session: JdbcSession, operation: Operation) -> Insert | None:

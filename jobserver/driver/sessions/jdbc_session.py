@@ -89,7 +89,7 @@ class JdbcSession:
         return frame
 
     def shape_scope(self, text: str, user: str, tables: Tables | None) -> str | None:
-        """Queries with equal scopes may share the plan of a shape. None if this query must be planned by Spark."""
+        """Queries with equal scopes may share a result or the plan of a shape. None if this query must be planned by Spark."""
         return scope_of(text, user, self.state, tables) if self._is_state_complete else None
 
     def _in_force(self) -> State:

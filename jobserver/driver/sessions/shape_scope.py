@@ -1,7 +1,7 @@
-"""Decides which JDBC sessions may share the plan of a query shape. Pure.
+"""Decides which JDBC sessions may share a cached result or the plan of a query shape. Pure.
 
-A plan is valid for the session state under which it was made. `state.py` captures only the state that we know of, and Spark
-keeps adding more, such as the search path. New state comes with new statements, so a session uses shapes only as long as all
+Both are valid for the session state under which they were made. `state.py` captures only the state that we know of, and Spark
+keeps adding more, such as the search path. New state comes with new statements, so a session shares them only as long as all
 its statements are on an allowlist.
 """
 

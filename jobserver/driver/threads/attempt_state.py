@@ -25,6 +25,10 @@ class QueryState:
     """On a replica, the schemas, views and functions that it may use (`SavedCatalog.for_spark`)."""
     replica_tables: Tables | None = None
     """On a replica, the tables and views that its text may name, in the form of a `query` grant."""
+    keyed_versions: frozenset[int] = frozenset()
+    """The serials of the versions in its key for the result cache."""
+    has_read_others: bool = False
+    """Spark has looked up a version that is not in `keyed_versions`, so its result must not be cached."""
     cached: bool = False
     """Its result came from the result cache."""
     shaped: bool = False
@@ -56,6 +60,14 @@ class QueryState:
         self.replica_tables = tuple(
             sorted(qualified(*each) for each in schemas.items() if covers_object(granted, *each))
         )
+
+    def record_cache_key(self, serials: frozenset[int]) -> None:
+        """Call it before Spark analyzes the query."""
+        self.keyed_versions, self.has_read_others = serials, False
+
+    def record_lookup(self, serial: int) -> None:
+        if serial not in self.keyed_versions:
+            self.has_read_others = True
 
     def record_cache_hit(self) -> None:
         self.cached = True

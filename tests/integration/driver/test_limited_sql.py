@@ -265,6 +265,15 @@ def test_a_cached_result_is_reused_only_with_the_same_tables(running):
     assert REFUSAL in message(rest(running, text))
 
 
+def test_a_cached_jdbc_result_is_reused_only_for_the_same_user_and_tables(running):
+    text = "select max(id) from secret"
+    for tables in (None, parse_tables("secret")):
+        outcomes = [jdbc(running, text, tables, user=user) for user in ("ann", "bob", "ann")]
+        assert [each.get("reused", False) for each in outcomes] == [False, False, True]
+        assert len({each["result"] for each in outcomes}) == 1
+    assert REFUSAL in message(jdbc(running, text))
+
+
 @pytest.mark.parametrize("protocol", ["jdbc", "rest"])
 def test_the_plan_of_a_repeated_shape_is_used_only_with_the_same_tables(running, protocol):
     def run(tables):

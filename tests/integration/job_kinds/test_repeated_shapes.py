@@ -3,6 +3,7 @@
 import json
 import time
 
+import pyspark
 import pytest
 
 from tests.fakes.hive_client import HiveClient
@@ -184,6 +185,33 @@ async def test_a_jdbc_session_keeps_its_own_settings_and_views(visits):
     await second.rows("set spark.jobserver.accelerator = false")
     await second.rows(text.format(20))
     assert visits.profile()["engine"]["name"] == "spark"
+
+
+async def test_a_jdbc_result_is_cached_only_for_connections_in_the_same_state(visits, live, context):
+    async def outcome(client, text="select max(at), count(*) from visits", **options):
+        rows = await client.rows(text, **options)
+        return *rows[0], live.get(f"/jobs?context={context}&limit=1")[0].get("reused", False)
+
+    first, second = await visits.connect(), await visits.connect()
+    for client, is_hit in (first, False), (second, True):
+        await client.rows("set time zone 'UTC'")
+        assert await outcome(client) == ("2026-01-01 12:00:00", 100, is_hit)
+    tokyo = {"spark.sql.session.timeZone": "Asia/Tokyo"}
+    assert await outcome(first, settings=tokyo) == ("2026-01-01 21:00:00", 100, False)
+    await second.rows("set time zone 'Asia/Kolkata'")
+    for is_hit in False, True:
+        assert await outcome(second) == ("2026-01-01 17:30:00", 100, is_hit)
+    for least in 90, 95:
+        await first.rows(
+            f"create or replace temp view visits as select * from default.visits where id >= {least}"
+        )
+        assert await outcome(first) == ("2026-01-01 12:00:00", 100 - least, False)
+    for _ in range(2):
+        assert await outcome(second, "select count(*) from visits where rand() < 2") == (100, False)
+    if not pyspark.__version__.startswith("3."):
+        for most in 5, 7:
+            await second.rows(f"declare or replace variable most = {most}")
+            assert await outcome(second, "select count(*) from visits where id < most") == (most, False)
 
 
 async def test_a_jdbc_session_whose_state_may_be_unknown_uses_no_shapes(visits):

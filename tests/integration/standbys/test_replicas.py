@@ -384,6 +384,8 @@ async def test_a_replica_answers_a_jdbc_connection_unless_it_has_definitions(liv
 
     await client.rows("set time zone 'Asia/Tokyo'")
     assert await replicas_of("select max(hour(timestamp_seconds(id))) from sales", [[9]]) == {None, other}
+    hits = [job for job in live.get("/jobs?limit=30") if job.get("reused")]
+    assert {live.job(job["jobId"]).get("replica") for job in hits} == {None, other}
     load(live, "visits", 1)
     sql(live, "create materialized view visited as select count(*) n from visits")
     for count in range(2, 40):

@@ -8,6 +8,7 @@ import json
 import re
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -44,7 +45,7 @@ class Driver:
 
     def __init__(self, monkeypatch, cleanup):
         self.cleanup, self.opened, self.scopes, self.manifest = cleanup, {}, [], None
-        self.before_run = lambda: None
+        self.before_run, self.has_shapes = lambda: None, True
         monkeypatch.setattr(versions, "COMMIT_TIMEOUT", 0)
         monkeypatch.setattr(names, "plan_of", lambda frame: frame)
         monkeypatch.setattr(router, "SqlJob", self._sql_job)
@@ -156,13 +157,22 @@ class Driver:
     def spark_job(self, query):
         return self.sql_job(query, reuse=False, accelerate=False)
 
-    def jdbc(self, query, accelerate=True):
+    def jdbc(self, query, accelerate=True, scope="scope", is_alone=True, before_analysis=lambda: None):
         attempt, _ = self._start(
             JDBC, json.dumps(Operation("client", query.text, {"state": {}}, query.tables).config())
         )
+
+        def create(shaped):
+            before_analysis()
+            job = self._query(requests.Caller("client"), query, shaped if self.has_shapes else None)
+            job.is_alone = lambda: is_alone
+            return job
+
         with self.names.used_by(attempt, "client"):
-            shaped = accelerate and self.router.session_shape(attempt, query.text, "scope")
-            return shaped.result if shaped else self._spark(requests.Caller("client"), query)
+            if not accelerate:
+                return create(None).run()
+            result = self.router.jdbc_result(attempt, query.text, scope, "default", create)
+        return _from_cache(result) if attempt.query.cached else result
 
     def spark_jdbc(self, query):
         return self.jdbc(query, accelerate=False)
@@ -208,14 +218,14 @@ class Driver:
         self.scopes.append(scope)
         frames = {each.name: each.value for serial, each in self.opened.items() if serial in serials}
         result = _result("shape", map(frames.get, _tables(text)))
-        return SimpleNamespace(result=result, reads_clock=False) if serials else None
+        return SimpleNamespace(result=result, reads_clock=False, is_valid=True) if serials else None
 
     def _sql_job(self, session, query, form, limit, shaped, tables):
-        caller = requests.Caller(None, (session().group,))
+        return self._query(requests.Caller(None, (session().group,)), query, shaped)
+
+    def _query(self, caller, query, shaped):
         plans = Mock(side_effect=lambda: Mock(result=self._spark(caller, query)))
-        return Mock(
-            is_planned=bool(shaped), plans=Mock() if shaped else plans, run=lambda: (shaped or plans()).result
-        )
+        return Mock(plans=Mock() if shaped else plans, run=lambda: (shaped or plans()).result)
 
     def _spark(self, caller, query, kinds=(requests.GetColumns, requests.GetPlan)):
         def frame(name):
@@ -314,6 +324,30 @@ def test_a_result_that_needed_a_refresh_is_not_cached_without_the_version_of_its
     for total in (3, 5):
         driver.append()
         assert driver.outcome(Driver.sql_job, query) == f"spark 7 {total}, refreshes"
+
+
+@pytest.mark.parametrize("role", ["activate", "replicate"])
+def test_a_jdbc_result_is_cached_for_its_scope_and_its_versions(driver, role):
+    getattr(driver, role)()
+    query, other = SqlQuery("select * from events"), partial(Driver.jdbc, scope="other")
+    outcomes = [driver.outcome(entry, query) for entry in (Driver.sql_job, Driver.jdbc, other) * 2]
+    assert outcomes == ["shape 1"] * 3 + ["cache 1"] * 3
+    driver.append()
+    assert [driver.outcome(Driver.jdbc, query) for _ in range(2)] == ["shape 3", "cache 3"]
+
+
+def test_a_jdbc_result_is_not_cached_if_its_session_has_run_another_statement(driver):
+    driver.activate()
+    entries = partial(Driver.jdbc, is_alone=False), Driver.jdbc, Driver.jdbc
+    assert [driver.outcome(entry, BOTH) for entry in entries] == ["shape 1 1", "shape 1 1", "cache 1 1"]
+
+
+def test_a_jdbc_result_is_not_cached_if_spark_has_read_another_version_than_its_key_has(driver):
+    driver.activate()
+    driver.has_shapes = False
+    entry = partial(Driver.jdbc, before_analysis=driver.append)
+    assert driver.outcome(entry, SqlQuery("select * from events")) == "spark 3"
+    assert driver.router.result_cache_summary()["kept"] == 0
 
 
 def test_only_queries_with_the_same_grant_share_a_shape(driver):
