@@ -37,6 +37,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "queries_mariadb": ("queries", {"database": "MariaDB"}),
     "postgres_jobs": ("postgres_jobs", {}),
     "dashboard": ("dashboard", {}),
+    "dashboard_job": ("dashboard", {"run": "run_job"}),
     "dashboard_10m": ("dashboard", {"run": "run_large"}),
     "dashboard_bi": ("dashboard_bi", {}),
     "dashboard_relative": ("dashboard_relative", {}),

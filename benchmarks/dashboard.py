@@ -28,7 +28,7 @@ from benchmarks.dashboard_sides import (
     started,
     started_empty,
 )
-from benchmarks.dashboard_workload import NOT_ACCELERATED, QUERIES, Requests, tables
+from benchmarks.dashboard_workload import NOT_ACCELERATED, PLAYS_BY_DEVICE, QUERIES, Requests, tables
 from benchmarks.failover_delta import DELTA, SPARK
 from benchmarks.measure import Effort, Goal, GoalBasis, Section, Series
 from benchmarks.memory_use import driver_processes
@@ -99,6 +99,17 @@ def run(effort: Effort, *, complete: bool = True) -> Section:
             *(f"{each.name}: {1 / median(each.values):.1f} queries per second" for each in throughput),
         ],
     )
+
+
+def run_job(effort: Effort) -> Section:
+    """Measures only the DataFrame job, on a new context."""
+    rows = effort.times(1_000_000, 100_000)
+    with started(tables(rows), 1) as (bench, plain):
+        sides = _Sides(bench, plain, {}, Requests(rows), {})
+        sides.rest.wait_until_accelerated(iter(lambda: sides.requests.texts([PLAYS_BY_DEVICE])[0], None))
+        series = _dataframe_job(sides, effort)
+    about = f"A filter and a group-by on {rows:,} rows, with new values each time. Batches alternate between the sides."
+    return Section("A DataFrame job in Python", about, series, [_speedup(series[-1])])
 
 
 def run_large(effort: Effort) -> Section:
@@ -185,16 +196,27 @@ def _throughput(sides: _Sides, effort: Effort) -> list[Series]:
 def _dataframe_job(sides: _Sides, effort: Effort) -> list[Series]:
     plain = Series("DataFrame job, plain PySpark")
     rest = Series("DataFrame job, over REST", goals=(Goal(0.5, 1 / 6, GoalBasis.RATIO),), baseline=plain)
+    sql = Series("DataFrame job, the same query in SQL")
+    against_sql = Series(
+        "DataFrame job, against SQL", "s", (Goal(0.5, 2.5, GoalBasis.RATIO),), sql, rest.values
+    )
     for turn in range(effort.rounds_of(4) + 1):
         configs = [sides.requests.values() for _ in range(effort.times(40 if turn else 200, 2))]
         plain_seconds, expected = sides.plain.process.run("plays_by_device", configs[: 10 if turn else 30])
         seconds, results = zip(*_jobs(sides.bench, configs), strict=True)
         if list(results[: len(expected)]) != expected:
             raise Refused(f"the DataFrame job returned {results[:2]}; plain PySpark returned {expected[:2]}")
+        responses = OverRest(sides.bench, "&reuse=false").run(
+            [PLAYS_BY_DEVICE.format(**each) for each in configs]
+        )
+        _check_engine(responses, accelerated=True)
+        if [sorted(each.rows) for each in responses] != list(results):
+            raise Refused(f"the DataFrame job returned {results[:2]}; SQL returned {responses[:2]}")
         if turn:  # the first round only warms up
+            sql.values += [each.seconds for each in responses]
             plain.values += plain_seconds
-            rest.values += seconds
-    return [plain, rest]
+            rest.values.extend(seconds)
+    return [sql, against_sql, plain, rest]
 
 
 def _jobs(bench: BenchCluster, configs: Sequence[object]) -> Iterator[tuple[float, object]]:

@@ -21,6 +21,11 @@ QUERIES = {
     "join": "select plan, sum(revenue) r from plays join customers using (customer) "
     "where seconds > {least} and id <> {id} group by plan order by plan",
 }
+PLAYS_BY_DEVICE = (
+    "select device, count(*), sum(seconds) from plays "
+    "where seconds > {least} and customer <> {customer} group by device"
+)
+"""The query of the DataFrame job `plays_by_device`."""
 NOT_ACCELERATED = {
     "no named data": "select {id} + 1 as n",
     "unsupported function": "select max(crc32(plan) + customer) n from customers where customer < {id}",

@@ -34,7 +34,7 @@ _CLASS_PATH = "spark.driver.extraClassPath"
 
 
 def quick_closure_settings() -> dict[str, str]:
-    """Spark settings that enable the driver's `QuickClosures.java` speedup in the plain PySpark process too.
+    """Spark settings that enable the driver's `QuickClosures.java` and `QuickRules.java` in the plain PySpark process too.
 
     Otherwise, the job server alone would have this speedup, and the time saved would hide the overhead of REST.
     """
@@ -159,6 +159,7 @@ def _spark_session(settings: Mapping[str, str]) -> Any:
     spark = builder.getOrCreate()
     if spark.conf.get(_CLASS_PATH, None):
         spark._jvm.jobserver.QuickClosures()
+        spark._jvm.jobserver.QuickRules()
     return spark
 
 

@@ -141,7 +141,7 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: ShutdownCon
     importlib.import_module("jobserver.driver.commands")
     from jobserver.driver.jobs.collect_limit import limit_collects
     from jobserver.driver.jobs.processes import start_fork_server
-    from jobserver.driver.spark.root import check_user, connect, quicken_closures, set_environment
+    from jobserver.driver.spark.root import check_user, connect, quicken_queries, set_environment
 
     set_environment(config)
     # Start the fork server now, so that its imports do not delay the first job. A standby driver starts it after the warm-up.
@@ -153,7 +153,7 @@ def serve(config: DriverConfig, options: argparse.Namespace, ending: ShutdownCon
     if reason := bytecode_patches.reason_to_skip(config.spark_conf, versions.installed()):
         log.warning("bytecode patches are disabled because %s. %s", reason, bytecode_patches.CONSEQUENCES)
     else:
-        quicken_closures(spark)
+        quicken_queries(spark)
     limit_collects(spark)
     run(config, options, ending, listener, jvm, spark, priority, fork_server)
     last_step.join()

@@ -22,7 +22,7 @@ from pyspark.sql import DataFrame, SparkSession, SQLContext
 from pyspark.sql import session as pyspark_session
 from pyspark.sql import udf as pyspark_udf
 
-from jobserver.pyspark_compat import executions, java_lookups, spark_jobs
+from jobserver.pyspark_compat import call_sites, executions, java_lookups, spark_jobs
 from jobserver.pyspark_compat.application import Application
 from sparkjobserver import tasks
 
@@ -80,6 +80,7 @@ class SparkObjects:
         self.traced = False
         self.frame_class: Any = ClassicFrame
         java_lookups.install()
+        call_sites.install()
         gateway = _connected(first["port"], first["token"])
         self._client = gateway._gateway_client
         self.place = gateway.entry_point

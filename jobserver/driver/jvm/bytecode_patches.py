@@ -1,4 +1,4 @@
-"""Decides whether the driver patches Spark's bytecode (`PatchedContext.java` and `QuickClosures.java`)."""
+"""Decides whether the driver patches Spark's bytecode (`PatchedContext.java`, `QuickClosures.java` and `QuickRules.java`)."""
 
 from __future__ import annotations
 

@@ -184,15 +184,15 @@ def _add_executor_plugin(config: DriverConfig) -> None:
         jvm.java.lang.System.setProperty(key, f"{given},{value}" if given else value)
 
 
-def quicken_closures(spark: Spark) -> None:
-    """Patch Spark's closure cleaner to speed up every query (`QuickClosures.java`). Call it before the first query."""
-    try:
-        java_classes.new(spark.context, "QuickClosures")
-    except Py4JError as error:
-        log.warning(
-            "failed to patch Spark's closure cleaner, so each query takes a few milliseconds longer: %s",
-            error,
-        )
+def quicken_queries(spark: Spark) -> None:
+    """Applies the bytecode patches that speed up every query. Call it before the first query."""
+    for name, part in ("QuickClosures", "closure cleaner"), ("QuickRules", "rule statistics"):
+        try:
+            java_classes.new(spark.context, name)
+        except Py4JError as error:
+            log.warning(
+                "failed to patch Spark's %s, so each query takes a few milliseconds longer: %s", part, error
+            )
 
 
 def share_artifacts(java_session: Any) -> None:

@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import re
 from importlib.metadata import version
 
 import pytest
@@ -21,6 +22,11 @@ def udf(spark, env, config):
 def stream(spark, env, config):
     writer = spark.readStream.text(config["folder"]).writeStream.queryName("damaged").format("noop")
     writer.option("checkpointLocation", config["checkpoint"]).start().awaitTermination()
+
+def divide(spark, env, config):
+    from pyspark.sql.functions import col
+    quotient = 1 / col("id")
+    spark.range(1).select(quotient).collect()
 """
 
 
@@ -71,6 +77,14 @@ def test_the_exception_of_a_udf_is_the_message_and_its_traceback_is_in_the_stack
     error = live.submit(code, f"{code}:udf", context).json["result"]
     assert error["message"] == "ValueError: no price for 0"
     assert "line 3, in price" in error["stack"]
+
+
+@pytest.mark.skipif(not SPARK_4, reason="Spark 3.5 records no call sites")
+def test_the_error_of_a_column_names_the_line_that_created_it(live, context):
+    code = live.upload(CODE)
+    error = live.submit(code, f"{code}:divide", context).json["result"]
+    line = CODE.splitlines().index('    quotient = 1 / col("id")') + 1
+    assert re.search(rf'"__rtruediv__" was called from\n\S*{code}\.py:{line}\b', error["stack"])
 
 
 def test_a_stream_and_its_job_name_the_file_and_the_cause(live, context, file, tmp_path):
