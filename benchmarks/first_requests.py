@@ -81,7 +81,14 @@ def _measure(
     repeated = OverRest(bench, "&reuse=false").run(list(texts.values()))
     for responses in (*found.values(), repeated):
         check_equal(found[REST], responses)
-    again = Series(f"{label}: total, repeated", values=[sum(each.seconds for each in repeated)])
+    in_memory = Series(DUCKDB, values=[sum(each.seconds for each in found[DUCKDB])])
+    again = Series(
+        f"{label}: total, repeated",
+        "s",
+        (_at_most(1.15),),
+        in_memory,
+        [sum(each.seconds for each in repeated)],
+    )
     on_spark = [name for name, each in zip(texts, found[REST], strict=True) if each.engine != ACCELERATED]
     note = f"{label}: {len(texts) - len(on_spark)} of {len(texts)} accelerated. Not accelerated: {', '.join(on_spark) or 'none'}."
     return [loaded, *_series(found, list(texts), label), again, *peak_memory(bench, label)], [note]
@@ -104,7 +111,7 @@ def _series(found: Mapping[str, list[Response]], names: list[str], label: str) -
         for side, responses in found.items()
     }
     ours = totals.pop(REST)
-    goals = {DUCKDB: (_at_most(1.3),), SAIL: (_at_most(1),)}
+    goals = {DUCKDB: (_at_most(1.5), _at_most(1.3)), SAIL: (_at_most(1),)}
     compared = [
         Series(f"{label}: total, against {side}", "s", goals.get(side, ()), total, ours.values)
         for side, total in totals.items()
