@@ -96,7 +96,8 @@ def test_a_connection_reads_the_schema_that_it_uses(both):
         before = shaped_queries(both)
 
         def is_shaped(schema=schema, total=total, before=before):
-            assert rows(jdbc(both.owner, query, None, session=schema, state={**NEW, "schema": [schema]})) == [
+            text = f"{query} -- {next(numbers)}"  # the same shape, but no hit in the result cache
+            assert rows(jdbc(both.owner, text, None, session=schema, state={**NEW, "schema": [schema]})) == [
                 [total]
             ]
             return shaped_queries(both) > before
