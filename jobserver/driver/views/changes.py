@@ -13,7 +13,7 @@ from jobserver.driver.views.plans import Analysis, Change, ComputedVersion, Incr
 
 Records = Mapping[str, NamedObject | None]
 """The record of each source, by its lower-case name."""
-MERGEABLE_SHARE, UNMERGEABLE_SHARE, SMALL_BYTES = 1 / 32, 1 / 8, 256 * 1024
+MERGEABLE_SHARE, UNMERGEABLE_SHARE, SMALL_BYTES = 1 / 32, 1 / 16, 256 * 1024
 """Spark searches changed files for their groups. Above such a share of the sources, the accelerator recomputes all sooner."""
 SMALL_ROWS = 100_000
 """If a source grows by a quarter and so many rows, looking up their distinct values takes longer than counting all again."""

@@ -4,6 +4,7 @@ import pyspark
 import pytest
 
 from checkpoint.replicated import MAX_COMPUTED_ROWS
+from jobserver.driver.views.large_rows import SWEEP_INTERVAL
 from jobserver.jvm.build import scala_version
 from tests.integration.harness.driver_client import LIMIT, DriverProcess, Running, eventually
 
@@ -62,5 +63,9 @@ def test_a_large_view_is_current_while_the_store_is_unavailable_and_is_stored_la
         counts = [rows[0][0] for rows in expected]
         assert eventually(lambda: run(*reads) == expected and list(map(stored_rows, views)) == counts, LIMIT)
         assert run(*reads) == expected
+
+        assert any(tmp_path.rglob("computed-view-*")) == (settings != CLUSTER)
+        run(*(f"drop materialized view {name}" for name in views))
+        assert eventually(lambda: not any(tmp_path.rglob("computed-view-*")), 6 * SWEEP_INTERVAL)
     finally:
         process.stop()

@@ -223,6 +223,7 @@ def test_a_large_view_is_read_before_it_is_stored(running):
     write = "insert into mv_many values (5), (-1)"
     assert "/computed-view-" in running.value(JOB, "job:files_after", write=write, view="mv_large")
     assert run(running, "select count(*), sum(n), max_by(id, n) from mv_large") == [[[100_002, 100_003, 5]]]
+    run(running, "drop materialized view mv_large", "drop table mv_many")
 
 
 def test_rows_in_memory_are_filtered_before_an_expression_can_fail_and_are_sorted(running):
