@@ -233,7 +233,7 @@ class SparkViewPlan:
             added = self._of_new_rows(self.java.added, inputs, cast(Increment, change), "added")
             return self.local.union(previous.files[""], added) if previous else added
         old = (previous or self.load_state(cast(NamedObject, update.view))).state
-        fit = (lambda rows: rows) if self.local.isInMemory(old) else self._beside_files
+        fit: Callable[[Any], Any] = (lambda rows: rows) if self.local.isInMemory(old) else self._beside_files
         if isinstance(change, Increment) and not self.analysis.unmergeable:
             return self.java.merged(old, fit(self._added_groups(inputs, change)))
         keys = self._changed_keys(inputs, change)
