@@ -224,8 +224,8 @@ class Commits:
         # An overwrite that has read expired rows must not bring them back once they are in the history of a view.
         held.rows_since, made = None if changes.put else rows_since, [held]
         held.is_branch_tip = True
-        for each in (record, *changes.put):
-            if (previous := self._versions.held(each.name)) is not None:
+        for changed in (record, *changes.put):
+            if (previous := self._versions.held(changed.name)) is not None:
                 previous.is_branch_tip = False
         try:
             made += map(self._storage.segments.open, changes.put)

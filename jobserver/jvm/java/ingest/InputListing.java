@@ -49,7 +49,9 @@ public final class InputListing {
         }
         String sinkLog = this.pattern + "/_spark_metadata"; // lists the files that a Spark stream has committed
         if (!found.containsKey(this.pattern) && InputFile.stat(sinkLog, this.conf) != null) {
-            found.keySet().retainAll(this.inSparkLog(sinkLog, -1L, found, new HashSet()).keySet());
+            found.keySet()
+                    .retainAll(
+                            this.inSparkLog(sinkLog, -1L, found, new HashSet()).keySet());
         }
         for (Object path : found.keySet().toArray()) {
             if (this.known.get(path) == null && isLinkInto(InputFile.local((String) path), found)) {
@@ -112,7 +114,8 @@ public final class InputListing {
                 for (String line = lines.readLine(); line != null; line = lines.readLine()) {
                     JsonNode entry = NamedTables.JSON.readTree(line);
                     String path = new Path(URI.create(entry.required("path").asText())).toString();
-                    long seconds = entry.has("timestamp") ? entry.required("timestamp").asLong() / 1000L : -1L;
+                    long seconds =
+                            entry.has("timestamp") ? entry.required("timestamp").asLong() / 1000L : -1L;
                     if (wanted.get(path) != null
                             || hints.contains(path.substring(path.lastIndexOf('/') + 1))
                             || hints.contains(String.valueOf(seconds))) {
