@@ -49,8 +49,11 @@ def has_known_effect(text: str) -> bool:
 
 
 def scope_of(text: str, user: str, state: Mapping[str, Any], tables: Tables | None) -> str | None:
-    """What the sessions that share a query's plan have in common. None if it may use a definition of its own session."""
+    """What the sessions that share a query's plan have in common. None if it may use a definition of its own session.
+
+    `IDENTIFIER(…)` can assemble the name of such a definition from parts.
+    """
     names = {name.lower() for name in (*state["views"], *state["variables"])}
-    if state["made"] or state["removed"] or (names and names & words_in(text)):
+    if state["made"] or state["removed"] or (names and {*names, "identifier"} & words_in(text)):
         return None
     return json.dumps([user, state["settings"], state["schema"], tables])

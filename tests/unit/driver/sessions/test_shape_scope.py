@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from jobserver.driver.sessions.jdbc_session import JdbcSession
+from jobserver.driver.sessions.shape_scope import scope_of
 from tests.unit.driver.sessions.test_jdbc_session import Session
 
 QUERY = "select * from sales where id = 1"
@@ -82,3 +83,10 @@ def test_a_script_that_fails_may_have_changed_the_session(session):
     with pytest.raises(ZeroDivisionError):
         session.sql("begin set path = archive; select 1 / 0; end")
     assert session.shape_scope(QUERY, "ada", None) is None
+
+
+def test_a_query_that_can_assemble_the_name_of_a_temporary_view_shares_nothing():
+    text = "select * from IDENTIFIER('my' 'view') join sales"
+    state = {"views": {}, "variables": {}, "made": [], "removed": [], "settings": {}, "schema": "default"}
+    assert scope_of(text, "ada", state, None) is not None
+    assert scope_of(text, "ada", state | {"views": {"myview": ""}}, None) is None
