@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import shutil
 import threading
+import time
 import weakref
 from contextlib import suppress
 from dataclasses import dataclass
@@ -30,6 +31,8 @@ from jobserver.pyspark_compat import handles
 
 SWEEP_INTERVAL = 10.0
 """Seconds between two searches for files that are no longer used."""
+COLLECTION_INTERVAL = 60.0
+"""The minimum time between two requested garbage collections while a large view is in use, in seconds. Each pauses all queries."""
 
 
 @dataclass(slots=True)
@@ -39,6 +42,7 @@ class _Files:
     plan: weakref.ref[Any]
     version: LiveVersion | None
     sweeps: int = 0
+    was_collected: bool = False
 
 
 class LargeRows:
@@ -49,6 +53,7 @@ class LargeRows:
         self._accelerator = accelerator
         self._lock = threading.Lock()
         self._files: dict[Path, _Files] = {}
+        self._collect_at = 0.0
 
     @property
     def uses_files(self) -> bool:
@@ -87,22 +92,29 @@ class LargeRows:
         return plan
 
     def _sweep(self) -> None:
-        """A job may still have a DataFrame of replaced rows, which only the JVM's garbage collector can tell."""
-        context = self._spark.context
-        with self._lock, suppress(Py4JError, OSError):  # the JVM has ended
-            replaced = {folder: each for folder, each in self._files.items() if each.plan() is None}
-            for each in replaced.values():
-                if each.version is not None:
-                    self._accelerator.release(each.version)
-                each.version, each.sweeps = None, each.sweeps + 1
-            if any(
-                each.sweeps == 3 for each in replaced.values()
-            ):  # the JVM's own collections have not sufficed
-                handles.jvm(context).System.gc()
-            referenced = java_classes.named(context, "References").locations()
-            for folder in replaced:
-                if folder.name not in referenced:
-                    shutil.rmtree(folder, ignore_errors=True)
-                    del self._files[folder]
+        with self._lock:
+            with suppress(Py4JError, OSError):  # the next sweep tries again
+                self._remove_unused()
             if self._files:
                 start_timer(SWEEP_INTERVAL, self._sweep)
+
+    def _remove_unused(self) -> None:
+        """A job may still have a DataFrame of replaced rows, which only the JVM's garbage collector can tell."""
+        context = self._spark.context
+        replaced = {folder: each for folder, each in self._files.items() if each.plan() is None}
+        for each in replaced.values():
+            if each.version is not None:
+                self._accelerator.release(each.version)
+            each.version, each.sweeps = None, each.sweeps + 1
+        overdue = [each for each in replaced.values() if each.sweeps >= 3 and not each.was_collected]
+        may_collect = time.monotonic() >= self._collect_at or len(replaced) == len(self._files)
+        if overdue and may_collect:  # the JVM's own collections have not sufficed
+            handles.jvm(context).System.gc()
+            self._collect_at = time.monotonic() + COLLECTION_INTERVAL
+            for each in overdue:
+                each.was_collected = True
+        referenced = java_classes.named(context, "References").locations()
+        for folder in replaced:
+            if folder.name not in referenced:
+                shutil.rmtree(folder, ignore_errors=True)
+                del self._files[folder]
