@@ -32,7 +32,7 @@ from jobserver.pyspark_compat import handles
 SWEEP_INTERVAL = 10.0
 """Seconds between two searches for files that are no longer used."""
 COLLECTION_INTERVAL = 60.0
-"""The minimum time between two requested garbage collections while a large view is in use, in seconds. Each pauses all queries."""
+"""Seconds between two requested garbage collections while a large view is in use. Each one pauses all queries."""
 
 
 @dataclass(slots=True)
