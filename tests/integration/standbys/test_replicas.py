@@ -219,7 +219,7 @@ def test_a_replica_computes_stale_views_and_reveals_nothing_of_their_definitions
         assert not any(hidden in json.dumps(profile) for hidden in ("plays", "passcode", "987654"))
 
 
-def test_a_replica_passes_on_a_view_that_fails_or_is_too_large_for_its_memory(live, busy_owner):
+def test_a_replica_computes_a_large_view_and_passes_on_one_that_fails(live, busy_owner):
     load(live, "sizes", 1)
     sql(live, "create materialized view large as select explode(sequence(0, id)) n from sizes")
 
@@ -234,14 +234,14 @@ def test_a_replica_passes_on_a_view_that_fails_or_is_too_large_for_its_memory(li
     def has_failed(reply):
         assert "could not be brought up to date" in json.dumps(reply)
 
-    for size, check in (100_000, is_right), (2**40, has_failed):
-        _, reply = live.eventually(
-            partial(ask, size, check), lambda asked: "returnedAttempts" in live.job(asked[0])
-        )
-        assert "replica" not in reply
+    live.eventually(partial(ask, 100_000, is_right), lambda asked: "replica" in asked[1])
+    _, reply = live.eventually(
+        partial(ask, 2**40, has_failed), lambda asked: "returnedAttempts" in live.job(asked[0])
+    )
+    assert "replica" not in reply
 
 
-def test_a_replica_passes_on_a_sorted_view_with_few_but_wide_rows(live, busy_owner):
+def test_a_replica_computes_a_sorted_view_with_few_but_wide_rows(live, busy_owner):
     load(live, "widths", 1)
     rows_of_2_kb = (
         "select id, n, repeat('x', 2000) text from widths lateral view explode(sequence(1, 40000)) as n"
@@ -252,10 +252,10 @@ def test_a_replica_passes_on_a_sorted_view_with_few_but_wide_rows(live, busy_own
     def ask():
         sql(live, f"insert into widths values ({next(ids)}, 0)")
         reply = submit(live, "select count(*) from wide").json
-        assert (rows(reply), reply.get("replica")) == ([[40_000]], None)
-        return live.job(live.get("/jobs?limit=1")[0]["jobId"])
+        assert rows(reply) == [[40_000]]
+        return reply
 
-    live.eventually(ask, lambda job: "returnedAttempts" in job)
+    live.eventually(ask, lambda reply: "replica" in reply)
 
 
 def test_the_owner_refreshes_a_view_that_is_far_behind(live, busy_owner):
