@@ -28,8 +28,10 @@ from jobserver.driver.jvm import bytecode_patches, java_classes
 from jobserver.driver.jvm.jvm import Jvm, JvmFailed
 from jobserver.driver.spark import stored_rows, ui, yarn_files
 from jobserver.driver.spark.added_files import AddedFiles
-from jobserver.driver.spark.executors import Executors, executors_of
+from jobserver.driver.spark.executors import ClusterExecutors, Executors
 from jobserver.driver.spark.isolation import Isolation, isolate_jobs
+from jobserver.driver.spark.masters import standalone_masters
+from jobserver.driver.spark.standalone import StandaloneExecutors
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model.contexts.packages import PACKAGES
 from jobserver.pyspark_compat import handles, java_lookups
@@ -142,7 +144,7 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     context = root.sparkContext
     _skip_hidden_log_messages(handles.jvm(context))
     return Spark(
-        root, context, JavaClasses.look_up(context), executors=executors_of(context), isolation=isolation
+        root, context, JavaClasses.look_up(context), executors=_executors_of(context), isolation=isolation
     )
 
 
@@ -171,6 +173,15 @@ def _skip_hidden_log_messages(jvm: Any) -> None:
 def is_local(master: str) -> bool:
     """Whether the master URL selects local mode, in which the executor runs in the driver's JVM."""
     return master.partition("[")[0] == "local"
+
+
+def _executors_of(context: Any) -> Executors:
+    """On a cluster, this starts the threads that monitor the executors."""
+    if handles.java_context(context).sc().isLocal():
+        return Executors()
+    executors = (StandaloneExecutors if standalone_masters(context.master) else ClusterExecutors)(context)
+    executors.start()
+    return executors
 
 
 def _add_executor_plugin(config: DriverConfig) -> None:

@@ -39,6 +39,17 @@ public final class SparkInternals {
     public static final Name TOKEN_UPDATE =
             type(".scheduler.cluster.CoarseGrainedClusterMessages$UpdateDelegationTokens");
 
+    // The registration with a standalone master
+    public static final Name STANDALONE_CLIENT = field(".scheduler.cluster.StandaloneSchedulerBackend", "client");
+    public static final Name CLIENT_ENDPOINT = field(".deploy.client.StandaloneAppClient", "endpoint");
+    public static final Name APPLICATION = field(".deploy.client.StandaloneAppClient", "appDescription");
+    public static final Name EXECUTOR_ARGUMENTS = field(".deploy.Command", "arguments");
+    public static final Name REGISTRATION = type(".deploy.DeployMessages$RegisterApplication");
+    public static final Name UNREGISTRATION = type(".deploy.DeployMessages$UnregisterApplication");
+    public static final Name MASTER_STATE_REQUEST = type(".deploy.DeployMessages$RequestMasterState$");
+    public static final Name MASTER_STATUS = field(".deploy.DeployMessages$MasterStateResponse", "status");
+    public static final Name MASTER_APPLICATIONS = field(".deploy.DeployMessages$MasterStateResponse", "activeApps");
+
     // Sessions
     public static final Name SESSION_STATE = field(".sql.classic.SparkSession|.sql.SparkSession", "sessionState");
     public static final Name PARENT_STATE = field(".sql.classic.SparkSession|.sql.SparkSession", "parentSessionState");
