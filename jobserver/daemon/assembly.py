@@ -284,7 +284,7 @@ def _service(
         pool,
         writes,
         ports.trouble,
-        lambda: certificate_expiry_warnings(settings, store.now()),
+        lambda: certificate_expiry_warnings(settings, store.now()) + replicas.warnings(me),
     )
     fits_pool = partial(_fits_pool, DefaultCores(settings, ports.pod_settings))
     sources = Sources(

@@ -87,9 +87,10 @@ class Offers:
         return Confirmation(manifest, is_readable=manifest is not None)
 
     def _kill_orphans(self) -> None:
-        """Nobody can record the result of a query whose server has disconnected."""
+        """Nobody can record the result of a query whose server has disconnected. Without executors, the owner must run it."""
+        is_starved = self._driver.spark.executors.missed() is not None
         for ref, connection in list(self._services.requesters.items()):
-            if not connection.open:
+            if is_starved or not connection.open:
                 self._services.runner.kill(ref)
 
     def _settings(self, context: ContextRef | None) -> str:

@@ -8,6 +8,10 @@ from typing import Any
 
 WINDOW = 60
 """A query is recent for this many seconds."""
+MAX_UNABLE = 15.0
+"""A replica is reported after it has been unable to run queries for this many seconds."""
+MAX_LAG = 60.0
+"""A replica is reported if its lag exceeds this many seconds."""
 MAX_COMMITS = 600
 """How many unread commits are remembered for one replica. The oldest ones are kept, because they determine the lag."""
 

@@ -93,6 +93,19 @@ class ReplicaDirectory:
         """The same for one server's replicas, each with its context's name."""
         return [(one.name, one.status[server]) for one in self.contexts.values() if server in one.status]
 
+    def warnings(self, server: str) -> list[str]:
+        """A message for each replica that answers no queries, on the server that runs it and on the context's owner."""
+        owned = {
+            context_id for context_id, owner in self._coordination.owners.items() if owner.server == server
+        }
+        return [
+            f"the replica of context {one.name} on server {link.server} answers no queries: {trouble}"
+            for one in self.contexts.values()
+            for link in one.links.values()
+            if link.server is not None and (trouble := link.trouble())
+            if link.server == server or one.context_id in owned
+        ]
+
     async def progress(self, job: JobRecord) -> JobProgress | None:
         """The progress of a query that a replica is running, if that replica responds."""
         with contextlib.suppress(JobServerError):

@@ -12,7 +12,7 @@ from jobserver.model import AttemptOutcome, AttemptRef
 from jobserver.model.messages.events import AttemptAccepted, AttemptFinished, Event
 from jobserver.model.messages.replies import Offer
 from jobserver.model.messages.requests import Kill, OfferQuery, RunOnReplica
-from jobserver.model.replica_status import Lag
+from jobserver.model.replica_status import MAX_LAG, MAX_UNABLE, Lag
 from jobserver.owner.jobs.delivery import RUN_TIMEOUT
 from jobserver.owner.profiles import ProfileCollector
 
@@ -37,6 +37,7 @@ class QueryLink:
         self.listed_at = self.found_at = now()
         self.report: Offer | None = None
         self.lag = Lag()
+        self._able_at = now()
         self._missed_at = 0.0
         self._responded_at = -math.inf
         self._running: dict[AttemptRef, tuple[asyncio.Future[AttemptOutcome], Callable[[], None]]] = {}
@@ -66,7 +67,17 @@ class QueryLink:
         if offer.jvm_silence >= MAX_JVM_SILENCE:
             return None
         self._responded_at = now()
+        if offer.able:
+            self._able_at = self._responded_at
         return offer
+
+    def trouble(self) -> str | None:
+        """Why this replica has not been answering queries, if that had lasted too long at its last ping."""
+        if self.listed_at - self._able_at >= MAX_UNABLE:
+            if self.listed_at - self._responded_at >= MAX_UNABLE:
+                return "its driver does not respond to this server"
+            return "it has no executors or has not read the checkpoint; check the free cores and memory of the Spark cluster"
+        return "it is far behind the checkpoint; see its driver's log" if self.lag.seconds > MAX_LAG else None
 
     async def responds(self, timeout: float) -> bool:
         """Whether the driver has just responded, or does so in time."""
