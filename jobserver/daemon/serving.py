@@ -160,6 +160,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
             "troubles": parts.connectivity.run(),
             "damage": core.service.health_monitor.damage.run(),
             "writes": core.writes.run(),
+            "stalls": core.service.health_monitor.stalls.run(),
             "keys": core.peer_handlers.keys.run(),
             "timeline": core.timeline.run(),
             "sessions": core.session_rounds.run(),

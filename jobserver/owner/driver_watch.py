@@ -48,6 +48,8 @@ class DriverWatch:
         self._recording: asyncio.Task[None] | None = None
         self.evicted: str | None = None  # the ID of the last driver that reported the eviction of its pod
         self.starved: Starved | None = None
+        self.has_executors = True
+        self.jobs: tuple[str, ...] | None = None
         self.data: dict[str, Any] | None = None
         self.changed_at: Mapping[str, float] = {}  # named object -> Unix time of its last change
 
@@ -55,6 +57,7 @@ class DriverWatch:
         """Pings the driver until the connection closes. Abandons a driver that stops responding or cannot stop killed jobs."""
         limit = self._times.driver_timeout
         self.stuck_jobs, self.starved, self.memory = 0, None, {}
+        self.has_executors, self.jobs = True, None
         # for an adopted driver, skip the checkpoint errors in the first report, because the previous owner has counted them
         self._counted = None if takeover.how == "adopted" else {}
         while not takeover.link.closed:
@@ -91,6 +94,7 @@ class DriverWatch:
             stuck = status.abandoned
             self.data, self.changed_at = status.data, status.changed_at
             why = status.no_executors
+            self.has_executors, self.jobs = status.has_executors and not why, status.jobs
             told = f"context {takeover.context.name} has no executors: {why}"
             self.starved = Starved(self._context_id, told) if why else None
         return max(silence, now() - takeover.link.heard_at), stuck

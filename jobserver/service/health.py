@@ -27,6 +27,7 @@ from jobserver.model.listing import JobQuery
 from jobserver.owner.registry import ContextRegistry
 from jobserver.service.damage import DamageMonitor
 from jobserver.service.freshness import stream_warnings
+from jobserver.service.stalls import StallMonitor
 from jobserver.standby.pool import DriverPool
 from jobserver.standby.redundancy import redundancy_warnings
 from jobserver.store.metadata import Metadata
@@ -38,9 +39,11 @@ LISTING_TIMEOUT = 2.0
 TEST_WRITE_INTERVAL = 4.0
 """Interval between test writes to the checkpoint store and the server's directory, in seconds."""
 S3_TEST_WRITE_INTERVAL = 60.0
-"""The interval for S3 while no call fails. It is longer because each write is billed, and may leave an object version."""
+"""The interval for S3 while no call fails and no job is queued. Each write is billed, and may leave an object version."""
 TEST_WRITE_TIMEOUT = 15.0
 """A test write that takes longer than this many seconds is reported as a problem."""
+SLOW_WRITE = 2.0
+"""While test writes take longer than this many seconds, jobs are assumed to be waiting for the store."""
 CONTENT = b"written to see whether the store takes data\n"
 _SO = "updates of named objects, large results and uploads fail"
 _CAUSES = {
@@ -98,6 +101,8 @@ class HealthMonitor:
         self._requesting: asyncio.Task[str | None] | None = None
         self._requested_at = 0.0
         self.damage = DamageMonitor(store, files)
+        self.stalls = StallMonitor(me, store, registry, lambda: writes.is_slow)
+        writes.are_jobs_waiting = self.stalls.are_jobs_waiting
         self.yarn_warnings: Callable[[], list[str]] = list
 
     async def health(self) -> Health:
@@ -129,7 +134,7 @@ class HealthMonitor:
             parts += [
                 text for controller in self._registry.owned() if (text := controller.watch.storage_trouble)
             ]
-        parts += [*self.damage.lost, *self.damage.damaged]
+        parts += [*self.damage.lost, *self.damage.damaged, *self.stalls.problems]
         for controller in self._registry.holding():
             parts += stream_warnings(controller.streams.context_name, controller.streams.all())
             if controller.jobs is not None:
@@ -367,9 +372,11 @@ class WriteProbe:
         self._clock = clock
         self._found: str | None = None
         self._begun: float | None = None
+        self._duration = 0.0
         self._server_dir = server_dir
         self._checked_at, self._failures_seen = -math.inf, 0
         self.failures: Callable[[], int] = int
+        self.are_jobs_waiting: Callable[[], bool] = bool
         self.store_full = False
         self.server_dir_trouble: str | None = None
 
@@ -384,6 +391,12 @@ class WriteProbe:
             )
         return self._found
 
+    @property
+    def is_slow(self) -> bool:
+        """Whether the current or the last test write has been slow, or has failed."""
+        waited = 0.0 if self._begun is None else self._clock() - self._begun
+        return self._found is not None or max(waited, self._duration) > SLOW_WRITE
+
     async def run(self) -> None:
         while True:
             try:
@@ -396,7 +409,7 @@ class WriteProbe:
             await asyncio.sleep(TEST_WRITE_INTERVAL)
 
     def _is_due(self) -> bool:
-        if self._found is not None or not self._files.url(self._folder).startswith("s3a:"):
+        if self.is_slow or self.are_jobs_waiting() or not self._files.url(self._folder).startswith("s3a:"):
             return True
         before, self._failures_seen = self._failures_seen, self.failures()
         return before != self._failures_seen or self._clock() - self._checked_at >= S3_TEST_WRITE_INTERVAL
@@ -417,11 +430,13 @@ class WriteProbe:
 
     async def poll(self) -> None:
         """Runs one check. It has no timeout, so it waits for as long as the store hangs."""
-        before, self._begun = self._found, self._clock()
+        before, began = self._found, self._clock()
+        self._begun = began
         try:
             self._found = await asyncio.to_thread(self._try)
         finally:
             self._begun, self._checked_at = None, self._clock()
+            self._duration = self._checked_at - began
         if self._found is not None and before is None:
             log.warning("%s", self._found)
         elif self._found is None and before is not None:

@@ -81,6 +81,7 @@ class FakeDriver:
         """Attempts that it refuses as begun before, whatever it holds."""
         self.alive = False
         self.abandoned = 0
+        self.has_executors = True
         self.unanswered = 0
         self.lose_replies_to: set[type[Request]] = set()
         self.die_after: set[type[Request]] = set()
@@ -338,6 +339,8 @@ class FakeDriver:
             streams=streams,
             stream_tables=self.stream_tables,
             standby=standby,
+            has_executors=self.has_executors,
+            jobs=tuple(attempt.job_id for attempt, outcome in self.jobs.items() if outcome is None),
         )
 
     def _on_stop_query(self, request, writer):

@@ -91,6 +91,21 @@ class Admission:
         self._occupy(chosen)
         return chosen.job_id
 
+    def next_beyond_limit(self, is_eligible: Callable[[str], bool]) -> str | None:
+        """Like `next`, but ignores `max_jobs`, and considers only the jobs whose ID `is_eligible` accepts."""
+        entries = [
+            entry
+            for job_id, entry in self._entries.items()
+            if job_id not in self.running
+            and not self.holds_back(job_id)
+            and is_eligible(job_id)
+            and self._has_room(entry.by)
+        ]
+        if (chosen := min(entries, key=self._place, default=None)) is None:
+            return None
+        self._occupy(chosen)
+        return chosen.job_id
+
     def isolate(self, suspects: Iterable[str], prime_suspects: frozenset[str] = frozenset()) -> None:
         """Makes the jobs in `suspects` run one at a time, in the given order, before all others. An empty list ends isolation."""
         known = [job_id for job_id in suspects if job_id in self._entries]

@@ -177,6 +177,20 @@ class ContextJobs:
         """Starts no more jobs until `open_gate` is called. New jobs wait in the queue."""
         self._open = False
 
+    def set_stalled(self, is_stalled: bool) -> None:
+        """Opens the spare slots while the checkpoint store or the executors are unavailable, and closes them afterwards."""
+        if is_stalled != self.table.spare.is_stalled:
+            self.table.spare.is_stalled = is_stalled
+            log.info("context %s: spare slots are %s", self.context.name, "open" if is_stalled else "closed")
+            self._start_next()
+
+    def is_held_back(self, job_id: str) -> bool:
+        """Whether a job is in this owner's queue, and cannot start because of a limit or another job."""
+        job, admission = self._with_waiting(job_id), self.table.admission
+        if not self._open or job is None or job.waiting is None:
+            return False
+        return job.waiting.reason != "slot" or len(admission.running) >= admission.max_jobs
+
     @property
     def steady(self) -> bool:
         """Whether `BACKLOG_GRACE` seconds have passed since jobs were allowed to start again after a takeover or a move."""
@@ -223,6 +237,8 @@ class ContextJobs:
         job_id = new.record.id
         if tracked := self._tracked(new.record):
             new = replace(new, record=tracked)
+        if (limit := self.table.spare.queue_limit(new.record, new.queue_limit)) != new.queue_limit:
+            new = replace(new, queue_limit=limit)
         if (
             self._open
             and self._cache_lookup.worth_trying(new.record.spec)

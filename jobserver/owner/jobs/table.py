@@ -16,6 +16,7 @@ from jobserver.model.cells import cell_of, is_cell
 from jobserver.owner.jobs.admission import Submitter
 from jobserver.owner.jobs.isolation import Isolation
 from jobserver.owner.jobs.restart_policy import moves_freely
+from jobserver.owner.jobs.spare_slots import SpareSlots
 from jobserver.owner.jobs.team_slots import TeamSlots
 from jobserver.owner.jobs.turns import Turns
 
@@ -33,6 +34,7 @@ class JobTable:
         self.admission = self.teams.admission
         self.isolation = Isolation(self.admission, freed)
         self.turns = Turns()
+        self.spare = SpareSlots(self.admission, self.rows)
         self._freed = freed
         self._released = asyncio.Event()
         self._streaming: AbstractSet[AttemptRef] = frozenset()
@@ -112,7 +114,7 @@ class JobTable:
             for job_id in self.turns.due():
                 job = self.rows[job_id]
                 self.admission.arrive(job_id, priority=job.spec.priority, by=_by(job))
-        return self.admission.next()
+        return self.admission.next() or self.spare.next()
 
     def hold(self, job_id: str, team: str) -> None:
         """Puts a job back into the queue because its team is at its limit, and frees its slot."""
@@ -124,6 +126,7 @@ class JobTable:
         """Removes the job, and frees its slot or its place in the queue."""
         self.admission.release(job_id)
         self.turns.release(job_id)
+        self.spare.forget(job_id)
         self._cancel_backoff(job_id)
         self._released.set()
         self.rows.pop(job_id, None)

@@ -15,7 +15,7 @@ from checkpoint.files import FileStore
 from checkpoint.stores.local import LocalFiles
 from ha.coordination import Link
 from jobserver.service import health as health_module
-from jobserver.service.health import TEST_WRITE_TIMEOUT, HealthMonitor, WriteProbe
+from jobserver.service.health import SLOW_WRITE, TEST_WRITE_TIMEOUT, HealthMonitor, WriteProbe
 from tests.fakes.files import Fault, FaultyFiles
 
 LIMIT = 10.0
@@ -203,3 +203,19 @@ async def test_s3_is_tested_once_a_minute_and_after_a_failed_call(
     assert not watch._is_due()
     now[0] = health_module.S3_TEST_WRITE_INTERVAL
     assert watch._is_due()
+
+
+async def test_the_store_counts_as_slow_until_a_test_write_is_quick_again(faulty: FaultyFiles) -> None:
+    now = [0.0]
+    watch = WriteProbe(faulty, "s1", lambda: now[0])
+    held = faulty.hold("write_new", layout.PROBES)
+    poll = asyncio.create_task(watch.poll())
+    await asyncio.to_thread(held.reached.wait, LIMIT)
+    seen = [watch.is_slow]
+    now[0] = SLOW_WRITE + 1
+    seen.append(watch.is_slow)
+    held.release()
+    await poll
+    seen.append(watch.is_slow)
+    await watch.poll()
+    assert [*seen, watch.is_slow] == [False, True, True, False]
