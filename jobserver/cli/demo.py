@@ -18,8 +18,10 @@ from jobserver.cli.up import Stopped, announce, base_sections, ending_signals, r
 from jobserver.drills.catalog import DRILLS, named
 from jobserver.drills.runner import DrillPlan
 from jobserver.local import small_disk
+from jobserver.local.java import find_java
 from jobserver.local.layout import Layout
 from jobserver.local.ports import free_row
+from jobserver.local.spark_cluster import LocalSpark
 from jobserver.local.up import Plan
 from jobserver.model.drills import Fault
 from jobserver.model.errors import LocalPartFailed
@@ -53,14 +55,24 @@ def run(
             f"{directory} contains the data of another cluster. The demo requires an empty directory."
         )
     folder = directory or Path(tempfile.mkdtemp(prefix="jobserver-drill-"))
-    plan = Plan(folder, servers, port or free_row(servers), sections(standby), tls=tls, zones=zones)
+    started = {one.starts for one in order.programme.drills if one.starts}
+    plan = Plan(
+        folder,
+        servers,
+        port or free_row(servers),
+        sections(standby),
+        hdfs="HDFS" in started,
+        tls=tls,
+        zones=zones,
+    )
     code = None
     typer.echo(f"Starting ZooKeeper and {servers} servers in {folder} …")
     try:
         with ending_signals(), _with_small_disk(plan, order.programme) as placed, running(placed) as cluster:
             urls = [server.url for server in cluster.picture.servers]
-            with supervised(cluster):
+            with supervised(cluster), _with_spark(folder, needed="Spark" in started) as spark:
                 client = drill.reached(urls, order.patience, cluster.ca)
+                client.spark, client.started = spark, started
                 client.disaster = LocalDisaster(cluster, client) if directory is None and not tls else None
                 code = drill.run(client, order)
             if keep:
@@ -76,9 +88,22 @@ def run(
 
 
 @contextlib.contextmanager
+def _with_spark(folder: Path, *, needed: bool) -> Iterator[LocalSpark | None]:
+    if not needed:
+        yield None
+        return
+    spark = LocalSpark(folder.absolute() / "spark", find_java().command)
+    try:
+        spark.start()
+        yield spark
+    finally:
+        spark.stop()
+
+
+@contextlib.contextmanager
 def _with_small_disk(plan: Plan, programme: DrillPlan) -> Iterator[Plan]:
     """Puts the checkpoint store on a file system of its own, if a drill will fill it and the machine allows the mount."""
-    if all(one.needs is not Fault.FILL_STORE for one in programme.drills or DRILLS):
+    if plan.hdfs or all(one.needs is not Fault.FILL_STORE for one in programme.drills or DRILLS):
         yield plan
         return
     disk = Layout(plan.directory.absolute()).small_disk

@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 from difflib import get_close_matches
 from functools import partial
 from random import Random
+from typing import Literal
 
-from jobserver.drills import full_disk
+from jobserver.drills import full_disk, stalls
 from jobserver.drills.checker import NO_ERROR, RetryReason
 from jobserver.drills.nemesis import IDLE, Nemesis
 from jobserver.model.drills import Fault
@@ -41,6 +42,8 @@ class Drill:
     restores: bool = False
     """Whether the whole cluster is backed up and restored before the fault. Only a temporary cluster allows that."""
     needs_zones: bool = False
+    starts: Literal["HDFS", "Spark"] | None = None
+    """The servers that the temporary cluster starts for this drill."""
 
 
 def _local(fault: Fault, breaks: str, promise: str, words: str, excused: str = NO_ERROR) -> Drill:
@@ -169,11 +172,30 @@ POD_DRILLS = (
     ),
 )
 """The drills that exist only for drivers in their own pods."""
+STALL_DRILLS = (
+    Drill(
+        "freeze-store",
+        "freezes HDFS while inserts take all slots (--local, only if named)",
+        "no query of a loaded table or its view fails",
+        stalls.freeze_store,
+        excused="(?i)checkpoint|StoreUnavailable",
+        starts="HDFS",
+    ),
+    Drill(
+        "restart-spark-master",
+        "restarts a standalone Spark master and its worker (--local, only if named)",
+        "accelerated queries continue, and the driver and its standby get executors again",
+        stalls.restart_spark_master,
+        settings={"standby": "hot", "num-cpu-cores": "1", "memory-per-node": "512m"},
+        starts="Spark",
+    ),
+)
+"""The drills that need further servers. They run only if they are named."""
 
 
 def named(names: Sequence[str]) -> list[Drill]:
     """The drills with these names. Raises BadRequest."""
-    known = {drill.name: drill for drill in (*DRILLS, *POD_DRILLS)}
+    known = {drill.name: drill for drill in (*DRILLS, *STALL_DRILLS, *POD_DRILLS)}
     for name in names:
         if name not in known:
             near = "".join(f" Did you mean {one}?" for one in get_close_matches(name, known, 1))

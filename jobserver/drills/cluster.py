@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 from jobserver.client.core import Refused, Response, Send, checked
-from jobserver.drills.disaster import Disaster
+from jobserver.drills.disaster import Disaster, SparkCluster
 from jobserver.drills.kubernetes import Kubernetes
 from jobserver.drills.workload import Exchange
 from jobserver.model.errors import FaultRefused, TimedOut, Unavailable
@@ -35,6 +35,9 @@ class Cluster:
         self.away: set[str] = set()
         self.kubernetes: Kubernetes | None = None
         self.disaster: Disaster | None = None
+        self.spark: SparkCluster | None = None
+        self.started: Collection[str] = ()
+        """The values of `Drill.starts` that the temporary cluster has."""
         self.exchange = exchange
         self.patience = patience
         self._turns = itertools.count()

@@ -1,14 +1,27 @@
-"""What the drill `restore` needs besides the REST API. `jobserver/backup/drill.py` implements it for a temporary cluster."""
+"""What drills need besides the REST API. `backup/drill.py` and `local/spark_cluster.py` implement it for a temporary cluster."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from typing import Protocol
+from typing import Any, Protocol
 
 from jobserver.drills.checker import Place
 from jobserver.drills.workload import Task
 from jobserver.model.drills import Check
+
+
+class SparkCluster(Protocol):
+    """A standalone master with one worker. `applications` are as the master's web UI lists them."""
+
+    @property
+    def url(self) -> str: ...
+
+    def start(self) -> None: ...
+
+    def stop(self) -> None: ...
+
+    def applications(self) -> list[dict[str, Any]]: ...
 
 
 class Disaster(Protocol):

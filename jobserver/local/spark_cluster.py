@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import os
+import socket
 import sys
 from collections.abc import Mapping
 from contextlib import closing
@@ -13,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from jobserver.jars.locations import spark_jars
-from jobserver.local.ports import LOOPBACK, busy_ports, free_ports
+from jobserver.local.ports import LOOPBACK, free_ports
 from jobserver.local.processes import Child, end_all, session_of, start, wait_until
 from jobserver.model.errors import LocalPartFailed
 
@@ -55,8 +56,8 @@ class LocalSpark:
     def start_master(self) -> None:
         """Returns when the master listens. Raises LocalPartFailed."""
         self.master = master = self._launch("master", "master.Master", self.ports)
-        wait_until(lambda: not master.running or len(busy_ports(self.ports)) == 2, START_TIMEOUT)
-        if len(busy_ports(self.ports)) < 2:
+        wait_until(lambda: not master.running or self._listens(), START_TIMEOUT)
+        if not self._listens():
             raise LocalPartFailed(f"The Spark master did not start: {master.last_words()}")
 
     def start_worker(self, cores: int) -> None:
@@ -81,6 +82,10 @@ class LocalSpark:
         self.stop_master()
         while self.workers:
             _kill(self.workers.pop())
+
+    def _listens(self) -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex((LOOPBACK, self.ports[1])) == 0
 
     def _launch(self, name: str, main_class: str, ports: list[int], *options: str) -> Child:
         self.directory.mkdir(parents=True, exist_ok=True)

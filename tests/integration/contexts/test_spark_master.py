@@ -20,7 +20,7 @@ pytestmark = [
     ),
 ]
 
-SECURE = {"spark.authenticate": "true", "spark.authenticate.secret": "secret of the test"}
+SECURE = {"spark.authenticate": "true", "spark.authenticate.secret": "secret-of-the-test"}
 JOB = """
 def run(spark, env, config):
     numbers = spark.sparkContext.parallelize(range(4), 2).map(lambda n: (n % 2, n))
