@@ -248,6 +248,7 @@ def _service(
         return from_settings.jobs_settings(settings, context).max_jobs
 
     replicas = ReplicaDirectory(store, coordination, owners, ports.connect, max_jobs)
+    replicas.is_store_slow = lambda: writes.is_slow
 
     def answered(job: JobRecord) -> None:
         registry.queries.add(job.engine)

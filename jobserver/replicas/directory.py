@@ -70,6 +70,7 @@ class ReplicaDirectory:
         self._servers = servers
         self._connect = connect
         self._max_jobs = max_jobs
+        self.is_store_slow: Callable[[], bool] = bool
         self.contexts: dict[str, ContextDrivers] = {}
 
     async def run(self) -> None:
@@ -149,6 +150,7 @@ class ReplicaDirectory:
         if (drivers := self.contexts.get(context.id)) is None:
             is_steady: Callable[[], Awaitable[bool]] = partial(self._servers.call, IsSteady(context.id))
             drivers = self.contexts[context.id] = ContextDrivers(context.id, self._store, is_steady)
+            drivers.is_store_slow = self.is_store_slow
         drivers.name, drivers.max_jobs = context.name, self._max_jobs(context)
         servers = [server.id for server in self._coordination.servers.values() if context.id in server.hot]
         await asyncio.gather(

@@ -28,6 +28,8 @@ PATIENCE = 0.1
 """How long the owner or a driver may take to respond to a check while it has a new query, in seconds."""
 STORE_TIMEOUT = 2.0
 """How long a replica may take to confirm a manifest in the checkpoint store, in seconds."""
+STALL_PATIENCE = 2.0
+"""While the checkpoint store is slow, a replica that takes this many seconds for a query is assumed to wait for the store."""
 CANDIDATES = 2
 """How many replicas are compared for one query. They are drawn at random, so that the cost does not grow with their number."""
 OWNER_CHECK_INTERVAL = 5.0
@@ -64,6 +66,8 @@ class ContextDrivers:
         self.backlog = Backlog()
         self.status: dict[str, ReplicaStatus] = {}
         """The status of each replica, by server ID."""
+        self.is_store_slow: Callable[[], bool] = bool
+        self._are_replicas_stalled = False
         self._store = store
         self._is_steady = is_steady
         self._chance = Random(context_id)
@@ -77,11 +81,14 @@ class ContextDrivers:
         """Returns None if the owner should run the query. Raises StoreUnavailable."""
         responsive = [link for link in self.links.values() if not link.silent]
         replicas = [link for link in responsive if link.server is not None]
+        self._are_replicas_stalled = self._are_replicas_stalled and self.is_store_slow()
         if not replicas:
             return None
         interval = OWNER_CHECK_INTERVAL if self._owner_available else CHECK_INTERVAL
         if now() - self._owner_checked_at >= interval:
             self._check_owner()
+        if self._are_replicas_stalled and self._owner_available and not avoid_owner:
+            return None
         asked = self._chance.sample(replicas, min(len(replicas), CANDIDATES))
         asked += [link for link in responsive if link.server is None]
         replies = await asyncio.gather(*(link.offer(OfferQuery(words), OFFER_TIMEOUT) for link in asked))
@@ -119,6 +126,16 @@ class ContextDrivers:
         # Read the settings last. If they are still the replica's, the manifest's writer has followed the rules for replicas.
         context = await self._store.context(self.context_id)
         return route if context is not None and driver_digest(context.settings) == offer.settings else None
+
+    async def replica_responds(self, replica: QueryLink, began: float, patience: float) -> bool:
+        """Whether a replica should keep an attempt. It may need the store for data that the owner has already loaded.
+
+        After one attempt has stalled, all queries go to the owner until the store recovers.
+        """
+        if now() - began >= STALL_PATIENCE and self._owner_available and self.is_store_slow():
+            self._are_replicas_stalled = True
+            return False
+        return await replica.responds(patience)
 
     async def owner_responds(self, patience: float) -> bool:
         """Whether the owner and its driver respond within `patience` seconds. If not, new queries avoid them."""

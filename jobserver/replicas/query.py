@@ -236,7 +236,8 @@ class Query:
         attempt = asyncio.create_task(route.replica.run(request, partial(_set, self.reached[Until.ACCEPTED])))
         lease = _Lease(self._store, job, attempt)
         try:
-            await _watch(attempt, began, route.replica.responds, self.reached[Until.ENDED])
+            responds = partial(self._drivers.replica_responds, route.replica, began)
+            await _watch(attempt, began, responds, self.reached[Until.ENDED])
             if lease.timed_out:
                 text = f"Job {job.id} exceeded its time limit of {job.spec.time_limit:g} s"
                 error = ErrorInfo(text, "jobserver.TimeLimitExceeded")

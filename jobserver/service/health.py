@@ -393,9 +393,9 @@ class WriteProbe:
 
     @property
     def is_slow(self) -> bool:
-        """Whether the current or the last test write has been slow, or has failed."""
+        """Whether the current or the last test write has been slow, or has failed although the store is not full."""
         waited = 0.0 if self._begun is None else self._clock() - self._begun
-        return self._found is not None or max(waited, self._duration) > SLOW_WRITE
+        return (self._found is not None and not self.store_full) or max(waited, self._duration) > SLOW_WRITE
 
     async def run(self) -> None:
         while True:
@@ -409,7 +409,12 @@ class WriteProbe:
             await asyncio.sleep(TEST_WRITE_INTERVAL)
 
     def _is_due(self) -> bool:
-        if self.is_slow or self.are_jobs_waiting() or not self._files.url(self._folder).startswith("s3a:"):
+        if (
+            self._found is not None
+            or self.is_slow
+            or self.are_jobs_waiting()
+            or not self._files.url(self._folder).startswith("s3a:")
+        ):
             return True
         before, self._failures_seen = self._failures_seen, self.failures()
         return before != self._failures_seen or self._clock() - self._checked_at >= S3_TEST_WRITE_INTERVAL
