@@ -85,6 +85,10 @@ class InputFolder:
             and not _DOWNLOAD.search(path)
         }
 
+    def may_have_new_names(self) -> bool:
+        """Whether a file may have been added, renamed or removed since the last listing. Only a hint, and cheap."""
+        return not self.is_local or bool(self._listing.haveFoldersChanged())
+
     def read_by_spark(self, log_url: str, last: int, listed: Mapping[str, Stat]) -> dict[str, int]:
         """The files in the log of Spark's file source that may be among the listed ones, with their times in milliseconds."""
         hints = {name for path in listed for name in (basename(path), *identity.former_names(path))}

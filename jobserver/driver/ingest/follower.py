@@ -24,7 +24,7 @@ from jobserver.model.stream_problems import NoticeKind
 from jobserver.model.streams import INPUT_CHANGED
 
 POLL_INTERVAL, REMOTE_IDLE_INTERVAL = 0.2, 5.0
-BUSY_FACTOR, IDLE_FACTOR = 4, 50
+BUSY_FACTOR, IDLE_FACTOR, UNCHANGED_FACTOR = 4, 50, 200
 """The pause between two listings, as a multiple of the time that one takes."""
 
 
@@ -77,9 +77,7 @@ class Follower:
         if (tracker := self._tracker or self._load()).shrink():
             release_free_memory()
         now = time.monotonic()
-        ceiling = max(IDLE_FACTOR * self._listing_time, 0 if self._folder.is_local else REMOTE_IDLE_INTERVAL)
-        pause = max(BUSY_FACTOR * self._listing_time, min((now - tracker.last_arrival) / 4, ceiling))
-        fully = bool(self._unlistable) or tracker.wants_listing or now >= self._listed_at + pause
+        fully = bool(self._unlistable) or tracker.wants_listing or self._is_listing_due(now, tracker)
         tracker.observe(now, fully=fully)
         took, self._unlistable = time.monotonic() - now, None
         if fully:
@@ -96,6 +94,14 @@ class Follower:
         if self._offered or tracker.has_backlog or tracker.wants_listing:
             return 0.0
         return POLL_INTERVAL if fully else min(1.0, max(POLL_INTERVAL, IDLE_FACTOR * took))
+
+    def _is_listing_due(self, now: float, tracker: Tracker) -> bool:
+        """Without new names, a listing can only find a file that has begun to grow again, which is rare."""
+        waited, idle, cost = now - self._listed_at, now - tracker.last_arrival, self._listing_time
+        ceiling = max(IDLE_FACTOR * cost, 0 if self._folder.is_local else REMOTE_IDLE_INTERVAL)
+        if waited < max(BUSY_FACTOR * cost, min(idle / 4, ceiling)):
+            return False
+        return waited >= min(idle / 2, UNCHANGED_FACTOR * cost) or self._folder.may_have_new_names()
 
     def _check_visible(self) -> None:
         """After two failed batches, fails if the driver finds all of their files still in place."""

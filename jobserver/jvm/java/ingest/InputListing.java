@@ -15,12 +15,16 @@ import org.apache.hadoop.fs.GlobPattern;
 import org.apache.hadoop.fs.Path;
 
 public final class InputListing {
+    private static final int MAX_WATCHED_FOLDERS = 256;
+
     private final Configuration conf;
     private final String pattern;
     private final GlobPattern filter;
     private final boolean recursive;
     private final String excluded;
     private Map known = new HashMap();
+    /** The modification time of each local folder before it was last listed. */
+    private final Map folderTimes = new HashMap();
 
     /** `pattern` and the folder `excluded` are qualified. `filter` and `excluded` may be null. */
     public InputListing(Configuration conf, String pattern, String filter, boolean recursive, String excluded) {
@@ -35,6 +39,7 @@ public final class InputListing {
     public String changes() throws IOException {
         Map found = new HashMap(), changed = new HashMap();
         boolean exists = false;
+        this.folderTimes.clear();
         for (Object each : GlobExpander.expand(this.pattern)) {
             String glob = (String) each, root = rootOf(glob);
             List stat = InputFile.stat(root, this.conf);
@@ -81,6 +86,19 @@ public final class InputListing {
         }
         this.known.putAll(changed);
         return NamedTables.JSON.writeValueAsString(changed);
+    }
+
+    /** False only if all folders of the last listing still have their modification times. */
+    public boolean haveFoldersChanged() {
+        if (this.folderTimes.isEmpty() || this.folderTimes.size() > MAX_WATCHED_FOLDERS) {
+            return true;
+        }
+        for (Object folder : this.folderTimes.keySet()) {
+            if (!this.folderTimes.get(folder).equals(Long.valueOf(((File) folder).lastModified()))) {
+                return true;
+            }
+        }
+        return false;
     }
 
     /**
@@ -188,8 +206,9 @@ public final class InputListing {
                 }
                 return found;
             }
-            DirectoryStream entries =
-                    Files.newDirectoryStream(InputFile.local(folder).toPath());
+            File local = InputFile.local(folder);
+            this.folderTimes.put(local, Long.valueOf(local.lastModified()));
+            DirectoryStream entries = Files.newDirectoryStream(local.toPath());
             try {
                 for (Object each : entries) {
                     java.nio.file.Path entry = (java.nio.file.Path) each;
