@@ -3,6 +3,7 @@
 import pytest
 
 from jobserver.driver.spark import stored_rows
+from jobserver.local.processes import wait_until
 from tests.accelerator import cases
 from tests.accelerator.comparison import Verdict
 from tests.accelerator.queries import Query
@@ -65,3 +66,20 @@ def test_positions_and_partitions_span_row_groups_and_files(engines):
     )
     texts = ("select sum(d), avg(d) from t", "select id from t where id % 7 = 3 limit 3 offset 30000")
     assert not failures(engines, (Query(text, defaults=True, in_spark_order=True) for text in texts))
+
+
+@pytest.mark.extended("test_every_encoding_gives_sparks_rows")
+def test_a_large_table_moves_into_memory_only_after_its_row_changes_have_ended(engines):
+    engines.use([])
+    kept, old, new = (
+        engines.segment(f"select xxhash64(id) as h from range({rows})", cached=False)
+        for rows in (2_500_000, 2, 1)
+    )
+    first = engines.register("t", "first", [kept, old])
+    assert engines.load(first) is None
+    assert engines.is_in_memory(first)
+    changed = engines.register("t", "changed", [kept, new])
+    assert engines.load(changed) is None
+    assert not engines.is_in_memory(changed)
+    assert wait_until(lambda: engines.is_in_memory(changed), 120)
+    assert not failures(engines, [Query("select count(*), max(h) from changed", defaults=True)])

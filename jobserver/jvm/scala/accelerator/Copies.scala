@@ -1,7 +1,7 @@
 package org.apache.spark.sql.jobserver
 
 import java.io.File
-import java.util.concurrent.{ConcurrentHashMap, Executors, Future, TimeUnit}
+import java.util.concurrent.{CompletableFuture, ConcurrentHashMap, Executors, Future, TimeUnit}
 import java.util.concurrent.atomic.AtomicLong
 
 import scala.collection.JavaConverters._
@@ -130,6 +130,16 @@ final class Copies(context: SparkContext, val folder: File, disk: Long, memory: 
     if (copy.inherited.nonEmpty) {
       lineage.copy = Some(copy)
       lineages.add(lineage)
+    }
+    if (copy.inherited.map(_.bytes).sum > QuickBytes) postponeMove(lineage)
+  }
+
+  /** Moving a table into memory occupies all cores for seconds, which would slow down the queries after each row change. */
+  private def postponeMove(lineage: Lineage): Unit = {
+    lineage.isChanging = true
+    CompletableFuture.delayedExecutor(SettlingSeconds, TimeUnit.SECONDS, threads).execute { () =>
+      lineage.isChanging = false
+      if (lineage.copy.exists(_.bytes > 0)) loadSoon(lineage)
     }
   }
 
@@ -331,6 +341,7 @@ final class Copies(context: SparkContext, val folder: File, disk: Long, memory: 
 object Copies {
   private val PollMillis = 2L
   private val DropSeconds = 1L
+  private val SettlingSeconds = 30L
   private val MaxStall = TimeUnit.SECONDS.toNanos(5)
   private val QuickRetry = TimeUnit.SECONDS.toNanos(30)
 

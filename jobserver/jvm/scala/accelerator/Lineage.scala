@@ -48,6 +48,9 @@ final class Lineage(val name: String, val tableId: Any, val snapshot: Option[Sna
   @volatile var loading, moving: Option[Future[_]] = None
   @volatile var movedAt = 0L
 
+  /** Whether its rows have changed so recently that the next change would probably waste a move into memory. */
+  @volatile var isChanging = false
+
   /** Whether the running load takes so long that queries should not wait for it. */
   @volatile var slow = false
 
@@ -59,7 +62,7 @@ final class Lineage(val name: String, val tableId: Any, val snapshot: Option[Sna
 
   def isIdle: Boolean = usedAt.forall(System.nanoTime - _ > Tables.Retry)
 
-  def mayMove: Boolean = moving.forall(_.isDone && System.nanoTime - movedAt > Tables.Retry)
+  def mayMove: Boolean = !isChanging && moving.forall(_.isDone && System.nanoTime - movedAt > Tables.Retry)
 
   def refused: Option[String] = refusal.collect { case (reason, until) if until - System.nanoTime > 0 => reason }
 }
