@@ -19,7 +19,7 @@ from benchmarks.connection import Connection, http_request
 from benchmarks.plain import MASTER, SETTINGS
 from jobserver.cli.db import upgrade_url
 from jobserver.local.layout import read_driver
-from jobserver.local.ports import busy_ports
+from jobserver.local.ports import free_row
 from jobserver.local.processes import ProcessId, alive, wait_until
 from jobserver.local.up import LocalCluster, Plan
 
@@ -202,9 +202,7 @@ def cluster(
     `store` contains the settings of a different checkpoint store, as returned by `Minio.sections`.
     `users_file` enables authentication. In that case, `headers` holds the credentials that `BenchCluster.ask` sends.
     """
-    port = next(
-        first for first in range(19000, 28000, 20) if not busy_ports(range(first, first + 2 * servers))
-    )
+    port = free_row(2 * servers)
     conf = {key: value for key, value in SETTINGS.items() if not key.startswith("spark.driver.")}
     conf |= store["driver"]["spark_conf"] if store else {}
     warm = 1 if standby == "warm" else 0
