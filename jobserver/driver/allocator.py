@@ -7,11 +7,11 @@ keep most of them, so the process would stay as large as it was at its busiest m
 from __future__ import annotations
 
 import ctypes
-import gc
 import os
 
 M_ARENA_MAX = -8
 """From glibc's `malloc.h`."""
+_LIBC = ctypes.CDLL(None)
 
 
 def share_one_arena() -> None:
@@ -21,12 +21,11 @@ def share_one_arena() -> None:
     tables, such as that of interned strings, in whichever thread is running, so each arena grows by megabytes over time.
     """
     os.environ.pop("PYTHONMALLOC", None)  # jobs keep Python's faster allocator
-    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # only glibc has and needs it
+    if mallopt := getattr(_LIBC, "mallopt", None):  # only glibc has and needs it
         mallopt(M_ARENA_MAX, 1)
 
 
 def release_free_memory() -> None:
     """Returns free pages to the operating system. By itself, glibc returns only those at the end of its heap."""
-    gc.collect()  # also empties the interpreter's lists of reusable objects
-    if malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
+    if malloc_trim := getattr(_LIBC, "malloc_trim", None):
         malloc_trim(0)

@@ -9,6 +9,7 @@ from typing import Any
 
 from py4j.protocol import Py4JError
 
+from jobserver.driver.allocator import release_free_memory
 from jobserver.process_memory import child_processes, memory_of, process_tree
 from jobserver.pyspark_compat import handles
 
@@ -32,9 +33,10 @@ class MemoryUse:
         return self._latest
 
     def measure(self) -> float:
-        """Measures the memory use once. Returns the number of seconds to wait before the next call."""
+        """Releases free memory, and measures the rest. Returns the number of seconds to wait before the next call."""
         if not self._is_active():
             return IDLE_INTERVAL
+        release_free_memory()
         # Ignore JVM failures, because `watch_spark` reports them.
         with contextlib.suppress(Py4JError, OSError):
             if self._runtime is None:

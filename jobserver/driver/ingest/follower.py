@@ -74,8 +74,7 @@ class Follower:
             return 1.0
 
     def _poll(self) -> float:
-        if (tracker := self._tracker or self._load()).shrink():
-            release_free_memory()
+        (tracker := self._tracker or self._load()).shrink()
         now = time.monotonic()
         fully = bool(self._unlistable) or tracker.wants_listing or self._is_listing_due(now, tracker)
         tracker.observe(now, fully=fully)

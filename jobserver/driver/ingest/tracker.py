@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import pickle
 from collections import OrderedDict
 from collections.abc import Collection, Iterator, Mapping
@@ -90,19 +91,20 @@ class Tracker:
         if fully or not self.folder.has_objects:
             self.refresh(None if fully else tuple(self._active))
 
-    def shrink(self) -> bool:
-        """Moves the state to new memory if most of it has been forgotten, and returns whether it did.
+    def shrink(self) -> None:
+        """Moves the state to new memory if most of it has been forgotten.
 
         Python does not shrink a dictionary or a set that loses entries, and scattered objects keep their pages allocated.
         """
         size = len(self.tracks.all)
         self._peak = max(self._peak, size)
         if self.tracks.unsaved or self._peak < 2 * size + MAX_GONE:
-            return False
+            return
         folder, state = self.folder, pickle.dumps({**vars(self), "folder": None, "_peak": size})
         vars(self).clear()
+        identity.family.cache_clear()
+        gc.collect()  # or Python would reuse the scattered tuples that it keeps in its free lists
         vars(self).update(pickle.loads(state), folder=folder)
-        return True
 
     def undo(self, pieces: Collection[Piece]) -> None:
         """Takes back the last poll's pieces, which were not stored. Their files stay known, so that a loss is reported."""
