@@ -14,28 +14,33 @@ from jobserver.driver.ingest.file_facts import UNMEASURED, DamagedFile, Folder, 
 def match(logged: Mapping[str, int], listed: Mapping[str, Stat]) -> tuple[dict[str, int], list[str]]:
     """The listed files that count as read, with their logged times, and a report for each other file that may have been read.
 
-    A rotation keeps a file's time, so the only file with the time of a logged one, and with a rotated name, is that file.
+    A rotation keeps a file's time, so the only file with both the time and a rotated name of a logged one is that file.
     """
     left = {path for path, at in logged.items() if path not in listed or not _has_time(listed[path], at)}
     index, moved, doubts = defaultdict[int | str, list[str]](list), set(), []
     for path in sorted(left):
         index[logged[path] // 1000].append(path)
         index[basename(path)].append(path)
-    times, counts = {}, Counter(stat.modified // 1000 for stat in listed.values())
-    for path, stat in listed.items():
-        if not stat.size or (path in logged and path not in left):
-            continue
-        alike = [old for old in index.get(stat.modified // 10**6, ()) if _has_time(stat, logged[old])]
-        if len(alike) == 1 == counts[stat.modified // 1000] and _is_rotated(alike[0], path, stat):
-            times[path] = logged[alike[0]]
-            moved.add(alike[0])
+    unknown = {
+        path: stat for path, stat in listed.items() if stat.size and (path in left or path not in logged)
+    }
+    alike = {
+        path: [old for old in index.get(stat.modified // 10**6, ()) if _has_time(stat, logged[old])]
+        for path, stat in unknown.items()
+    }
+    origins = {path: [old for old in alike[path] if _is_rotated(old, path, listed[path])] for path in unknown}
+    times, claims = {}, Counter(old for olds in origins.values() for old in olds)
+    for path, olds in origins.items():
+        if len(olds) == 1 == claims[olds[0]]:
+            times[path] = logged[olds[0]]
+            moved.add(olds[0])
         elif path not in logged:
             named = [old for name in identity.former_names(path) for old in index.get(name, ())]
             moved.update(old for old in named if identity.is_log_name(old) and identity.is_below(path, old))
             above = [old for folder in _folders(path) if (old := f"{folder}/{basename(path)}") in left]
             doubts += [
                 f"{path} may be the renamed file {old}, which an earlier release had read. Both were stored."
-                for old in [*alike, *named, *above][:1]
+                for old in [*alike[path], *named, *above][:1]
             ]
     return {path: at for path, at in logged.items() if path in listed and path not in moved} | times, doubts
 

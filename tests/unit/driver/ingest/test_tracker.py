@@ -201,6 +201,12 @@ def test_a_time_that_several_files_can_share_does_not_skip_a_file_during_the_upg
     assert (times, len(doubts)) == ({}, len(names))
 
 
+def test_logs_that_were_last_written_at_the_same_time_are_recognized_after_the_upgrade():
+    logged = dict.fromkeys(("/in/access.log", "/in/error.log", "/in/other.log"), 1001)
+    listed = dict.fromkeys(("/in/access.log.1", "/in/error.log.1", "/in/other.log"), Stat(2, 1001000))
+    assert inherited.match(logged, listed) == (dict.fromkeys(listed, 1001), [])
+
+
 def test_the_log_of_another_host_does_not_show_that_a_server_has_reopened_its_log(folder, stream):
     folder.put("/in/h1/a.log", b"1\n")
     stream.run(10)
