@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import itertools
 import json
 import tempfile
@@ -14,6 +15,7 @@ from typing import Any
 
 from pyspark.sql import DataFrame, SparkSession
 
+from checkpoint.records import FileEntry, checksums_of
 from jobserver.driver.accelerator.accelerator import ENGINE, JAVA_CLASS
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.spark.stored_rows import (
@@ -128,6 +130,16 @@ class Engines:
     def segment(self, text: str, *, cached: bool = True) -> DataFrame:
         """Stores the rows of a query, for `register`."""
         return self._stored(Table("segment", text, cached), next(self._serials))
+
+    def shareable_segment(self, text: str) -> DataFrame:
+        """The same with checksums, by which the accelerator recognizes the files that two versions have in common."""
+        built, folder = self._spark.sql(text), self._folder / f"version-{next(self._serials)}"
+        write_rows(built, folder.as_uri())
+        files = (
+            FileEntry(each.name, each.stat().st_size, hashlib.sha256(each.read_bytes()).hexdigest())
+            for each in folder.glob("*.parquet")
+        )
+        return read_rows(self._spark, built._jdf.schema(), folder.as_uri(), checksums_of(files))
 
     def register(self, name: str, version: str, segments: Sequence[DataFrame], *ancestors: str) -> DataFrame:
         """Adds a version of `name` that extends `ancestors`. Queries with `defaults` can read it as the view `version`."""

@@ -72,7 +72,7 @@ def test_positions_and_partitions_span_row_groups_and_files(engines):
 def test_a_large_table_moves_into_memory_only_after_its_row_changes_have_ended(engines):
     engines.use([])
     kept, old, new = (
-        engines.segment(f"select xxhash64(id) as h from range({rows})", cached=False)
+        engines.shareable_segment(f"select xxhash64(id) as h from range({rows})")
         for rows in (2_500_000, 2, 1)
     )
     first = engines.register("t", "first", [kept, old])
