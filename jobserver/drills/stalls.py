@@ -106,7 +106,9 @@ class _Reader:
         query = {"context": self.nemesis.context.name}
         task = Task("waiting", query, lambda number: {"sql": statement(number)}, lambda _: {}, sync=False)
         for _ in range(WAITING_JOBS):
-            self.nemesis.load.once(task, cluster.urls[cluster.anybody()]).join()
+            self.nemesis.load.once(task, cluster.urls[cluster.anybody()])
+        name = self.nemesis.context.full_name
+        cluster.until("jobs to wait for a slot", lambda: cluster.read("/jobs", context=name, status="QUEUED"))
 
     def read_until(self, end: float) -> None:
         """Adds the check `queries`. `end` is a monotonic time."""
