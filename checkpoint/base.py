@@ -15,6 +15,7 @@ from checkpoint.files import FileStore
 from checkpoint.history import History
 from checkpoint.keys import Secret
 from checkpoint.manifest import BaseRef, Manifest, NamedObject, Progress, decode, digest_of
+from checkpoint.receipts import Receipts
 from checkpoint.sealing import persist
 
 LONGEST_CHAIN = 64
@@ -71,10 +72,11 @@ class Base:
     pinned: str | None = None
     same_as: BaseRef | None = None
     history: History = ()
+    receipts: Receipts = field(default_factory=dict)
 
     @property
     def contents(self) -> Contents:
-        return Contents(self.objects, self.progress, self.history)
+        return Contents(self.objects, self.progress, self.history, self.receipts)
 
     @property
     def ref(self) -> BaseRef | None:
@@ -124,6 +126,7 @@ def base_of(newest: Sealed, contents: Contents, deltas: int) -> Base:
         digest=newest.digest,
         deltas=deltas,
         history=contents.history,
+        receipts=contents.receipts,
         pinned=manifest.base.name if manifest.seq == 0 and manifest.base else None,
         same_as=manifest.base if manifest.seq == 0 and adds_nothing(manifest) else None,
     )

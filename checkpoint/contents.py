@@ -10,6 +10,7 @@ from typing import TypeVar
 from checkpoint.errors import StaleAttempt
 from checkpoint.history import History, PastVersion, extended, packed, recorded, renamed, without
 from checkpoint.manifest import Appended, BaseRef, Created, Manifest, NamedObject, Progress
+from checkpoint.receipts import Receipts, added_since, with_delta, with_receipts
 from checkpoint.records import VIEW, Kind, Records
 
 V = TypeVar("V")
@@ -22,6 +23,7 @@ class Contents:
     objects: Mapping[str, NamedObject] = field(default_factory=dict)
     progress: Mapping[str, Progress] = field(default_factory=dict)
     history: History = ()
+    receipts: Receipts = field(default_factory=dict)
 
 
 class Operation(StrEnum):
@@ -67,7 +69,7 @@ class Changes:
     * `operation`: set in the one commit with which a user's change of a table takes effect, and never for maintenance.
     * `at`: the Unix time for new entries of the history, or None to add none. `discard`: versions that leave the history.
     * `author`: the ID of the job that commits, if known. `created`: the table that it creates.
-    * `streamed`: the names of tables whose rows a stream is about to read.
+    * `streamed`: the names of tables whose rows a stream is about to read. `receipts`: those of the committing jobs.
     """
 
     put: Sequence[NamedObject] = ()
@@ -83,6 +85,7 @@ class Changes:
     author: str | None = None
     created: Created | None = None
     streamed: Sequence[str] = ()
+    receipts: Receipts = field(default_factory=dict)
 
     @property
     def touched(self) -> set[str]:
@@ -127,7 +130,8 @@ def changed(contents: Contents, changes: Changes) -> Contents:
         progress[changes.author] = _with_created(progress.get(changes.author, Progress(table.attempt)), table)
     for job in changes.forget:
         progress.pop(job, None)
-    return Contents(objects, progress, _history_after(contents, changes, objects))
+    receipts = with_receipts(contents.receipts, changes.receipts, changes.forget)
+    return Contents(objects, progress, _history_after(contents, changes, objects), receipts)
 
 
 def _history_after(before: Contents, changes: Changes, after: Records) -> History:
@@ -209,6 +213,7 @@ def full_manifest(
         objects=contents.objects,
         progress=contents.progress,
         history=contents.history,
+        receipts=contents.receipts,
     )
 
 
@@ -220,7 +225,7 @@ def pin_manifest(context_id: str, epoch: int, base: BaseRef | None) -> Manifest:
 def adds_nothing(manifest: Manifest) -> bool:
     """Whether the manifest is a delta without any changes, so that its contents equal those of its predecessor."""
     changes = (manifest.objects, manifest.removed, manifest.progress, manifest.forgotten)
-    return not manifest.full and not any((*changes, manifest.history, manifest.discarded))
+    return not manifest.full and not any((*changes, manifest.history, manifest.discarded, manifest.receipts))
 
 
 def delta_manifest(
@@ -250,20 +255,20 @@ def delta_manifest(
         discarded=discarded,
         progress=_new(before.progress, after.progress),
         forgotten=_gone(before.progress, after.progress),
+        receipts=added_since(before.receipts, after.receipts),
     )
 
 
 def applied(before: Contents, manifest: Manifest) -> Contents:
     """The contents after applying a manifest. If the manifest is a delta, `before` must be the contents of its predecessor."""
     if manifest.full:
-        return Contents(manifest.objects, manifest.progress, manifest.history)
+        return Contents(manifest.objects, manifest.progress, manifest.history, manifest.receipts)
     objects = Records.of(before.objects).merged(Records.of(manifest.objects), manifest.removed)
     progress = {**before.progress, **manifest.progress}
     for job in manifest.forgotten:
         progress.pop(job, None)
-    return Contents(
-        objects, progress, extended(without(before.history, manifest.discarded), manifest.history)
-    )
+    history = extended(without(before.history, manifest.discarded), manifest.history)
+    return Contents(objects, progress, history, with_delta(before.receipts, manifest.receipts))
 
 
 def _history_since(before: History, after: History) -> tuple[History, tuple[str, ...]]:

@@ -18,6 +18,7 @@
     backup.holds/<expiry>-<backup>                suspends the cleanup during a backup
     cluster.incarnations/<number>-<id>            shows that a backup was restored
     cluster.keys/<id>                             a key for credentials, encrypted with the cluster secret
+    cluster.operations/<incarnation>/<time>       a recent audited operation, to notice if the database loses it
     clients.sessions/<session>/…                  large payloads of a client session
     damage.reports/<context>.<hash>               a damaged folder that has not been repaired yet
     data.checksums/<name>                         the SHA-256 of a data file

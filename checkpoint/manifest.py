@@ -20,6 +20,7 @@ The file ends with a newline. The keys of "manifest" are:
     appended                  the rows that each unfinished job has appended. Omitted if empty, and ignored by release 0.2.0
     created                   the tables that each unfinished job has created. Omitted if empty
     history, discarded        the entries of `history.py`, and the versions whose entries a delta removes. Omitted if empty
+    receipts                  the entries of `receipts.py`, oldest first. Omitted if empty, and ignored by release 0.4.0
 
 `names` lists the object names in line order, so a reader can parse only the lines that it needs. The text is split into lines
 only when an object is first accessed, so a takeover verifies the file without parsing any object.
@@ -46,6 +47,7 @@ from checkpoint import layout
 from checkpoint.errors import Damaged, UnknownFormat, UnknownSecret
 from checkpoint.history import History, PastVersion
 from checkpoint.keys import Secret, keyring
+from checkpoint.receipts import Receipt, Receipts
 from checkpoint.records import (
     INLINE_LIMIT,
     FileEntry,
@@ -169,6 +171,7 @@ class Manifest:
     forgotten: tuple[str, ...] = ()
     history: History = ()
     discarded: tuple[str, ...] = ()
+    receipts: Receipts = field(default_factory=dict)
 
     @property
     def name(self) -> str:
@@ -270,6 +273,7 @@ def _plain(manifest: Manifest) -> dict[str, Any]:
         **({"history": history} if history else {}),
         **({"discarded": manifest.discarded} if manifest.discarded else {}),
         **({"created": created} if created else {}),
+        **({"receipts": manifest.receipts} if manifest.receipts else {}),
     }
 
 
@@ -338,6 +342,7 @@ def _manifest(plain: dict[str, Any], objects: Records) -> Manifest:
         forgotten=tuple(plain["forgotten"]),
         history=tuple(PastVersion(*each) for each in plain.get("history", ())),
         discarded=tuple(plain.get("discarded", ())),
+        receipts={job: Receipt(*each) for job, each in plain.get("receipts", {}).items()},
     )
     if not manifest.full and manifest.base is None:
         raise ValueError("a delta manifest has no predecessor")

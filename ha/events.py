@@ -160,6 +160,13 @@ class Superseded:
 
 
 @dataclass(frozen=True, slots=True)
+class Rewound:
+    """The database has lost writes of this owner, as after the promotion of a lagging replica."""
+
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
 class MoveAsked:
     """An operator has requested a switchover. The field `to` names the target server.
 
@@ -249,6 +256,7 @@ Event = (
     | WorkFailed
     | DriverLost
     | Superseded
+    | Rewound
     | MoveAsked
     | Quiet
     | Reconfigure

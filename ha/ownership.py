@@ -65,6 +65,7 @@ from ha.events import (
     OwnerVanished,
     Quiet,
     Reconfigure,
+    Rewound,
     StartFailed,
     Superseded,
     TakeOverAsked,
@@ -284,6 +285,14 @@ def _superseded(state: Ownership, event: Superseded) -> Decision:
     return Decision(Ownership(), (StepDown(), Release()), f"superseded ({event.why}); stepping down")
 
 
+def _rewound(state: Ownership, event: Rewound) -> Decision:
+    return Decision(
+        Ownership(Phase.GRANTING, state.epoch),
+        (CloseGate(), Grant()),
+        f"the database has lost its last transactions ({event.why}); requesting a new epoch to reconcile it",
+    )
+
+
 def _displaced(state: Ownership, event: OwnerSeen) -> Decision:
     return Decision(Ownership(), (StepDown(),), f"{event.server} holds the owner node; stepping down")
 
@@ -413,6 +422,7 @@ def _table() -> dict[tuple[Phase, type], Rule]:
         ((Phase.PLANNING,), JobsPlanned, _planned),
         ((Phase.PLANNING,), DriverLost, _driver_lost_in_plan),
         ((Phase.OWNING, *MOVING, Phase.RECLAIMING), DriverLost, _driver_lost),
+        ((Phase.OWNING, *MOVING, Phase.RECLAIMING), Rewound, _rewound),
         ((Phase.WATCHING, Phase.WAITING), TakeOverAsked, _asked_to_take_over),
         ((Phase.OWNING,), Idle, sleeping.doze),
         ((Phase.DOZING,), FellAsleep, sleeping.fell_asleep),

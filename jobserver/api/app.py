@@ -220,7 +220,9 @@ async def _audit(call: Call, action: str) -> None:
     }
     if call.item:
         detail["item"] = call.item[:_MAX_AUDIT_VALUE]
-    await note(call.service.store, call.principal, action, rule.text(call.name)[:_MAX_AUDIT_VALUE], detail)
+    target = rule.text(call.name)[:_MAX_AUDIT_VALUE]
+    if operation := await note(call.service.store, call.principal, action, target, detail):
+        call.service.health_monitor.rewinds.remember(operation)
 
 
 def _shared(

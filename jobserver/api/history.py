@@ -120,7 +120,7 @@ async def list_operations(call: Call) -> HttpResponse:
     parameters=[LIMIT, SINCE],
 )
 async def timeline(call: Call) -> HttpResponse:
-    """Lists failovers, planned moves, and servers that joined or left the cluster, newest first."""
+    """Lists failovers, planned moves, servers that joined or left, and what the database has lost, newest first."""
     store = call.service.store
     since = SINCE.read(call.query) or store.now() - timedelta(days=30)
     entries = await store.audit.timeline(tuple(Kind), call.limits.length(LIMIT.read(call.query)), since)

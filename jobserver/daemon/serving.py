@@ -159,6 +159,9 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
             "silent-drivers": core.silent_drivers.run(),
             "troubles": parts.connectivity.run(),
             "damage": core.service.health_monitor.damage.run(),
+            "rewinds": core.service.health_monitor.rewinds.run(
+                mine, lambda: core.ports.coordination.leader == core.ports.me.id, settings.retention.audit_age
+            ),
             "writes": core.writes.run(),
             "stalls": core.service.health_monitor.stalls.run(),
             "keys": core.peer_handlers.keys.run(),

@@ -18,6 +18,7 @@ from jobserver.driver.jobs.attempts import AttemptRefused
 from jobserver.driver.listener import Connection
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.orders import ObjectOrderRefused, carry_out
+from jobserver.driver.objects.receipts import RepeatRefused
 from jobserver.driver.offers import Offers
 from jobserver.driver.orders import run_order
 from jobserver.driver.sessions.endpoints import EndpointRefused
@@ -161,7 +162,13 @@ class Commands:
         sender = Sender(connection, message.get("n"), may_block)
         try:
             reply = self._dispatch(sender, message)
-        except (AttemptRefused, BindingRefused, EndpointRefused, ObjectOrderRefused) as refused:
+        except (
+            AttemptRefused,
+            BindingRefused,
+            EndpointRefused,
+            ObjectOrderRefused,
+            RepeatRefused,
+        ) as refused:
             reply = _refusal(refused.code, str(refused))
         except NotOwner:
             reply = _refusal(Refused.NOT_OWNER, "only the owner's connection may send this request")
@@ -222,11 +229,10 @@ class Commands:
 
     def _adopt(self, sender: Sender, request: requests.Adopt) -> None:
         def reply() -> None:
-            self._welcome(
-                sender,
-                replies.Adopted(self._services.attempts.listing()),
-                stream_events=request.stream_events,
-            )
+            adopted = replies.Adopted(self._services.attempts.listing())
+            if (journal := self._ownership.journal) is not None:
+                adopted = journal.receipts.added_to(adopted)
+            self._welcome(sender, adopted, stream_events=request.stream_events)
 
         self._ownership.adopt(
             sender.connection, request.epoch, request.token, request.nonce, self._nonce, reply
@@ -319,6 +325,8 @@ class Commands:
         with self._ownership.commanded_by(sender.connection) as allowed:
             if not allowed:
                 raise NotOwner
+            if request.receipt is not None and (journal := self._ownership.journal) is not None:
+                journal.receipts.begin(order.ref.job_id, request.receipt)
             self._services.runner.start(order)
         if order.awaited:
             return Done()

@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import Any
 
 from checkpoint.contents import Changes
+from checkpoint.receipts import COMMITTED
 from jobserver.driver.job_factory import JobFactory
 from jobserver.driver.jobs.attempts import Attempts
 from jobserver.driver.jobs.execution import Runner
@@ -18,7 +19,7 @@ from jobserver.driver.jobs.result_store import keep_result
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.listener import Connection
 from jobserver.driver.objects.retried_appends import retry_refusal, retry_warnings, unrepeatable
-from jobserver.driver.objects.tracked_writes import COMMITTED, TrackedWrite
+from jobserver.driver.objects.tracked_writes import TrackedWrite
 from jobserver.driver.orders import JobFailed, RunnableJob, RunOrder
 from jobserver.driver.ownership import Ownership
 from jobserver.driver.replica.answered import AnsweredQueries
@@ -206,9 +207,11 @@ class JobServices:
         # Never delete a Livy session's saved state or pending upkeep. Older servers wrongly report them as ended jobs.
         if ref.job_id.startswith((SAVED, UPKEEP)):
             return
-        if not ended or journal is None or (saved := journal.progress_of(ref.job_id)) is None:
+        if not ended or journal is None:
             return
-        if saved.inline is None and saved.path is None:
+        journal.receipts.ended(ref.job_id)
+        saved = journal.progress_of(ref.job_id)
+        if saved is None or (saved.inline is None and saved.path is None):
             journal.forget_later(ref.job_id)
         else:
             self._runtime.background.submit(lambda: journal.commit(Changes(forget=(ref.job_id,))))

@@ -61,6 +61,7 @@ class Refused(StrEnum):
     STALE_NONCE = "stale-nonce"
     STALE_ATTEMPT = "stale-attempt"
     DUPLICATE = "duplicate"
+    COMMITTED = "committed"
     UNBOUND = "unbound"
     BOUND = "bound"
     NOT_OWNER = "not-owner"

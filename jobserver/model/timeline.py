@@ -1,4 +1,4 @@
-"""The timeline: failovers and moves of contexts, and servers that join or leave. Pure.
+"""The timeline: failovers and moves of contexts, servers that join or leave, and rewinds of the database. Pure.
 
 Its entries are `Operation` records without a user. They are stored and deleted together with the audit log.
 """
@@ -12,7 +12,16 @@ from enum import StrEnum
 from typing import Any
 
 from ha.coordination import ServerInfo
-from ha.events import DriverLost, Event, OwnerDead, OwnerSeen, OwnerVanished, Reconfigure, TakeOverAsked
+from ha.events import (
+    DriverLost,
+    Event,
+    OwnerDead,
+    OwnerSeen,
+    OwnerVanished,
+    Reconfigure,
+    Rewound,
+    TakeOverAsked,
+)
 from jobserver.model import Failover, JobRecord
 from jobserver.model.history import NOBODY, Operation
 
@@ -25,6 +34,7 @@ class Kind(StrEnum):
     JOINED = "joined"
     STOPPED = "stopped"
     LOST = "lost"
+    REWIND = "rewind"
 
 
 OF_SERVERS = (Kind.JOINED, Kind.STOPPED, Kind.LOST)
@@ -44,6 +54,8 @@ def cause_after(cause: str | None, event: Event) -> str | None:
             return _DIED if cause == _DIED else _VANISHED
         case DriverLost(why=why):
             return f"the driver was lost: {why}"
+        case Rewound():
+            return "the database has lost its last transactions"
         case Reconfigure():
             return "a change of the context's settings was requested"
         case OwnerSeen():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from checkpoint.receipts import Receipt, Receipts
 from ha.events import AdoptFailed
 from jobserver.launch.link import DriverLink, LinkBroken, RefusedByDriver
 from jobserver.model import DriverRecord, Fence
@@ -21,13 +22,27 @@ Such a driver may have been frozen and resumed just now."""
 
 @dataclass(frozen=True, slots=True)
 class Adoption:
-    """The connection to an adopted driver, and the job attempts in that driver. Finished attempts include their outcomes."""
+    """The connection to an adopted driver, and the job attempts in that driver. Finished attempts include their outcomes.
+
+    The other fields are those of the reply `Adopted`.
+    """
 
     link: DriverLink
     held: Held
+    receipts: Receipts
+    has_all_receipts: bool
 
 
-async def adopt(driver: DriverRecord, fence: Fence, parts: TakeoverParts) -> Adoption | AdoptFailed:
+@dataclass(frozen=True, slots=True)
+class DriverAhead:
+    """The driver already has `epoch`, which is at least this owner's."""
+
+    epoch: int
+
+
+async def adopt(
+    driver: DriverRecord, fence: Fence, parts: TakeoverParts
+) -> Adoption | DriverAhead | AdoptFailed:
     """Takes over a running driver: requests a nonce with `hello`, then sends `adopt` with that nonce and this owner's epoch.
 
     A new driver can reuse the epoch if `hello` fails, but not if `adopt` fails, because the old driver may be using the epoch.
@@ -44,6 +59,9 @@ async def adopt(driver: DriverRecord, fence: Fence, parts: TakeoverParts) -> Ado
         return await _failed(
             link, spent=False, why="the driver at the recorded address belongs to another context"
         )
+    if hello.epoch >= fence.epoch:
+        await link.close()
+        return DriverAhead(hello.epoch)
     request = Adopt(fence.epoch, fence.token, hello.nonce, Capability.STREAM_EVENTS not in link.capabilities)
     try:
         reply = await link.request(
@@ -58,7 +76,8 @@ async def adopt(driver: DriverRecord, fence: Fence, parts: TakeoverParts) -> Ado
             link, spent=True, why="the driver disconnected immediately after confirming the epoch"
         )
     parts.reached(Point.ADOPTED, fence.context_id)
-    return Adoption(link, {job.ref: job.outcome for job in reply.jobs})
+    receipts = {job: Receipt(*fields) for job, fields in (reply.receipts or {}).items()}
+    return Adoption(link, {job.ref: job.outcome for job in reply.jobs}, receipts, reply.has_all_receipts)
 
 
 async def _failed(link: DriverLink | None, *, spent: bool, why: str) -> AdoptFailed:

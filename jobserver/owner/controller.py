@@ -39,6 +39,7 @@ from ha.events import (
     Idle,
     MoveAsked,
     Needed,
+    Rewound,
     Superseded,
     TakeOverAsked,
     WaitOver,
@@ -409,6 +410,7 @@ class ContextController:
             superseded=lambda why: self._hear(takeover, Superseded(why)),
             driver_lost=lambda why: self._hear(takeover, DriverLost(why)),
             job_ended=lambda job: self._job_ended(takeover, job),
+            rewound=lambda why: self._hear(takeover, Rewound(why)),
             restarting=self._restarting,
             previous=previous,
             server_lost=is_server_loss(self._cause),
@@ -417,8 +419,11 @@ class ContextController:
         return await takeover.grant()
 
     def _hear(self, takeover: Takeover, event: Event) -> None:
-        """Posts the event, unless it comes from an earlier takeover, whose fence and driver no longer matter."""
-        if takeover is self._takeover:
+        """Posts the event, unless it comes from an earlier takeover, whose fence and driver no longer matter.
+
+        A takeover that has found a rewind is about to be replaced, so its other events do not matter either.
+        """
+        if takeover is self._takeover and (isinstance(event, Rewound) or not takeover.is_rewound):
             self.post(event)
 
     def _restarting(self, context: ContextRecord) -> None:
@@ -461,6 +466,7 @@ class ContextController:
         self.streams.begin(takeover, asleep=False)
         self._reached(Point.OPENED)
         self._background.spawn(self.watch.follow(takeover), "watch-driver")
+        self._background.spawn(takeover.watch_database(), "watch-database")
         self._background.spawn(self._publish(takeover, self._clock.seconds), "publish")
         self._responded = False
         self._parts.takeover.pool.refill(REFILL_DELAY)

@@ -10,6 +10,7 @@ from jobserver.model import ContextRecord, Fence, FenceRow
 from jobserver.model.errors import OutcomeUnknown
 from jobserver.owner.fail_points import Point
 from jobserver.owner.parts import TakeoverParts
+from jobserver.owner.rewinds import Rewind
 from jobserver.owner.writes import LIVING, retried
 
 
@@ -23,19 +24,22 @@ class Grant:
 
 
 async def grant(
-    context_id: str, parts: TakeoverParts, me: ServerInfo, held: Fence | None
+    context_id: str, parts: TakeoverParts, me: ServerInfo, held: Fence | None, rewind: Rewind
 ) -> Grant | GrantRefused | ContextEnded:
     """Increments the context's epoch in the database. An unused epoch is harmless, because only the order of epochs matters.
 
     An owner that has lost its driver passes its fence as `held`. If that fence is outdated, another server has become the owner
-    (and may have adopted the driver), so the grant is refused.
+    (and may have adopted the driver), so the grant is refused. If the database has gone back instead, `rewind` is told, and the
+    new epoch exceeds all that are known.
     """
     row = await retried(context_id, lambda: parts.store.fence(context_id))
+    if held is not None and (row is None or row.token != held.token):
+        if row is not None and row.epoch > held.epoch:
+            return GrantRefused()
+        rewind.found(f"the grant of epoch {held.epoch} is missing", held.epoch)
     if row is None:
         return ContextEnded()
-    if held is not None and row.token != held.token:
-        return GrantRefused()
-    fence = Fence(context_id, row.epoch + 1, parts.new_token())
+    fence = Fence(context_id, max(row.epoch, rewind.epoch) + 1, parts.new_token())
     if not await retried(context_id, lambda: _raise_fence(parts, me, row, fence)):
         return GrantRefused()
     parts.reached(Point.GRANTED, context_id)
@@ -49,7 +53,9 @@ async def _raise_fence(parts: TakeoverParts, me: ServerInfo, row: FenceRow, fenc
     """Writes the new fence and returns whether that succeeded. If the reply is lost, reads the fence back to find out."""
     context_id = fence.context_id
     try:
-        granted = await parts.store.grant(context_id, row.epoch, me.id, me.incarnation, fence.token)
+        granted = await parts.store.grant(
+            context_id, row.epoch, me.id, me.incarnation, fence.token, fence.epoch
+        )
     except OutcomeUnknown:
         granted = False
     if granted:

@@ -12,6 +12,8 @@ from dataclasses import replace
 from typing import TypeVar
 
 import checkpoint.errors as checkpoint_errors
+from checkpoint import layout
+from checkpoint.receipts import Receipts
 from ha.actions import Action, Adopt, FallAsleep, MakeBase, PlanJobs, StartDriver
 from ha.coordination import ServerInfo
 from ha.events import (
@@ -46,7 +48,7 @@ from jobserver.model.messages.events import ExitReport
 from jobserver.model.messages.requests import Shutdown
 from jobserver.owner.acquisition import Acquisition
 from jobserver.owner.activation import activate
-from jobserver.owner.adoption import adopt
+from jobserver.owner.adoption import DriverAhead, adopt
 from jobserver.owner.checkpoint_base import await_base
 from jobserver.owner.fail_points import Point
 from jobserver.owner.grant import Grant, grant
@@ -58,6 +60,7 @@ from jobserver.owner.jobs.waiters import JobWaiters
 from jobserver.owner.memory_wait import POLL
 from jobserver.owner.parts import TakeoverParts
 from jobserver.owner.profiles import ProfileCollector
+from jobserver.owner.rewinds import Rewind, watch
 from jobserver.owner.settings_change import SettingsChange
 from jobserver.owner.writes import FencedWrites, retried
 from jobserver.standby.memory_plan import Use
@@ -70,9 +73,9 @@ T = TypeVar("T")
 class Takeover:
     """This server's ownership of a context during one epoch. Use it only from the event loop.
 
-    If only the driver is being replaced, `previous` is this server's earlier takeover. `superseded`, `driver_lost` and
-    `job_ended` are event callbacks. `restarting` is called once the database records that the running context needs a new driver.
-    `change` is the change of settings that is in progress, if any.
+    If only the driver is being replaced, `previous` is this server's earlier takeover. `superseded`, `driver_lost`,
+    `rewound` and `job_ended` are event callbacks. `restarting` is called once the database records that the running context
+    needs a new driver. `change` is the change of settings that is in progress, if any.
     """
 
     def __init__(
@@ -84,6 +87,7 @@ class Takeover:
         *,
         superseded: Callable[[str], None],
         driver_lost: Callable[[str], None],
+        rewound: Callable[[str], None],
         job_ended: Callable[[JobRecord], None],
         restarting: Callable[[ContextRecord], None],
         previous: Takeover | None,
@@ -96,6 +100,13 @@ class Takeover:
         self._me = me
         self._superseded = superseded
         self._driver_lost = driver_lost
+        self._rewound = rewound
+        self._rewind: Rewind = Rewind(parts.store, context_id) if previous is None else previous._rewind
+        self._receipts: Receipts = {}  # of the adopted driver, or else of the base manifest
+        self._has_all_receipts = False
+        self._stored: ContextRecord | None = None  # the context as the database had it at the grant
+        self._is_planned = False
+        self.is_rewound = False
         self._job_ended = job_ended
         self._restarting = restarting
         self._previous = previous
@@ -192,22 +203,37 @@ class Takeover:
 
     async def grant(self) -> Event:
         """Obtains a new epoch from the database. This is the first step of a takeover."""
-        held = None
+        held, known = None, None
         if self._previous is not None:
             held, self._death = self._previous._fence, self._previous.last_word
+            known = self._previous._context and replace(self._previous.context, driver=self._previous._driver)
             await self._previous.drop()
+            if (jobs := self._previous.jobs) is not None and self._previous._is_planned:
+                self._rewind.jobs, self._rewind.receipts = (
+                    jobs.witnesses.unfinished(),
+                    jobs.witnesses.receipts(),
+                )
             self._previous = None
-        granted = await grant(self._context_id, self._parts, self._me, held)
+        granted = await grant(self._context_id, self._parts, self._me, held, self._rewind)
         if not isinstance(granted, Grant):
+            if isinstance(granted, ContextEnded) and known is not None and self._rewind.why is not None:
+                await self._rewind.end_lost_context(known, self._waiters, self._parts.launcher.kill)
             return granted
-        self._context, self._fence, self._driver = granted.context, granted.fence, granted.context.driver
+        self._context = self._stored = granted.context
+        self._fence, self._driver = granted.fence, granted.context.driver
+        if (running := self._rewind.running) is not None:
+            self._context, self._driver = replace(granted.context, settings=running.settings), running.driver
         if self._change is not None and held is not None and self._change.follows == held:
             self._context = replace(granted.context, settings=self._change.after.settings)
         else:
             self._change = None
         self.source = granted.source
         self._writes = FencedWrites(
-            self._parts.store, granted.fence, self._superseded, self._parts.activity.job_ended
+            self._parts.store,
+            granted.fence,
+            self._superseded,
+            self._parts.activity.job_ended,
+            self._went_back,
         )
         self.is_failover = granted.context.state is not ContextState.STARTED
         asleep = held is None and granted.context.asleep and not await self._has_jobs()
@@ -221,8 +247,12 @@ class Takeover:
         adopted = await adopt(driver, self.fence, self._parts)
         if isinstance(adopted, AdoptFailed):
             return adopted
+        if isinstance(adopted, DriverAhead):
+            why = f"the driver has epoch {adopted.epoch}"
+            return AdoptFailed(True, why) if await self._lacks(adopted.epoch, why) else Superseded(why)
         self._hold(adopted.link, replace(driver, epoch=self.fence.epoch))
-        self._held = adopted.held
+        self._held, self._receipts = adopted.held, adopted.receipts
+        self._has_all_receipts = adopted.has_all_receipts
         return Adopted()
 
     async def _make_base(self) -> Event:
@@ -249,7 +279,9 @@ class Takeover:
         try:
             base = await await_base(self.context, self.fence, self._parts, self.writes)
         except checkpoint_errors.Superseded as error:
-            return Superseded(f"the checkpoint has the marker of a newer epoch: {error}")
+            why = f"the checkpoint has the marker of a newer epoch: {error}"
+            is_lost = error.epoch != layout.HIGHEST and await self._lacks(error.epoch, why)
+            return StartFailed(spent=True, hopeless=False, why=why) if is_lost else Superseded(why)
         except checkpoint_errors.LoginFailed as error:
             return StartFailed(spent=False, hopeless=True, why=str(error))
         except checkpoint_errors.CheckpointError as error:
@@ -259,7 +291,7 @@ class Takeover:
         for report in base.damaged:
             log.error("context %s: damaged checkpoint: %s", self.context.name, report)
         self.damage = tuple(str(report) for report in base.damaged)
-        self._base = base.name
+        self._base, self._receipts = base.name, base.receipts
         self._saved = {job: progress.attempt for job, progress in base.progress.items()}
         return BaseReady(asleep)
 
@@ -370,15 +402,20 @@ class Takeover:
         if why is None and self._server_lost:
             why = SERVER_LOST
         async with self._killing:  # recovery must not read a job while `kill_unstarted` updates it
+            await self._reconcile(jobs)
             await retried(self._context_id, lambda: jobs.recover(self._held, self._saved, why))
         self._parts.reached(Point.PLANNED, self._context_id)
-        if self._change is None:
+        before = _known(self._stored) if self._change is None else self._change.before
+        if self._change is None and before.settings == self.context.settings:
             await self.writes.record_driver(_known(self._driver))
-        elif not await self.writes.configure(self._change.before, replace(self.context, driver=self._driver)):
-            self._change.failure = "the team has meanwhile reached its limit of driver memory"
+        elif not await self.writes.configure(before, replace(self.context, driver=self._driver)):
+            why, self._rewind.running = "the team has meanwhile reached its limit of driver memory", None
+            if self._change is not None:
+                self._change.failure = why
             self.kill_driver()
-            return DriverLost(self._change.failure)
+            return DriverLost(why)
         self._parts.reached(Point.RECORDED, self._context_id)
+        self._rewind, self._is_planned = Rewind(self._parts.store, self._context_id), True
         return JobsPlanned()
 
     async def _fall_asleep(self) -> Event:
@@ -388,6 +425,42 @@ class Takeover:
         await self.writes.publish(None)
         self._parts.reached(Point.ASLEEP, self._context_id)
         return FellAsleep(await self._has_jobs())
+
+    # A database that has lost its last transactions (see `rewinds.py`)
+
+    async def watch_database(self) -> None:
+        """Checks that the database still has this epoch's jobs, until the connection to the driver is closed."""
+        if why := await watch(self._parts.store, _known(self.jobs), self.link):
+            self._went_back(why)
+
+    def _went_back(self, why: str) -> None:
+        if self._is_planned and not self.link.closed and not self.is_rewound:
+            self._rewind.found(why)
+            self._rewind.running, self.is_rewound = replace(self.context, driver=self._driver), True
+            self._rewound(why)
+
+    async def _lacks(self, epoch: int, why: str) -> bool:
+        """Whether the database has lost the grant of `epoch`, which a driver or the checkpoint has shown."""
+        if await self.writes.retried(self.is_superseded):
+            return False
+        self._rewind.found(why, epoch)
+        return True
+
+    async def _reconcile(self, jobs: ContextJobs) -> None:
+        """After a rewind, repairs the records of jobs, and fails the jobs that the driver would not recognize as repeated."""
+        lost = await self._rewind.check(self._receipts)
+        if self._rewind.why is None:
+            return
+        # A driver has seen all that the database has lost if it is the recorded one, and if its receipts reach back far enough.
+        recorded, oldest = _known(self._stored).driver, next(iter(self._receipts), None)
+        is_recorded = recorded is not None and recorded.driver_id == _known(self._driver).driver_id
+        knows_all = is_recorded and (self._has_all_receipts or (oldest is not None and oldest not in lost))
+        for job in await self._rewind.repair(self.writes, self._waiters, self._held, self._saved):
+            receipt = self._receipts.get(job.id)
+            if not knows_all and not (receipt and receipt.committed):
+                await jobs.give_up(job)
+        name = self.context.name
+        await self._rewind.report(name, f"part of the job history of context {name}")
 
     # Shutdown
 

@@ -1,7 +1,8 @@
 """An owner's database writes for its context and jobs. Each write is fenced, and is retried until the database responds.
 
 If a write changes no row, the fence is checked. If another owner holds it, `superseded` is called and Superseded is raised.
-Otherwise the row was not in the expected state, and the write returns False.
+Otherwise the row was not in the expected state, and the write returns False. If the database has lost this epoch's grant,
+`rewound` is called first.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from jobserver.model import (
     ErrorInfo,
     Failover,
     Fence,
+    FenceRow,
     JobRecord,
     JobState,
 )
@@ -45,7 +47,9 @@ class FencedWrites:
         fence: Fence,
         superseded: Callable[[str], None],
         ended_with_context: Callable[[JobRecord], None] = lambda job: None,
+        rewound: Callable[[str], None] = lambda why: None,
     ) -> None:
+        self._rewound = rewound
         self._ended_with_context = ended_with_context
         self._store = store
         self._fence = fence
@@ -187,13 +191,24 @@ class FencedWrites:
 
     async def is_superseded(self) -> bool:
         """Whether another owner now holds the fence. Raises StoreUnavailable."""
-        row = await self._store.fence(self._fence.context_id)
-        return row is None or row.token != self._fence.token
+        return self._has_lost(await self._store.fence(self._fence.context_id))
+
+    def _has_lost(self, row: FenceRow | None) -> bool:
+        if row is not None and row.token == self._fence.token:
+            return False
+        if row is None or row.epoch <= self._fence.epoch:
+            self._rewound(f"the grant of epoch {self._fence.epoch} is missing")
+        return True
+
+    def went_back(self, why: str) -> Superseded:
+        """Reports that the database has lost a write of this epoch. Returns the error that ends the caller's work."""
+        self._rewound(why)
+        return Superseded(why)
 
     async def check_fence(self) -> None:
         """Raises Superseded unless this owner still holds the fence."""
         row = await self.retried(lambda: self._store.fence(self._fence.context_id))
-        if row is None or row.token != self._fence.token:
+        if self._has_lost(row):
             why = (
                 f"epoch {row.epoch if row else '?'} of {row.owner if row else '?'} "
                 f"supersedes this server's epoch {self._fence.epoch}"

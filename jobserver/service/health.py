@@ -27,6 +27,7 @@ from jobserver.model.listing import JobQuery
 from jobserver.owner.registry import ContextRegistry
 from jobserver.service.damage import DamageMonitor
 from jobserver.service.freshness import stream_warnings
+from jobserver.service.rewinds import RewindMonitor
 from jobserver.service.stalls import StallMonitor
 from jobserver.standby.pool import DriverPool
 from jobserver.standby.redundancy import redundancy_warnings
@@ -103,6 +104,7 @@ class HealthMonitor:
         self.damage = DamageMonitor(store, files)
         self.stalls = StallMonitor(me, store, registry, lambda: writes.is_slow)
         writes.are_jobs_waiting = self.stalls.are_jobs_waiting
+        self.rewinds = RewindMonitor(store, files)
         self.yarn_warnings: Callable[[], list[str]] = list
 
     async def health(self) -> Health:
@@ -134,7 +136,7 @@ class HealthMonitor:
             parts += [
                 text for controller in self._registry.owned() if (text := controller.watch.storage_trouble)
             ]
-        parts += [*self.damage.lost, *self.damage.damaged, *self.stalls.problems]
+        parts += [*self.damage.lost, *self.damage.damaged, *self.stalls.problems, *self.rewinds.warnings]
         for controller in self._registry.holding():
             parts += stream_warnings(controller.streams.context_name, controller.streams.all())
             if controller.jobs is not None:

@@ -64,8 +64,10 @@ class Saved:
             raise NotFound(f"query {name} not found")
 
 
-async def note(store: Metadata, principal: str, action: str, target: str, detail: Mapping[str, Any]) -> None:
-    """Records an action in the audit log. A database error is only logged, because the action has already happened."""
+async def note(
+    store: Metadata, principal: str, action: str, target: str, detail: Mapping[str, Any]
+) -> Operation | None:
+    """Adds an action to the audit log, and returns the entry. Only logs a database error, as the action has already happened."""
     operation = Operation(store.now(), principal, action, target, detail)
     try:
         await store.audit.add(operation)
@@ -78,6 +80,8 @@ async def note(store: Metadata, principal: str, action: str, target: str, detail
             detail,
             error.message,
         )
+        return None
+    return operation
 
 
 def nested(values: Mapping[str, Any]) -> dict[str, Any]:

@@ -45,6 +45,7 @@ from jobserver.store import (
     listings,
     quotas,
     references,
+    rewinds,
     schema,
 )
 from jobserver.store.acceptance import (
@@ -325,14 +326,20 @@ class Metadata:
         return await self._database.read(fences.of_contexts(wanted))
 
     async def grant(
-        self, context_id: str, expected_epoch: int, owner: str, incarnation: str, token: str
+        self,
+        context_id: str,
+        expected_epoch: int,
+        owner: str,
+        incarnation: str,
+        token: str,
+        epoch: int | None = None,
     ) -> bool:
-        """Advances the fence from `expected_epoch` to the next epoch, held by `owner`.
+        """Advances the fence from `expected_epoch` to `epoch`, by default the next one, held by `owner`.
 
         Returns False if the fence has a different epoch. After OutcomeUnknown, read the fence back: the grant succeeded only if
         the fence has the caller's token.
         """
-        granted = FenceRow(context_id, expected_epoch + 1, owner, incarnation, token)
+        granted = FenceRow(context_id, epoch or expected_epoch + 1, owner, incarnation, token)
         change = fences.grant(expected_epoch, granted, self._database.name)
         return await self._database.write_evicting(change, context_id)
 
@@ -439,6 +446,14 @@ class Metadata:
         if not storable(job_id):
             return None
         return await self._database.read(jobs.by_id(job_id))
+
+    async def job_states(self, ids: Collection[str]) -> dict[str, tuple[int, JobState]]:
+        """Returns the attempt and the state of each job. Unknown jobs are omitted."""
+        return await self._database.read(rewinds.job_states(ids))
+
+    async def first_deletable_job(self, before: datetime) -> datetime | None:
+        """Of the jobs that ended before a time, finds the one that retention would delete first, and returns when it ended."""
+        return await self._database.read(rewinds.first_deletable_job(before))
 
     async def job_history(self, job_id: str) -> list[JobMove]:
         """Returns the job's state transitions in lifecycle order, or an empty list for an unknown job."""

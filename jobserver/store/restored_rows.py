@@ -7,9 +7,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 
-from jobserver.model import ContextState, ErrorInfo, JobState, OnFailover
+from jobserver.model import ContextState, ErrorInfo, JobState
 from jobserver.model.access.grants import Kind
 from jobserver.model.contexts.settings import RESTORE_FROM
+from jobserver.model.rewinds import resumes
 from jobserver.model.schedules import Run, Schedule, SkipReason, recorded, skipping, view_schedule_name
 from jobserver.store.rows import Values, error_text, json_text, micros, spec_of
 from jobserver.store.schedules import DOCUMENT
@@ -157,5 +158,4 @@ def continues(job: Values) -> bool:
     """Whether a job runs again after a restore. Only streaming jobs do, as they do after the loss of their driver."""
     if JobState(job["state"]).final:
         return False
-    spec = spec_of(job["spec"], job["priority"])
-    return spec.stream is not None and spec.on_failover is OnFailover.RERUN
+    return resumes(spec_of(job["spec"], job["priority"]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 from datetime import datetime
 
@@ -99,6 +100,19 @@ class FakeJobs(Access):
             return inserted
 
         return await self._call("insert_started_job", insert)
+
+    async def job_states(self, ids: Collection[str]) -> dict[str, tuple[int, JobState]]:
+        jobs = self._store.jobs
+        return await self._call(
+            "job_states", lambda: {one: (jobs[one].attempt, jobs[one].state) for one in ids if one in jobs}
+        )
+
+    async def first_deletable_job(self, before: datetime) -> datetime | None:
+        def first() -> datetime | None:
+            ended = [job for job in self._store.jobs.values() if job.ended_at and job.ended_at < before]
+            return min(ended, key=lambda job: job.submitted_at).ended_at if ended else None
+
+        return await self._call("first_deletable_job", first)
 
     async def job_history(self, job_id: str) -> list[JobMove]:
         return await self._call("job_history", lambda: list(self._store.history.get(job_id, [])))

@@ -283,14 +283,20 @@ class FakeMetadata(FakeJobs):
         return await self._call("fences", some)
 
     async def grant(
-        self, context_id: str, expected_epoch: int, owner: str, incarnation: str, token: str
+        self,
+        context_id: str,
+        expected_epoch: int,
+        owner: str,
+        incarnation: str,
+        token: str,
+        epoch: int | None = None,
     ) -> bool:
         def raise_fence() -> bool:
             row = self._store.fences.get(context_id)
             if row is None or row.epoch != expected_epoch:
                 return False
             self._store.fences[context_id] = FenceRow(
-                context_id, expected_epoch + 1, owner, incarnation, token
+                context_id, epoch or expected_epoch + 1, owner, incarnation, token
             )
             return True
 

@@ -167,6 +167,11 @@ class FakeAuditLog:
             limit, lambda one: one.principal == NOBODY and one.action in kinds and one.at >= (since or one.at)
         )
 
+    async def missing(self, times: Collection[datetime]) -> list[datetime]:
+        return await self._call(
+            "newest_operations", lambda: sorted({*times} - {one.at for one in self._rows})
+        )
+
     async def _newest(self, limit: int, wanted: Callable[[Operation], bool]) -> list[Operation]:
         def newest() -> list[Operation]:
             return sorted(filter(wanted, self._rows), key=lambda one: one.at)[::-1][: max(limit, 0)]

@@ -41,6 +41,7 @@ One with the version since which a lineage has not branched is in `manifest_line
 The offset of a stream that reads that table is in `table_offset_1.json`.
 A manifest that records a job's appends is in `manifest_appended_1.json`.
 One with statements and created tables is in `manifest_retries_1.json`, and a SQL write's spec in `job_spec_write_once_1.json`.
+One with the receipts of jobs is in `manifest_receipts_1.json`, and the file of an audited operation in `operation_1.json`.
 The spec of a restricted SQL job, a `query` grant, and that job as it is forwarded to its owner are in `query_level_1.jsonl`.
 The spec of a job that may repeat its appends is in `job_spec_rerun_1.json`, and that of a CSV export in `job_spec_csv_1.json`.
 Named objects of Scala jobs are in `jvm_objects_1_<Scala version>.tar.xz` (`tests/integration/scala/test_frozen.py`).

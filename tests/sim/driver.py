@@ -18,6 +18,7 @@ from jobserver.driver import binding
 from jobserver.driver.binding import Binding, BindingRefused, Role
 from jobserver.driver.jobs.attempts import AttemptRefused, Attempts
 from jobserver.driver.lifetime import Lifetime
+from jobserver.driver.objects.receipts import RepeatRefused
 from jobserver.model import AttemptOutcome, AttemptRef, DriverRecord, ErrorInfo, OutcomeKind
 from jobserver.model.contexts.launch_spec import LaunchSpec
 from jobserver.model.messages.codec import from_json
@@ -43,7 +44,7 @@ from jobserver.model.protocol import ASLEEP, Message, Refused
 from tests.sim import blocking
 from tests.sim.files import SimFiles
 from tests.sim.loop import Process, SimLoop
-from tests.sim.named_values import FULL_EVERY, SECRET, NamedValues
+from tests.sim.named_values import FULL_EVERY, JOB, SECRET, NamedValues
 from tests.sim.network import DriverEnd
 from tests.sim.oracle import Oracle
 from tests.sim.programs import Programs
@@ -157,7 +158,7 @@ class SimDriver:
             return
         try:
             getattr(self, f"_on_{kind.kind}")(call)
-        except (BindingRefused, AttemptRefused) as refused:
+        except (BindingRefused, AttemptRefused, RepeatRefused) as refused:
             self._refuse(call, refused.code, str(refused))
 
     def _is_for_replica(self, kind: type[Request], message: Message) -> bool:
@@ -191,6 +192,7 @@ class SimDriver:
             driver_id=self.record.driver_id,
             nonce=self._nonce,
             context_id=None if context is None else context.id,
+            epoch=self.binding.epoch,
             has_owner=self.has_owner,
             capabilities=tuple(Capability),
         )
@@ -203,7 +205,7 @@ class SimDriver:
         self.binding, self._nonce = new, ""
         self.named.adopted()
         self._oracle.told(self.record.driver_id, new)
-        self._change_owner(call, Adopted(self.attempts.listing()))
+        self._change_owner(call, self.named.receipts.added_to(Adopted(self.attempts.listing())))
 
     def _rebind(self, epoch: int, token: str, nonce: str) -> Binding:
         return binding.adopt(self.binding, epoch, token, nonce, self._nonce)
@@ -256,6 +258,8 @@ class SimDriver:
 
     def _on_run(self, call: Call) -> None:
         ref = call.request.ref
+        if call.request.receipt is not None:
+            self.named.receipts.begin(ref.job_id, call.request.receipt)
         self._begin(ref, call.request.main_class)
         self._reply(call, Done())
 
@@ -275,8 +279,8 @@ class SimDriver:
 
     def _on_ack(self, call: Call) -> None:
         self.attempts.ack(call.request.ref)
-        if call.request.ended and self.named.progress_of(call.request.ref.job_id) is not None:
-            asyncio.create_task(self.named.forget(call.request.ref.job_id))  # noqa: RUF006  the loop keeps it
+        if call.request.ended:
+            self.named.job_ended(call.request.ref.job_id)
 
     def _on_objects(self, call: Call) -> None:
         objects = [{"name": name, "kind": "value", "version": "1"} for name in self.named.values]
@@ -333,6 +337,7 @@ class SimDriver:
     # Jobs
 
     async def _attempt(self, ref: AttemptRef, main: str) -> None:
+        JOB.set(ref.job_id)
         kind, result, error, kept = OutcomeKind.FINISHED, None, None, None
         try:
             self._tell(AttemptAccepted(ref))

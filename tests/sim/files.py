@@ -64,6 +64,10 @@ class SimFiles:
         self._reach("top")
         return self._storage.content.top()
 
+    def tree(self, folder: str) -> Mapping[str, int]:
+        self._reach(folder)
+        return self._storage.content.tree(folder)
+
     def copy(self, source: str, target: str) -> None:
         self._reach(source)
         self._storage.content.copy(source, target)

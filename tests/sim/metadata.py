@@ -45,6 +45,8 @@ _READS = frozenset(
         "find_jobs",
         "unfinished_jobs",
         "job_history",
+        "job_states",
+        "first_deletable_job",
         "team_usage",
         "config",
         "configs",
@@ -67,7 +69,7 @@ class FenceTable(dict[str, FenceRow]):
 
     def __setitem__(self, context_id: str, row: FenceRow) -> None:
         before = self.get(context_id)
-        if before is not None and row.epoch != before.epoch + 1:
+        if before is not None and row.epoch <= before.epoch:
             self._broken(f"the epoch of {context_id} went from {before.epoch} to {row.epoch}")
         super().__setitem__(context_id, row)
 
@@ -124,6 +126,19 @@ class SimStore(FakeStore):
         self._broken = broken
         self.committed: Callable[[], None] = lambda: None
         """Called after each whole write."""
+
+    def snapshot(self) -> Callable[[], None]:
+        """Returns a function that takes the tables of contexts and jobs, and the audit log, back to their present state."""
+        tables = [(table, dict(table)) for table in (self.contexts, self.fences, self.jobs)]
+        history, audit = {job: list(moves) for job, moves in self.history.items()}, list(self.saved.audit)
+
+        def rewind() -> None:
+            for table, rows in (*tables, (self.history, history)):
+                table.clear()
+                table.update(rows)  # bypasses the checks of `__setitem__`
+            self.saved.audit[:] = audit
+
+        return rewind
 
     def session_users(self) -> list[str]:
         """The user of each open session."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Iterable, Mapping
+from contextvars import ContextVar
+from dataclasses import replace
 from typing import Any
 
 from checkpoint import layout
@@ -20,6 +22,7 @@ from checkpoint.fence import epoch_of
 from checkpoint.follow import follow
 from checkpoint.manifest import Kind, NamedObject, Progress
 from checkpoint.writer import CheckpointWriter
+from jobserver.driver.objects.receipts import JobReceipts
 from jobserver.driver.standby.following import FOLLOW_EVERY
 from jobserver.model import AttemptRef
 from tests.sim import blocking
@@ -34,6 +37,8 @@ FULL_EVERY = 3
 SWEEP_EVERY = 4
 """Manifests of which one is full, and commits between two sweeps: so few that runs have them amid their faults."""
 Values = tuple[str, ...]
+JOB: ContextVar[str | None] = ContextVar("job", default=None)
+"""The job for which a task works."""
 
 
 class NamedValues:
@@ -42,6 +47,8 @@ class NamedValues:
     def __init__(self, files: SimFiles, oracle: Oracle, superseded: Callable[[int], None]) -> None:
         self.values: dict[str, Values] = {}
         self.writer: CheckpointWriter | None = None
+        self.receipts = JobReceipts({})
+        self._ended: set[str] = set()
         self._files = files
         self._oracle = oracle
         self._superseded = superseded
@@ -77,6 +84,7 @@ class NamedValues:
     def restore(self, context_id: str, writer: CheckpointWriter, base: Base) -> None:
         """What the base holds; from now on updates are sealed."""
         self._context_id, self.writer = context_id, writer
+        self.receipts = JobReceipts(base.receipts)
         self.values = {name: self._restored(item) for name, item in base.objects.items()}
         asyncio.create_task(self._seal_late_ones_always())  # noqa: RUF006  the loop keeps it
 
@@ -130,6 +138,14 @@ class NamedValues:
         progress = Progress(ref.attempt, inline=json.dumps(step).encode())
         await self.commit(Changes(progress={ref.job_id: progress}))
         self._oracle.saved(ref, step)
+
+    def job_ended(self, job_id: str) -> None:
+        """As `JobServices.acknowledged`."""
+        self.receipts.ended(job_id)
+        if self.progress_of(job_id) is None:
+            self._ended.add(job_id)
+        else:
+            asyncio.create_task(self.forget(job_id))  # noqa: RUF006  the loop keeps it
 
     async def forget(self, job_id: str) -> None:
         """What the job has saved is needed no more."""
@@ -238,7 +254,9 @@ class NamedValues:
         return [item.version for item in self._writer.objects().values()]
 
     async def commit(self, changes: Changes) -> str:
-        sealed = await self._commit(changes)
+        ended, receipts = sorted(self._ended), self.receipts.for_commit(changes, JOB.get())
+        sealed = await self._commit(replace(changes, forget=(*changes.forget, *ended), receipts=receipts))
+        self._ended.difference_update(ended)
         self._commits += 1
         if self._commits % SWEEP_EVERY == 0:
             asyncio.create_task(self._sweep())  # noqa: RUF006  the loop keeps it

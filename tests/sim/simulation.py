@@ -22,6 +22,7 @@ from ha.draining import state_of
 from jobserver.driver.binding import Role
 from jobserver.model import ContextRecord, ContextState, JobRecord
 from jobserver.model.errors import JobServerError
+from jobserver.model.timeline import Kind
 from tests.sim import blocking
 from tests.sim.clients import Clients
 from tests.sim.driver import ORPHAN_TIMEOUT, TICK, SimDriver
@@ -169,6 +170,9 @@ class _Run:
         self.owned_after = world.loop.time() - healed
         await self._until(self._not_at_rest, AT_REST_WITHIN)
         world.oracle.check_jobs(world.store.jobs)
+        for entry in world.store.saved.audit:
+            if entry.action == Kind.REWIND:
+                world.breach(f"the database has lost nothing, but a server reports {entry.detail}")
         world.oracle.check_returns(world.store.jobs.values(), world.store.history)
         await asyncio.sleep(QUIET)
         await self._until(self._not_owned, OWNED_WITHIN)

@@ -334,6 +334,7 @@ SCHEMAS: dict[str, Schema] = {
             },
         },
         context=TEXT,
+        contextId=TEXT,
         **{"from": nullable(TEXT)},
         how=TEXT,
         why=TEXT,

@@ -46,8 +46,12 @@ export function timelineCard(signal, current) {
 }
 
 function entryOf(entry) {
-  const what = entry.context ? takeover(entry) : h("p", h("strong", entry.server), ` ${OF_SERVERS[entry.kind]}`);
-  return h(`li.${toneOf(entry.kind)}`, row(h("div.gap", what), soft(moment(entry.at))));
+  return h(`li.${toneOf(entry.kind)}`, row(h("div.gap", describe(entry)), soft(moment(entry.at))));
+}
+
+function describe(entry) {
+  if (entry.kind === "rewind") return h("p.message.bad", `The database went back in time, and has lost ${entry.why}.`);
+  return entry.context ? takeover(entry) : h("p", h("strong", entry.server), ` ${OF_SERVERS[entry.kind]}`);
 }
 
 function takeover({ kind, context, from, server, how, why, seconds, steps, damage, ...jobs }) {

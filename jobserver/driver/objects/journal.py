@@ -32,6 +32,7 @@ from checkpoint.manifest import Appended, Manifest, NamedObject, Progress
 from checkpoint.replicated import is_replicated
 from checkpoint.writer import CheckpointWriter
 from jobserver.driver.objects.hooks import CommitHooks
+from jobserver.driver.objects.receipts import JobReceipts
 from jobserver.driver.threads.jobthreads import current
 
 log = logging.getLogger(__name__)
@@ -138,6 +139,7 @@ class Journal:
         self.folder = ContextFolder(files, context_id, spark_user, DataKeys(files, secret))
         self._secret = secret
         self._writer = writer
+        self.receipts = JobReceipts(writer.contents().receipts)
         self._superseded = superseded
         self._changed = threading.Condition()
         self._adoptions = 0
@@ -198,17 +200,24 @@ class Journal:
 
     def forget_later(self, job_id: str) -> None:
         """Removes an ended job's records with the next commit, so that a write does not cost a second manifest."""
-        with self._changed:
-            self._ended_jobs.add(job_id)
+        if self._has_records(job_id):
+            with self._changed:
+                self._ended_jobs.add(job_id)
+
+    def _has_records(self, job_id: str) -> bool:
+        contents = self._writer.contents()
+        receipt = contents.receipts.get(job_id)
+        return job_id in contents.progress or (receipt is not None and not receipt.ended)
 
     def _with_job_records(self, changes: Changes) -> Changes:
         if (attempt := current()) is not None and attempt.tracked is not None:
             changes = attempt.tracked.recorded(changes)
         elif attempt is not None and attempt.records_tables:
             changes = replace(changes, author=attempt.ref.job_id)
+        receipts = self.receipts.for_commit(changes, attempt.ref.job_id if attempt else None)
         with self._changed:
-            self._ended_jobs.intersection_update(self._writer.contents().progress)
-            return replace(changes, forget=(*changes.forget, *self._ended_jobs))
+            self._ended_jobs = set(filter(self._has_records, self._ended_jobs))
+            return replace(changes, forget=(*changes.forget, *self._ended_jobs), receipts=receipts)
 
     def commit(self, changes: Changes) -> str:
         """Returns the new manifest's name. Blocks while this driver is superseded. Raises StoreUnavailable, StaleAttempt."""
@@ -238,6 +247,7 @@ class Journal:
             except Superseded as higher:
                 pause(higher)
             else:
+                self.receipts.stored(changes.receipts)
                 self._count(replaced)
                 dropped = [before[name] for name in changes.remove if name in before and before[name].paths]
                 if dropped and self.history():

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from checkpoint.manifest import Appended, Progress
-from jobserver.driver.objects.tracked_writes import COMMITTED, STARTED
+from checkpoint.receipts import COMMITTED
+from jobserver.driver.objects.tracked_writes import STARTED
 
 
 def unrepeatable(progress: Progress | None) -> list[Appended]:

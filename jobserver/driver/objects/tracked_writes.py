@@ -15,13 +15,14 @@ from typing import TypeVar
 from checkpoint.contents import Changes
 from checkpoint.errors import StaleAttempt, StoreUnavailable
 from checkpoint.manifest import Appended
+from checkpoint.receipts import COMMITTED
 from jobserver.driver.objects.journal import Journal
 from jobserver.driver.orders import JobFailed
 from jobserver.model import AttemptRef, ErrorInfo
 
 T = TypeVar("T")
 
-COMMITTED, STARTED = "(statement committed)", "(statement started)"
+STARTED = "(statement started)"
 NOT_RETRIED = ErrorInfo(
     "The driver died while the statement was running. It is not retried, because it does not write to exactly one stored "
     "table. The statement may have written data; check its target before you submit it again",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Any
 
@@ -80,7 +80,11 @@ class HeldAttempt:
 
 @dataclass(frozen=True, slots=True)
 class Adopted(Reply):
+    """`receipts` is a sample by job ID, oldest first. `has_all_receipts` means that the driver has dropped none."""
+
     jobs: tuple[HeldAttempt, ...]
+    receipts: Annotated[Mapping[str, Sequence[Any]] | None, OMITTED_AT_DEFAULT] = None
+    has_all_receipts: Annotated[bool, OMITTED_AT_DEFAULT] = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,9 +6,10 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Annotated, Any, ClassVar, Generic, TypeVar, get_args
 
+from checkpoint.receipts import Receipt
 from jobserver.model import BinaryType, ErrorInfo, ObjectAction, Pool, ResultFormat, SqlQuery
 from jobserver.model.messages import replies
-from jobserver.model.messages.codec import OMITTED_AT_DEFAULT, Inline, from_json, to_json
+from jobserver.model.messages.codec import OMITTED_AT_DEFAULT, Converted, Inline, from_json, to_json
 from jobserver.model.messages.values import Attempt, Capability, ContextRef
 from jobserver.model.protocol import Message
 
@@ -171,7 +172,7 @@ class JobBinary:
 
 @dataclass(frozen=True, slots=True)
 class Run(Request[replies.Done]):
-    """Starts an attempt. Its outcome follows as an event. Errors: `duplicate`, `stale-attempt`."""
+    """Starts an attempt. Its outcome follows as an event. Errors: `duplicate`, `stale-attempt`, `committed`."""
 
     kind = "run"
     ref: Attempt
@@ -199,6 +200,8 @@ class Run(Request[replies.Done]):
     """Whether the owner runs a session's statements in order, which older owners do not. Only the key's presence counts."""
     repeats_writes: Annotated[bool, OMITTED_AT_DEFAULT] = False
     """Whether a retried SQL statement may repeat a write whose outcome the manifest does not record."""
+    receipt: Annotated[Receipt | None, OMITTED_AT_DEFAULT, Converted(list, Receipt._make)] = None
+    """Set for a job that must not be repeated. The error `committed` means that its statement has already taken effect."""
 
 
 @dataclass(frozen=True, slots=True)

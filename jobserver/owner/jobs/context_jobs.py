@@ -45,6 +45,7 @@ from jobserver.owner.jobs.suspects import Death
 from jobserver.owner.jobs.table import JobTable, limited_team
 from jobserver.owner.jobs.time_limits import TimeLimits
 from jobserver.owner.jobs.waiters import JobWaiters
+from jobserver.owner.jobs.witnesses import Witnesses
 from jobserver.owner.writes import FencedWrites
 from jobserver.peers.requests import JobSnapshot, NewJob
 from jobserver.store.metadata import Metadata
@@ -93,6 +94,7 @@ class ContextJobs:
         self._limits = TimeLimits(self._over_time)
         self._cache_lookup = CacheLookup(link, self.table)
         self._job_ended = job_ended
+        self.witnesses = Witnesses(self.table)
         self._outcomes = Outcomes(self.table, self._writes, self._limits, waiters, link, self._ended)
         self._delivery = Delivery(link, self._outcomes, waiters, binary_path)
         self._recovery = JobRecovery(self.table, self._writes, self._outcomes, self._limits, waiters, link)
@@ -121,6 +123,10 @@ class ContextJobs:
         came, self._recovering = self._recovering or [], None
         for event in came:
             self._on_event(event)
+
+    async def give_up(self, job: JobRecord) -> None:
+        """Fails a job whose outcome the database has lost. Call it before `recover`. Raises Superseded."""
+        await self._recovery.carry_out(after_loss(job))
 
     async def _own_jobs(self) -> list[JobRecord]:
         """The unfinished jobs, except those that replicas are running. Takes back the ones whose lease has expired."""
@@ -406,6 +412,7 @@ class ContextJobs:
 
     def _ended(self, job: JobRecord) -> None:
         self._cache_lookup.learn(job)
+        self.witnesses.ended(job)
         self._job_ended(job)
 
     async def _accept_started(self, new: NewJob, accepted: asyncio.Future[JobRecord]) -> None:

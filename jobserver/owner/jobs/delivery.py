@@ -12,12 +12,15 @@ from jobserver.model import (
     BinaryRef,
     ErrorInfo,
     JobRecord,
+    JobSpec,
     OnFailover,
     OutcomeKind,
+    ResultFormat,
 )
 from jobserver.model.cells import is_cell
 from jobserver.model.messages.requests import JobBinary, Run
 from jobserver.model.protocol import Refused
+from jobserver.model.rewinds import is_repeatable, receipt_of, resumes
 from jobserver.owner.jobs.outcomes import Outcomes
 from jobserver.owner.jobs.waiters import JobWaiters
 
@@ -25,6 +28,8 @@ log = logging.getLogger(__name__)
 
 RUN_TIMEOUT = 10.0
 """How long the driver has to confirm that it received a job, in seconds."""
+NO_ROWS = '{"schema":[],"rows":[],"truncated":false}'
+_APPLIED = "The statement had already taken effect, but the database has lost the record of that. It was not run again."
 
 BinaryPath = Callable[[BinaryRef], str | None]
 
@@ -46,7 +51,15 @@ class Delivery:
         try:
             await self._link.request(request, timeout=RUN_TIMEOUT)
         except RefusedByDriver as refusal:
-            if refusal.code == Refused.DUPLICATE:
+            if refusal.code == Refused.COMMITTED and _returns_json(job.spec):
+                finished = AttemptOutcome(
+                    job.id, job.attempt, OutcomeKind.FINISHED, NO_ROWS, warnings=(_APPLIED,)
+                )
+                await self._outcomes.finish(finished)
+                return True
+            if refusal.code in (Refused.DUPLICATE, Refused.COMMITTED) or (
+                refusal.code == Refused.STALE_ATTEMPT and resumes(job.spec)
+            ):
                 return False
             await self._outcomes.finish(
                 AttemptOutcome(job.id, job.attempt, OutcomeKind.FAILED, error=ErrorInfo(refusal.message))
@@ -56,6 +69,10 @@ class Delivery:
                 "job %s attempt %d: %s; the job will be handled by recovery", job.id, job.attempt, broken
             )
         return True
+
+
+def _returns_json(spec: JobSpec) -> bool:
+    return spec.sql is not None and spec.result_format is ResultFormat.JSON
 
 
 def run_request(job: JobRecord, binary_path: BinaryPath, *, awaited: bool) -> Run:
@@ -77,4 +94,5 @@ def run_request(job: JobRecord, binary_path: BinaryPath, *, awaited: bool) -> Ru
         awaited=awaited,
         in_turn=is_cell(spec),
         repeats_writes=spec.rerun_given and spec.on_failover is OnFailover.RERUN,
+        receipt=None if is_repeatable(spec) else receipt_of(job),
     )

@@ -100,12 +100,14 @@ class Outcomes:
             self._table.release(job.id)
         return killed
 
-    async def kill_waiting(self, job: JobRecord, error: ErrorInfo) -> JobRecord | None:
-        """Commits a waiting job as killed. Returns None if it is no longer waiting."""
-        if not await self._writes.end_waiting(job, JobState.KILLED, error):
+    async def kill_waiting(
+        self, job: JobRecord, error: ErrorInfo, state: JobState = JobState.KILLED
+    ) -> JobRecord | None:
+        """Ends a waiting job in `state`. Returns None if it is no longer waiting."""
+        if not await self._writes.end_waiting(job, state, error):
             return None
         self.tell_ended(job.id, job.attempt)
-        killed = self._told(job, JobState.KILLED, error)
+        killed = self._told(job, state, error)
         self._table.release(job.id)
         return killed
 
@@ -119,11 +121,13 @@ class Outcomes:
     async def not_ours(self, job: JobRecord) -> None:
         """Stops tracking a job whose database row has an unexpected state even though this server still owns the context."""
         row = await self._writes.job(job.id)
-        if row is not None and row.state.final:
+        if row is None or row.attempt < job.attempt:  # the driver keeps the outcome for the next takeover
+            raise self._writes.went_back(f"the record of job {job.id} is missing or outdated")
+        if row.state.final:
             self._waiters.ended(row)
             self.tell_ended(job.id, job.attempt)
         self._table.release(job.id)
-        if row is not None and row.state is JobState.RESTARTING and row.attempt in row.spec.returned_attempts:
+        if row.state is JobState.RESTARTING and row.attempt in row.spec.returned_attempts:
             self._table.wait_again(row, 0.0)  # the query was taken for a replica, and is waiting again
 
     def tell_ended(self, job_id: str, attempt: int) -> None:

@@ -127,6 +127,8 @@ class JobRecovery:
                 self._undelivered.append(job)
             case Rerun(died=died, error=error):
                 await self.rerun(job, died, error)
+            case Fail(error=error) if job.state is JobState.QUEUED:
+                await self._outcomes.kill_waiting(job, error, JobState.ERROR)
             case Fail(error=error):
                 await self._outcomes.fail_lost(job, error)
 

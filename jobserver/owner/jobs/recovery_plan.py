@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, JobRecord, JobState, OnFailover
+from jobserver.model.rewinds import OUTCOME_UNKNOWN, is_repeatable
 from jobserver.model.sql_effects import Effect, effect_of
 from jobserver.owner.jobs import restart_policy
 from jobserver.owner.jobs.suspects import DIED, ERROR_CLASS, Death
@@ -90,10 +91,12 @@ def _decide(job: JobRecord, held: Held | None, why: str | None, death: Death) ->
 
 
 def after_loss(job: JobRecord) -> Rerun | Fail:
-    """Retries or fails a job whose attempt the driver has lost. The attempt is used up, but no driver crash is counted."""
+    """Retries or fails a job whose attempt the driver has had before. The attempt is used up, but no crash is counted."""
+    if not is_repeatable(job.spec):
+        return Fail(job, OUTCOME_UNKNOWN)
     error = ErrorInfo(f"The driver received attempt {job.attempt} but has no outcome for it")
-    if job.spec.on_failover is OnFailover.FAIL or job.attempt >= job.spec.last_attempt:
-        return Fail(job, ErrorInfo(error.message + _advice(job)))
+    if job.attempt >= job.spec.last_attempt:
+        return Fail(job, error)
     return Rerun(restart_policy.after_crash(job), died=False, error=error)
 
 

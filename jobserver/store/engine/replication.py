@@ -28,8 +28,8 @@ def warnings(connection: Connection) -> list[str]:
     facts = {row[0]: str(row[1]) for row in connection.exec_driver_sql(query)}
     if (cause := _asynchronous(facts)) is not None:
         return [
-            f"The database {cause}, so any replica is asynchronous. Promoting one could lose accepted jobs and repeat"
-            " finished ones. Enable synchronous replication, or promote a replica only when it has every transaction."
+            f"The database {cause}, so any replica is asynchronous. Promoting one could lose accepted jobs and undo"
+            " recent operations. Enable synchronous replication, or promote a replica only when it has every transaction."
         ]
     return [
         f"The database has {name} = {facts[name]}, so promoting a replica could lose writes that clients have seen."

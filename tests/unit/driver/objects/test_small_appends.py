@@ -7,10 +7,11 @@ import pytest
 from checkpoint.appends import MAX_ANCESTORS, is_ancestor
 from checkpoint.compaction import MIN_RUN
 from checkpoint.errors import StaleAttempt, StoreUnavailable
+from checkpoint.receipts import COMMITTED
 from jobserver.driver.objects import small_appends
 from jobserver.driver.objects.commits import AppendRefused
 from jobserver.driver.objects.held import SmallRows
-from jobserver.driver.objects.tracked_writes import COMMITTED, Target, TrackedWrite
+from jobserver.driver.objects.tracked_writes import Target, TrackedWrite
 from jobserver.driver.threads.jobthreads import RunningAttempt, work_for
 from jobserver.model import AttemptRef
 from tests.fakes.files import Fault, FaultyFiles

@@ -8,11 +8,12 @@ from checkpoint import layout, manifest
 from checkpoint.contents import Changes, Operation
 from checkpoint.errors import StoreUnavailable
 from checkpoint.manifest import Appended, Created, Progress
+from checkpoint.receipts import COMMITTED
 from checkpoint.records import TableDetails
 from checkpoint.row_numbers import end_of, position_of
 from jobserver.driver.objects.retried_appends import retry_refusal, retry_warnings, unrepeatable
 from jobserver.driver.objects.tables import IfExists
-from jobserver.driver.objects.tracked_writes import COMMITTED, STARTED, TrackedWrite
+from jobserver.driver.objects.tracked_writes import STARTED, TrackedWrite
 from jobserver.driver.orders import JobFailed
 from jobserver.driver.threads.jobthreads import RunningAttempt, current, work_for
 from jobserver.model import AttemptRef

@@ -18,6 +18,7 @@ from jobserver.model import (
     JobState,
     OnFailover,
     OutcomeKind,
+    SqlQuery,
 )
 from jobserver.model.access.team_limits import TeamLimits
 from jobserver.model.errors import StoreUnavailable
@@ -227,7 +228,9 @@ async def test_an_attempt_that_the_driver_has_had_before_frees_its_slot() -> Non
                 raise RefusedByDriver(Refused.DUPLICATE, "attempt 1 has already started")
             return await super().request(request, timeout=timeout)
 
-    query = replace(RUNNING, state=JobState.QUEUED, attempt=0)
+    query = replace(
+        RUNNING, state=JobState.QUEUED, attempt=0, spec=JobSpec("sql", (), sql=SqlQuery("select 1"))
+    )
     write = replace(query, id="write", spec=JobSpec("m.C", (), on_failover=OnFailover.FAIL))
     store, link = Store(write, query), Experienced()
     jobs = jobs_on(store, link, JobWaiters(), max_jobs=1)

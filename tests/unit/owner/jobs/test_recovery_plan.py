@@ -17,6 +17,7 @@ from jobserver.model import (
     OutcomeKind,
     SqlQuery,
 )
+from jobserver.model.rewinds import OUTCOME_UNKNOWN
 from jobserver.owner.jobs.recovery_plan import Accept, Attached, Deliver, Fail, Queue, Rerun, after_loss, plan
 from jobserver.owner.jobs.suspects import Death
 
@@ -53,12 +54,13 @@ def test_an_attempt_the_adopted_driver_never_heard_of_is_given_to_it_under_its_n
     assert plan([running], {AttemptRef("j", attempt - 1): None}) == [Deliver(running)]
 
 
-def test_an_attempt_that_the_driver_began_and_lost_counts_as_an_attempt_and_as_no_death():
-    lost = after_loss(job(JobState.RUNNING, 2))
+def test_only_a_query_runs_again_if_the_driver_has_had_its_attempt_before():
+    query = replace(job(JobState.RUNNING, 2), spec=JobSpec("sql", (), sql=SqlQuery("select 1")))
+    lost = after_loss(query)
     assert isinstance(lost, Rerun)
     assert not lost.died
-    assert isinstance(after_loss(job(JobState.RUNNING, 3)), Fail)
-    assert isinstance(after_loss(job(JobState.RUNNING, 1, on_failover=OnFailover.FAIL)), Fail)
+    assert isinstance(after_loss(replace(query, attempt=3)), Fail)
+    assert after_loss(job(JobState.RUNNING, 1)).error == OUTCOME_UNKNOWN
 
 
 def test_a_dead_driver_counts_against_the_job():
