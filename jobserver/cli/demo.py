@@ -20,9 +20,11 @@ from jobserver.drills.runner import DrillPlan
 from jobserver.local import small_disk
 from jobserver.local.java import find_java
 from jobserver.local.layout import Layout
+from jobserver.local.mariadb import MariaDbServer
+from jobserver.local.mariadb_replica import BINARY_LOG, LocalReplica
 from jobserver.local.ports import free_row
 from jobserver.local.spark_cluster import LocalSpark
-from jobserver.local.up import Plan
+from jobserver.local.up import LocalCluster, Plan
 from jobserver.model.drills import Fault
 from jobserver.model.errors import LocalPartFailed
 
@@ -65,14 +67,20 @@ def run(
         tls=tls,
         zones=zones,
     )
+    if "MariaDB" in started:
+        plan = replace(plan, mysql=True, mysql_options=BINARY_LOG)
     code = None
     typer.echo(f"Starting ZooKeeper and {servers} servers in {folder} …")
     try:
         with ending_signals(), _with_small_disk(plan, order.programme) as placed, running(placed) as cluster:
             urls = [server.url for server in cluster.picture.servers]
-            with supervised(cluster), _with_spark(folder, needed="Spark" in started) as spark:
+            with (
+                supervised(cluster),
+                _with_spark(folder, needed="Spark" in started) as spark,
+                _with_replica(cluster, needed="MariaDB" in started) as replica,
+            ):
                 client = drill.reached(urls, order.patience, cluster.ca)
-                client.spark, client.started = spark, started
+                client.spark, client.database_replica, client.started = spark, replica, started
                 client.disaster = LocalDisaster(cluster, client) if directory is None and not tls else None
                 code = drill.run(client, order)
             if keep:
@@ -98,6 +106,19 @@ def _with_spark(folder: Path, *, needed: bool) -> Iterator[LocalSpark | None]:
         yield spark
     finally:
         spark.stop()
+
+
+@contextlib.contextmanager
+def _with_replica(cluster: LocalCluster, *, needed: bool) -> Iterator[LocalReplica | None]:
+    if not (needed and isinstance(cluster.database, MariaDbServer)):
+        yield None
+        return
+    replica = LocalReplica(cluster.database)
+    try:
+        replica.start()
+        yield replica
+    finally:
+        replica.stop()
 
 
 @contextlib.contextmanager

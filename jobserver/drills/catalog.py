@@ -10,7 +10,7 @@ from functools import partial
 from random import Random
 from typing import Literal
 
-from jobserver.drills import full_disk, stalls
+from jobserver.drills import full_disk, lagging_promotion, stalls
 from jobserver.drills.checker import NO_ERROR, RetryReason
 from jobserver.drills.nemesis import IDLE, Nemesis
 from jobserver.model.drills import Fault
@@ -42,7 +42,7 @@ class Drill:
     restores: bool = False
     """Whether the whole cluster is backed up and restored before the fault. Only a temporary cluster allows that."""
     needs_zones: bool = False
-    starts: Literal["HDFS", "Spark"] | None = None
+    starts: Literal["HDFS", "Spark", "MariaDB"] | None = None
     """The servers that the temporary cluster starts for this drill."""
 
 
@@ -188,6 +188,15 @@ STALL_DRILLS = (
         stalls.restart_spark_master,
         settings={"standby": "hot", "num-cpu-cores": "1", "memory-per-node": "512m"},
         starts="Spark",
+    ),
+    Drill(
+        "lagging-promotion",
+        "promotes a MariaDB replica that lacks the last transactions (--local, only if named)",
+        "the driver keeps running, no insert is repeated and the losses are reported",
+        lagging_promotion.strike,
+        clients=(),
+        settings={"max-jobs": "1"},
+        starts="MariaDB",
     ),
 )
 """The drills that need further servers. They run only if they are named."""

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 from jobserver.client.core import Refused, Response, Send, checked
-from jobserver.drills.disaster import Disaster, SparkCluster
+from jobserver.drills.disaster import DatabaseReplica, Disaster, SparkCluster
 from jobserver.drills.kubernetes import Kubernetes
 from jobserver.drills.workload import Exchange
 from jobserver.model.errors import FaultRefused, TimedOut, Unavailable
@@ -36,6 +36,7 @@ class Cluster:
         self.kubernetes: Kubernetes | None = None
         self.disaster: Disaster | None = None
         self.spark: SparkCluster | None = None
+        self.database_replica: DatabaseReplica | None = None
         self.started: Collection[str] = ()
         """The values of `Drill.starts` that the temporary cluster has."""
         self.exchange = exchange

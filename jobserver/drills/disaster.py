@@ -11,6 +11,14 @@ from jobserver.drills.workload import Task
 from jobserver.model.drills import Check
 
 
+class DatabaseReplica(Protocol):
+    """An asynchronous replica of the cluster's database. See `local/mariadb_replica.py`."""
+
+    def fall_behind(self) -> None: ...
+
+    def promote(self) -> None: ...
+
+
 class SparkCluster(Protocol):
     """A standalone master with one worker. `applications` are as the master's web UI lists them."""
 

@@ -11,7 +11,7 @@ import http.client
 import os
 import sys
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
@@ -59,6 +59,7 @@ class Plan:
     tls: bool = False
     postgres: bool = False
     zones: int = 0
+    mysql_options: Sequence[str] = ()
 
 
 class LocalCluster:
@@ -260,7 +261,9 @@ class LocalCluster:
         else:
             options = [f"--ssl-cert={tls.cert}", f"--ssl-key={tls.key}"] if tls else []
             base = unpacked(java, archive_cache(os.environ) / "mariadb")
-            self.database = MariaDbServer(self.layout.mariadb, port, base, options)
+            self.database = MariaDbServer(
+                self.layout.mariadb, port, base, [*options, *self.plan.mysql_options]
+            )
         self.database.install()
         self.database.launch()
         self._note_leftovers()
