@@ -88,6 +88,7 @@ nav:
       - limits.md
       - high-availability.md
       - replicas.md
+      - database-outages.md
       - zones.md
       - drills.md
       - monitoring.md

@@ -249,6 +249,17 @@ class CheckpointWriter:
             self._hold(higher, mine)
             raise Superseded(higher)
 
+    def is_current(self) -> bool:
+        """Whether no other driver has acknowledged a write since this one started. Changes nothing. Raises StoreUnavailable.
+
+        An epoch writes its marker before anything else. After an adoption, the markers up to the new epoch prove nothing, because
+        their servers may have failed before they started a driver. The manifests then decide.
+        """
+        with self._lock:
+            mine, begun = self._mine, self._begun
+        higher = standing(self._files, self._context_id, begun)
+        return higher is None or (mine != begun and higher <= mine.epoch and self.replaced_by() is None)
+
     def replaced_by(self) -> int | None:
         """The epoch of a later driver that has written a manifest, or None. Such a driver has permanently replaced this one."""
         names = list_manifests(self._files, self._context_id)

@@ -432,6 +432,9 @@ access:
   # user in the context's `spark.proxy.user` setting. With `caller`, it runs as the user who sent the request;
   # this mode gives each user a separate namespace for contexts and requires `users_file`.
   proxy_users: none
+  # How long cached owners and grants remain in use while no server can write to the database. Afterwards,
+  # requests that depend on them get a 503. Safe range: 0s to 1h.
+  outage_cache_ttl: 5m
   # Spark and context settings that requests cannot set, such as `spark.master`. Keys can contain `*`
   # wildcards.
   forbidden_settings: []

@@ -22,6 +22,7 @@ from jobserver.api.routing import Route
 from jobserver.model import timeline
 from jobserver.model.access.grants import Kind, Level
 from jobserver.model.load import ServerLoad
+from jobserver.service import isolation
 from jobserver.service.contexts import ContextView
 
 TO = StringParameter(
@@ -54,13 +55,21 @@ async def health(call: Call) -> HttpResponse:
     return ok()
 
 
-@Route("GET", "/readyz", PUBLIC, [Response(200, "The server accepts requests.", ref("Health"))], tag="server")
+@Route(
+    "GET",
+    "/readyz",
+    PUBLIC,
+    [Response(200, "The server accepts requests.", ref("Health"))],
+    errors=[503],
+    tag="server",
+)
 async def ready(call: Call) -> HttpResponse:
-    """Checks that the server accepts requests, regardless of its dependencies. Use it as a readiness probe.
+    """Checks that the server accepts requests. Use it as a readiness probe.
 
-    If all servers left a load balancer during a database outage, clients would get refused connections instead of a 503.
+    It returns 503 if this server alone has lost the database. If all servers have, they stay ready, because they still answer
+    queries.
     """
-    return ok()
+    return failed(503, isolation.WHY) if call.service.database.is_isolated else ok()
 
 
 @Route(

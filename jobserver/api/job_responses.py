@@ -25,6 +25,7 @@ from jobserver.api.envelopes import (
 from jobserver.model import ErrorInfo, JobRecord, JobState, ListedJob, OutcomeKind, listed
 from jobserver.model.errors import TimedOut
 from jobserver.model.stored_results import stored_result
+from jobserver.model.unrecorded import is_unrecorded
 from jobserver.service.jobs import Submitted
 
 _NO_ERROR = ErrorInfo("")
@@ -93,6 +94,13 @@ def single(job: JobRecord, zone: tzinfo | None = None) -> HttpResponse:
 
 def submitted(outcome: Submitted, *, sync: bool, zone: tzinfo | None = None) -> HttpResponse:
     """Returns the response to POST /jobs, which depends on the job's state when the client's wait ended."""
+    response = _submitted(outcome, sync, zone)
+    if is_unrecorded(outcome.job):
+        return replace(response, headers={**response.headers, "X-Recorded": "false"})
+    return response
+
+
+def _submitted(outcome: Submitted, sync: bool, zone: tzinfo | None) -> HttpResponse:
     job = outcome.job
     error = job.error or _NO_ERROR
     match outcome.outcome_kind:

@@ -36,12 +36,14 @@ from jobserver.api.requests.submissions import (
     waiting,
 )
 from jobserver.api.routing import Route
-from jobserver.model import JobRecord, JobState
+from jobserver.model import JobRecord, JobState, OnFailover
 from jobserver.model.access.grants import Kind, Level, is_exempt
 from jobserver.model.errors import BadRequest, JobServerError, TimedOut
 from jobserver.model.listing import JobQuery, Place, place_of
-from jobserver.service.jobs import Submitted
+from jobserver.model.unrecorded import MAX_WAIT
+from jobserver.service.jobs import Submission, Submitted
 from jobserver.service.long_inputs import processed
+from jobserver.service.service import Service
 from jobserver.service.wait_reasons import OWNER_TIMEOUT
 
 LIMIT = IntegerParameter("limit", "Maximum number of jobs to return.", lowest=0)
@@ -172,7 +174,15 @@ async def get_job_config(call: Call) -> HttpResponse:
             200,
             "The result or error of the job, if the request waited for it.",
             ref("JobValue"),
-            headers=("Preference-Applied", "X-Engine", "X-Job-Id", "X-Replica", "X-Reused", "X-Truncated"),
+            headers=(
+                "Preference-Applied",
+                "X-Engine",
+                "X-Job-Id",
+                "X-Recorded",
+                "X-Replica",
+                "X-Reused",
+                "X-Truncated",
+            ),
             others=COLUMNAR,
         ),
         Response(
@@ -202,16 +212,39 @@ async def post_job(call: Call) -> HttpResponse | StreamedResponse:
     form = submitted_format(call.request.headers.get("Accept"))
     submitter = JobSubmitter(call.principal, key, digest, form, call.caller.team)
     sent, context = await authorized_submission(call, config, wait, submitter)
+    preferred = None if sent.sync else preferred_wait(call.request.headers)
+    seconds = None if preferred is None else min(preferred, call.limits.max_wait)
     with renaming_in_errors(context, sent.context or ""):
         try:
-            outcome = await call.service.jobs.submit(sent)
+            outcome = await _submit(call.service, sent, seconds)
         except TimedOut as error:
             raise await _with_wait_reason(call, error) from error
-    call.request[JOB] = outcome.job
-    preferred = preferred_wait(call.request.headers)
-    if sent.sync or preferred is None:
-        return await valued(call, job_responses.submitted(outcome, sync=sent.sync), outcome.job)
-    return await _preferred(call, outcome, min(preferred, call.limits.max_wait))
+    job = call.request[JOB] = outcome.job
+    if seconds is None:
+        return await valued(call, job_responses.submitted(outcome, sync=sent.sync), job)
+    response = applied(job_responses.submitted(outcome, sync=job.state.final), seconds)
+    return await valued(call, response, job) if job.state.final else response
+
+
+async def _submit(service: Service, sent: Submission, preferred: float | None) -> Submitted:
+    """Submits a job, and waits up to `preferred` seconds for its end. A query whose client waits needs no database."""
+
+    async def recorded() -> Submitted:
+        outcome = await service.jobs.submit(sent)
+        if not preferred or outcome.job.state.final:
+            return outcome
+        job = await service.jobs.wait_for_end(outcome.job.id, preferred)
+        return Submitted(job, job.outcome)
+
+    async def unrecorded() -> Submitted | None:
+        job = await service.outage_queries.answer(sent, sent.wait_seconds if sent.sync else MAX_WAIT)
+        return None if job is None else Submitted(job, job.outcome)
+
+    if sent.sql is None or sent.on_failover != OnFailover.RERUN or (not sent.sync and preferred is None):
+        return await recorded()
+    if sent.idempotency_key is None:  # the owner recognizes the request by its key or its job's ID
+        sent = replace(sent, job_id=service.outage_queries.new_id())
+    return await service.database.either(recorded, unrecorded)
 
 
 async def _with_wait_reason(call: Call, error: TimedOut) -> TimedOut:
@@ -223,17 +256,6 @@ async def _with_wait_reason(call: Call, error: TimedOut) -> TimedOut:
                 if job.waiting:
                     return TimedOut(f"{error.message}. It is waiting: {job.waiting.message}", job.id)
     return error
-
-
-async def _preferred(call: Call, outcome: Submitted, seconds: float) -> HttpResponse | StreamedResponse:
-    """Handles `Prefer: wait`: returns the result if the job ends within `seconds`, and 202 otherwise."""
-    job = outcome.job
-    if not job.state.final and seconds > 0:
-        job = await call.service.jobs.wait_for_end(job.id, seconds)
-    if not job.state.final:
-        return applied(job_responses.submitted(outcome, sync=False), seconds)
-    kind = outcome.outcome_kind or (job.outcome.value if job.outcome is not None else None)
-    return await valued(call, applied(job_responses.submitted(Submitted(job, kind), sync=True), seconds), job)
 
 
 @Route(

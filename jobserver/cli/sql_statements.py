@@ -49,11 +49,16 @@ class Options:
 class _JobStatement:
     """A statement outside a session, with the same methods as `SessionStatement`."""
 
-    def __init__(self, client: JobClient, work: Work) -> None:
-        self._client = client
-        self.submit = cache(partial(client.submit, work, key=uuid.uuid4().hex))
+    def __init__(self, client: JobClient, work: Work, seconds: float | None) -> None:
+        self._client, key = client, uuid.uuid4().hex
+        self._start = cache(lambda: client._carry_out(client._talk.start(work, key, seconds)))
+
+    def submit(self) -> str:
+        return job.id if isinstance(job := self._start(), EndedJob) else job
 
     def end(self, seconds: float | None, progress: Progress | None) -> EndedJob:
+        if isinstance(job := self._start(), EndedJob):
+            return job
         return self._client.end(self.submit(), seconds=seconds, progress=progress)
 
     def cancel(self) -> None:
@@ -67,7 +72,7 @@ def run_job(text: str, options: Options) -> int:
     work = work if out is None else jobs.for_file(work, out, escape=options.escape)
     try:
         with jobs.plain_refusals():
-            job, interrupted = _wait(_JobStatement(client, work), options.seconds)
+            job, interrupted = _wait(_JobStatement(client, work, options.seconds), options.seconds)
     except TimedOut as error:
         if error.job_id is None:
             raise

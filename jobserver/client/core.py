@@ -42,6 +42,7 @@ from jobserver.client.work import (
 )
 from jobserver.model.errors import BadRequest, CallerError, TimedOut, Unavailable
 from jobserver.model.loads import is_basic, load_options
+from jobserver.model.sql_effects import Effect, effect_of
 
 __all__ = [
     "ARROW",
@@ -86,6 +87,8 @@ __all__ = [
 POLL = 20.0
 """The long-polling timeout while waiting for a job, in seconds."""
 POLL_WITH_PROGRESS = 1.0
+FIRST_WAIT = 1
+"""Seconds for which the request that submits a query waits for its result."""
 CONNECTING = 2.5
 """The connection timeout, in seconds. It is short, so that a host that is down is detected quickly."""
 MOVE_TIME = 120.0
@@ -113,21 +116,27 @@ class Conversations(Requester):
 
     def submit(self, work: Work, key: str) -> Conversation[str]:
         """Submits a job and returns its ID. The same key always refers to the same job."""
+        return str((yield from self._post_job(work, key, {}, 0.0)).json()["jobId"])
+
+    def _post_job(self, work: Work, key: str, more: Mapping[str, str], wait: float) -> Conversation[Response]:
         query, body = _job_request(work)
-        headers = {"Content-Type": "application/json", "Idempotency-Key": key, "Accept": work.accept}
-        response = yield from self.request(
-            "POST", _with_query("/jobs", {"sync": "false", **query}), body, headers
+        headers = {"Content-Type": "application/json", "Idempotency-Key": key, "Accept": work.accept, **more}
+        return self.request(
+            "POST", _with_query("/jobs", {"sync": "false", **query}), body, headers, wait=wait
         )
-        return str(response.json()["jobId"])
 
     def end(
-        self, job_id: str, seconds: float | None, progress: Callable[[Mapping[str, Any]], None] | None
+        self,
+        job_id: str,
+        seconds: float | None,
+        progress: Callable[[Mapping[str, Any]], None] | None,
+        began: float | None = None,
     ) -> Conversation[EndedJob]:
         """Waits until the job ends, even across failovers. Calls `progress` about once a second.
 
-        Raises TimedOut after `seconds`; the job keeps running.
+        Raises TimedOut `seconds` after the time `began`, which defaults to now; the job keeps running.
         """
-        deadline = None if seconds is None else self._now() + seconds
+        deadline = None if seconds is None else (began or self._now()) + seconds
         hold = POLL if progress is None else POLL_WITH_PROGRESS
         while True:
             left = hold if deadline is None else min(hold, max(deadline - self._now(), 0.0))
@@ -150,8 +159,23 @@ class Conversations(Requester):
         progress: Callable[[Mapping[str, Any]], None] | None,
     ) -> Conversation[EndedJob]:
         """Submits a job and waits until it ends."""
-        job_id = yield from self.submit(work, key)
-        return (yield from self.end(job_id, seconds, progress))
+        began = None if work.sql is None else self._now()
+        job = yield from self.start(work, key, seconds)
+        return job if isinstance(job, EndedJob) else (yield from self.end(job, seconds, progress, began))
+
+    def start(self, work: Work, key: str, seconds: float | None) -> Conversation[EndedJob | str]:
+        """Like `submit`, but returns the outcome of a query that ends at once. A query then needs no database."""
+        if work.context is None or not (
+            "query" in work.parameters or effect_of(work.sql or "") is Effect.QUERY
+        ):
+            return (yield from self.submit(work, key))
+        # In the other formats, the response would have the rows, which the caller fetches separately.
+        wait = FIRST_WAIT if work.accept == JSON and (seconds is None or seconds >= FIRST_WAIT) else 0
+        response = yield from self._post_job(work, key, {"Prefer": f"wait={wait}"}, POLL)
+        if "x-job-id" in response.headers:
+            return response.headers["x-job-id"]
+        job = {"status": "FINISHED", **response.json()}
+        return ended(job) if job["status"] in FINAL and work.accept == JSON else str(job["jobId"])
 
     def load(
         self,

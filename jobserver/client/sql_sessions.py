@@ -9,13 +9,12 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import quote
 
+from jobserver.client.core import FIRST_WAIT
 from jobserver.client.messages import Refused
 from jobserver.client.sync import JobClient, Progress
 from jobserver.client.work import FINAL, JSON, EndedJob, Work, ended
 from jobserver.model.sql_effects import Effect, effect_of
 
-_FIRST_WAIT = 1
-"""Seconds for which the request that submits a statement waits for its result."""
 _NO_ROUTE = (404, 405)
 """Servers of version 0.3.0 cannot cancel or close a session. The routes that are used instead need `jobs:delete`."""
 
@@ -50,9 +49,9 @@ class SqlSession:
 
     def request(self, method: str, path: str, body: bytes = b"", key: str | None = None) -> Any:
         """Sends a request that is safe to retry, and returns the parsed response."""
-        headers = {"Content-Type": JSON, "Prefer": f"wait={_FIRST_WAIT}"}
+        headers = {"Content-Type": JSON, "Prefer": f"wait={FIRST_WAIT}"}
         headers |= {"Idempotency-Key": key} if key else {}
-        conversation = self.client._talk.request(method, path, body, headers, wait=_FIRST_WAIT)
+        conversation = self.client._talk.request(method, path, body, headers, wait=FIRST_WAIT)
         return self.client._carry_out(conversation).json()
 
 

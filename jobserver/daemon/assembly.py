@@ -49,6 +49,7 @@ from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
 from jobserver.service.credentials import Credentials
 from jobserver.service.data_files import DataFiles
+from jobserver.service.database_monitor import DatabaseMonitor
 from jobserver.service.diagnostics import Diagnostics
 from jobserver.service.drain import Drainer, Rebalancer
 from jobserver.service.drills import Scorecards
@@ -61,6 +62,8 @@ from jobserver.service.monitoring import Monitoring, Sources
 from jobserver.service.moves import Switchover
 from jobserver.service.objects import Objects
 from jobserver.service.owners import Owners
+from jobserver.service.ownership_cache import OwnershipCache
+from jobserver.service.query_caches import ConnectionCache
 from jobserver.service.reconfiguration import Reconfiguration
 from jobserver.service.saved import Saved
 from jobserver.service.schedules import Schedules
@@ -69,6 +72,7 @@ from jobserver.service.service import Service
 from jobserver.service.sessions import Sessions
 from jobserver.service.streams import Streams
 from jobserver.service.tokens import Tokens
+from jobserver.service.unrecorded import OutageQueries
 from jobserver.service.watching import JobWatch
 from jobserver.settings import Settings
 from jobserver.settings.cluster_secret import file_problem
@@ -189,6 +193,7 @@ def assemble(settings: Settings, secret: Secret, ports: Ports) -> Core:
     )
     owners = Owners(ports.me, registry, peer_handlers, ports.peers)
     service = _service(settings, secret, ports, registry, owners, pool, kept, writes, activity)
+    peer_handlers.check_database = service.database.report
     livy_settings = from_settings.livy_settings(settings, partial(cores.spec, server=ports.me))
     livy = Livy(ports.store, service.sessions, service.jobs, service.watch, livy_settings, ports.new_id)
     announcer = Announcer(ports.me, ports.coordination, pool, standbys)
@@ -258,6 +263,20 @@ def _service(
     contexts.readiness.replicas = replicas.status
     watch = JobWatch(store, files, owners, replicas)
     timeouts = from_settings.idle_timeouts(settings)
+    database = DatabaseMonitor(me, store, coordination, owners)
+    connections, saved = ConnectionCache(database, store.sessions), Saved(store, jobs.credentials, database)
+    ownership = OwnershipCache(store.ownership, database, settings.access.outage_cache_ttl)
+    outage_queries = OutageQueries(
+        store,
+        coordination,
+        owners,
+        jobs.credentials,
+        jobs.unrecorded,
+        caches=(connections, saved.queries, saved.configs),
+        queue_limit=_queue_limit(settings),
+        new_id=ports.new_id,
+        job_ended=answered,
+    )
     sessions = Sessions(
         store,
         files,
@@ -267,6 +286,7 @@ def _service(
         timeouts=timeouts,
         new_id=ports.new_id,
         run=ports.run,
+        connections=connections,
     )
     endpoints = Endpoints(store, owners, jobs, ports.connect, max_wait=settings.ha.takeover_timeout)
 
@@ -285,7 +305,11 @@ def _service(
         pool,
         writes,
         ports.trouble,
-        lambda: certificate_expiry_warnings(settings, store.now()) + replicas.warnings(me),
+        lambda: (
+            certificate_expiry_warnings(settings, store.now())
+            + replicas.warnings(me)
+            + jobs.unrecorded.warnings()
+        ),
     )
     fits_pool = partial(_fits_pool, DefaultCores(settings, ports.pod_settings))
     sources = Sources(
@@ -302,7 +326,7 @@ def _service(
         partial(replicas.status_on, me),
     )
     return Service(
-        access=Access(store, data, ports.new_id, settings.contexts.predefined),
+        access=Access(store, data, ports.new_id, settings.contexts.predefined, ownership),
         jobs=jobs,
         watch=watch,
         contexts=contexts,
@@ -314,7 +338,7 @@ def _service(
         data=data,
         loads=Loads(store, files, jobs, ports.new_id),
         scorecards=Scorecards(files),
-        saved=Saved(store, jobs.credentials),
+        saved=saved,
         schedules=Schedules(store, ports.new_id),
         sessions=sessions,
         tokens=Tokens(files, secret, store.now),
@@ -326,6 +350,8 @@ def _service(
         health_monitor=health_monitor,
         monitoring=Monitoring(activity, sources),
         coordination=coordination,
+        database=database,
+        outage_queries=outage_queries,
         store=store,
     )
 
@@ -460,6 +486,10 @@ def _rules(settings: Settings) -> SettingRules:
     return SettingRules(settings.access.forbidden_settings, settings.access.max_settings)
 
 
+def _queue_limit(settings: Settings) -> int:
+    return settings.contexts.queue_limit + settings.contexts.max_jobs
+
+
 def _jobs(
     settings: Settings, secret: Secret, ports: Ports, owners: Owners, contexts: Contexts, binaries: Binaries
 ) -> Jobs:
@@ -467,7 +497,7 @@ def _jobs(
         ports.store,
         binaries,
         owners,
-        queue_limit=settings.contexts.queue_limit + settings.contexts.max_jobs,
+        queue_limit=_queue_limit(settings),
         new_adhoc_context=partial(contexts.insert, adhoc=True),
         start_context=contexts.start_in_background,
         rules=_rules(settings),

@@ -19,6 +19,7 @@ from jobserver.launch.driver_folders import remove_ended, remove_local_files, sa
 from jobserver.model.errors import JobServerError
 from jobserver.owner.registry import ContextRegistry
 from jobserver.service.drain import Rebalancer
+from jobserver.service.isolation import hand_over_while_isolated
 from jobserver.standby.hot import HotStandbys
 from jobserver.standby.pool import REFILL_DELAY
 
@@ -47,6 +48,19 @@ def periodic_tasks(
     if core.rebalancer is not None:
         found["rebalancer"] = _rebalance(core, core.rebalancer, interval)
     return found
+
+
+def outage_tasks(core: Core) -> dict[str, Coroutine[Any, Any, None]]:
+    """Returns the tasks that keep this server useful while it cannot write to the database, by name."""
+    service, ports = core.service, core.ports
+    return {
+        "database": service.database.run(),
+        "outage-caches": service.outage_queries.prepare(),
+        "unrecorded-jobs": service.jobs.unrecorded.run(),
+        "isolation": hand_over_while_isolated(
+            ports.me.id, service.database, core.registry, ports.coordination, core.announcer.isolated
+        ),
+    }
 
 
 async def retain(

@@ -25,6 +25,7 @@ from jobserver.daemon import from_settings, incarnation
 from jobserver.daemon.background_tasks import (
     FolderLimits,
     clear_disk,
+    outage_tasks,
     periodic_tasks,
     remove_ended_checkpoints,
     retain,
@@ -154,6 +155,7 @@ async def serving(settings: Settings) -> AsyncIterator[Parts]:
         interval = settings.ha.sweep_interval
         unasked = {
             **periodic_tasks(core, interval, unowned_after=interval),
+            **outage_tasks(core),
             "callbacks": parts.callbacks.run(),
             "schedules": parts.scheduler.run(),
             "silent-drivers": core.silent_drivers.run(),

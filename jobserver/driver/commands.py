@@ -117,6 +117,7 @@ class Commands:
             requests.Run: self._run,
             requests.OfferQuery: self._offer,
             requests.RunOnReplica: self._run_on_replica,
+            requests.RunUnrecorded: self._run_unrecorded,
             requests.LookUpResult: self._look_up_result,
             requests.Kill: self._kill,
             requests.Acknowledge: self._acknowledge,
@@ -341,6 +342,10 @@ class Commands:
     def _run_on_replica(self, sender: Sender, request: requests.RunOnReplica) -> None:
         self._offers.run(sender.connection, request)
         sender.connection.send_soon(Done().message(sender.number))
+
+    def _run_unrecorded(self, sender: Sender, request: requests.RunUnrecorded) -> Done:
+        self._offers.run_unrecorded(sender.connection, request)
+        return Done()
 
     def _look_up_result(self, sender: Sender, request: requests.LookUpResult) -> replies.CachedResult:
         result = None if request.sql is None else self._runtime.queries.cached_result(request.sql)

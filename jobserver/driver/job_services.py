@@ -52,7 +52,7 @@ class JobServices:
         self._end = end
         self.attempts = Attempts()
         self.requesters: dict[AttemptRef, Connection] = {}
-        """The queries that this driver runs as a replica, each with the connection that gets its events."""
+        """The queries that run on a replica or without the database, each with the connection that gets its events."""
         self.answered = AnsweredQueries()
         self.logs = JobLogs(runtime.store.files, config.job_log_limit)
         self.killer = Killer(Kills(runtime.spark, runtime.processes), config.kill_grace)

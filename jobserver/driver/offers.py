@@ -1,4 +1,4 @@
-"""Handles the requests with which servers spread queries over a context's active driver and its replicas."""
+"""Handles the requests with which servers spread queries over a context's drivers, or run them without the database."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from jobserver.driver.binding import Role
 from jobserver.driver.driver import Driver
 from jobserver.driver.jobs.attempts import AttemptRefused
 from jobserver.driver.listener import Connection
-from jobserver.driver.orders import run_order
+from jobserver.driver.orders import RunOrder, run_order
 from jobserver.driver.queries.inputs import Confirmation
 from jobserver.model.contexts.changes import driver_digest
 from jobserver.model.messages.replies import Offer
-from jobserver.model.messages.requests import OfferQuery, RunOnReplica
+from jobserver.model.messages.requests import OfferQuery, RunOnReplica, RunUnrecorded
 from jobserver.model.messages.values import ContextRef
 from jobserver.model.protocol import Refused
 
@@ -54,18 +54,27 @@ class Offers:
 
     def run(self, connection: Connection, request: RunOnReplica) -> None:
         """Starts a query. Raises AttemptRefused."""
-        order, services = replace(run_order(request.run), manifest=request.manifest), self._services
+        order = replace(run_order(request.run), manifest=request.manifest)
         with self._ownership.changing:
             if self._ownership.binding.role is not Role.STANDBY or self._runtime.replica is None:
                 raise AttemptRefused(Refused.CANNOT, "it is no longer a replica")
-            if len(services.runner.running) >= request.max_jobs:
-                raise AttemptRefused(Refused.CANNOT, f"it is running {request.max_jobs} queries")
-            services.requesters[order.ref] = connection
-            try:
-                services.runner.start(order)
-            except AttemptRefused:
-                del services.requesters[order.ref]
-                raise
+            self._start(connection, order, request.max_jobs)
+
+    def run_unrecorded(self, connection: Connection, request: RunUnrecorded) -> None:
+        """Starts a query on the active driver. Raises AttemptRefused."""
+        with self._ownership.changing:
+            self._start(connection, replace(run_order(request.run), unrecorded=True), request.max_jobs)
+
+    def _start(self, connection: Connection, order: RunOrder, max_jobs: int) -> None:
+        services = self._services
+        if len(services.runner.running) >= max_jobs:
+            raise AttemptRefused(Refused.CANNOT, f"it is running {max_jobs} queries")
+        services.requesters[order.ref] = connection
+        try:
+            services.runner.start(order)
+        except AttemptRefused:
+            del services.requesters[order.ref]
+            raise
 
     def _confirm(self, request: OfferQuery, role: Role, *, may_block: bool) -> Confirmation | None:
         candidate_names, replica = frozenset(request.words), self._runtime.replica
@@ -88,7 +97,8 @@ class Offers:
 
     def _kill_orphans(self) -> None:
         """Nobody can record the result of a query whose server has disconnected. Without executors, the owner must run it."""
-        is_starved = self._driver.spark.executors.missed() is not None
+        is_replica = self._ownership.binding.role is Role.STANDBY
+        is_starved = is_replica and self._driver.spark.executors.missed() is not None
         for ref, connection in list(self._services.requesters.items()):
             if is_starved or not connection.open:
                 self._services.runner.kill(ref)

@@ -46,6 +46,8 @@ class RunOrder:
     manifest: str | None = None
     """Set only for a replica's query: the manifest whose writes it must see."""
     repeats_writes: bool = False
+    unrecorded: bool = False
+    """Whether the query runs without the database, so that its result passes no fence there."""
 
 
 class RunnableJob(Protocol):

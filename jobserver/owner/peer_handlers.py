@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
 from ha.clock import within
@@ -22,10 +23,14 @@ from jobserver.owner.registry import ContextRegistry
 from jobserver.peers.requests import (
     ELECTION_TIMEOUT,
     KEPT_AWAKE_BY,
+    NEW_JOB,
     Accepted,
+    AnswerQuery,
+    CheckDatabase,
     Claim,
     CollectProfile,
     Configure,
+    DatabaseReport,
     Drain,
     FindReplica,
     Follow,
@@ -72,10 +77,11 @@ class Drains(Protocol):
 
 
 class PeerHandlers:
-    """The RPC handlers of a server. `drains` and `keys` are set after construction, to break a circular dependency."""
+    """The RPC handlers of a server. The attributes below are set after construction, to break a circular dependency."""
 
     drains: Drains
     keys: DriverKeys
+    check_database: Callable[[], Awaitable[DatabaseReport]]
 
     def __init__(
         self,
@@ -96,6 +102,11 @@ class PeerHandlers:
         match request:
             case Submit():
                 return await self._submit(request)
+            case AnswerQuery(context_id=context_id, job=job, seconds=seconds, same_as=same_as):
+                jobs = _open(self._registry.owned_controller(context_id))
+                return await jobs.unrecorded.answer(NEW_JOB.validate_json(job), seconds, same_as)
+            case CheckDatabase():
+                return await self.check_database()
             case Follow():
                 return await self._follow(request)
             case IsSteady(context_id=context_id):

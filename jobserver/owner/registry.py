@@ -75,7 +75,7 @@ class ContextRegistry:
         self._changed = asyncio.Event()
         self._requested: dict[asyncio.Future[Any], tuple[str, OwnerNode | None]] = {}
         self._leaving = False
-        self.draining = False
+        self.draining = self.isolated = False
         self._deaths: CrashDetector = watch_deaths(me, self._server_died)
         self._leader_change = asyncio.Event()
 
@@ -274,7 +274,7 @@ class ContextRegistry:
     @property
     def takes_contexts(self) -> bool:
         """Whether other servers may hand their contexts over to this one."""
-        return not (self._leaving or self.draining)
+        return not (self._leaving or self.draining or self.isolated)
 
     def is_mine(self, context_id: str) -> bool:
         """Whether this server owns the context or is taking it over."""

@@ -22,7 +22,7 @@ from pydantic import TypeAdapter
 from ha.clock import within
 from jobserver.model import SqlQuery
 from jobserver.model.errors import JobServerError, OwnerUnavailable
-from jobserver.peers.requests import Accepted, NewJob, Submit, Until
+from jobserver.peers.requests import NEW_JOB, Accepted, NewJob, Submit, Until
 
 log = logging.getLogger(__name__)
 
@@ -30,7 +30,6 @@ _JOB = struct.Struct(">Qd?")
 """Submission header: sequence number, timeout in seconds, and whether to wait for completion rather than acceptance."""
 _RESPONSE = struct.Struct(">Q?")
 """Response header: the submission's sequence number, and whether the job was accepted."""
-_JOB_FORM = TypeAdapter(NewJob)
 _RESPONSE_FORM = TypeAdapter(Accepted)
 
 CONNECT_TIMEOUT = 2.0
@@ -247,7 +246,7 @@ def job_bytes(number: int, request: Submit) -> bytes:
     job, sql = request.job, request.job.record.spec.sql
     if sql is not None and sql.tables is not None:
         job = _with_queries(job, None, sql)
-    return _JOB.pack(number, request.seconds, request.until is Until.ENDED) + _JOB_FORM.dump_json(job)
+    return _JOB.pack(number, request.seconds, request.until is Until.ENDED) + NEW_JOB.dump_json(job)
 
 
 def _with_queries(job: NewJob, sql: SqlQuery | None, restricted_sql: SqlQuery | None) -> NewJob:
@@ -258,7 +257,7 @@ def _with_queries(job: NewJob, sql: SqlQuery | None, restricted_sql: SqlQuery | 
 def request_of(data: bytes) -> Submit:
     """Decodes a submission that `job_bytes` has encoded. Raises ValueError."""
     _, seconds, ended = _JOB.unpack_from(data)
-    job = _JOB_FORM.validate_json(data[_JOB.size :])
+    job = NEW_JOB.validate_json(data[_JOB.size :])
     if job.restricted_sql is not None:
         job = _with_queries(job, job.restricted_sql, None)
     return Submit(job.record.context_id, job, Until.ENDED if ended else Until.ACCEPTED, seconds)

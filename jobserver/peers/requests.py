@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
+from pydantic import TypeAdapter
+
 from ha.coordination import OwnerNode
 from jobserver.model import BinaryRef, DriverRecord, JobRecord, ObjectAction, SqlQuery
 from jobserver.model.errors import OwnerUnavailable
@@ -89,6 +91,9 @@ class NewJob:
     """Set only in transit; see `persistent_connection.job_bytes`."""
 
 
+NEW_JOB = TypeAdapter(NewJob)
+
+
 @dataclass(frozen=True, slots=True)
 class Accepted:
     """The response to `Submit`: the job as committed to the database. `done` is true if the job has reached `Submit.until`."""
@@ -107,6 +112,23 @@ class Submit(OwnerRequest[Accepted]):
     job: NewJob
     until: Until
     seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class AnswerQuery(OwnerRequest[JobRecord | None]):
+    """Runs a read-only query without the database, for up to `seconds`, and returns the ended job. Not supported by 0.4.0.
+
+    `job` is a `NewJob` as JSON. If the driver already has an attempt of the job `same_as`, or of the job with the same
+    idempotency key, that job is returned instead. Returns None if the team's queue is full. Raises QueueFull.
+    """
+
+    path = "/contexts/{context_id}/query"
+    response_key = "job"
+    in_body = True
+    needs = 1.0
+    job: str = field(repr=False)
+    seconds: float
+    same_as: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -374,6 +396,24 @@ class Incarnation(PeerRequest[str]):
 
 
 @dataclass(frozen=True, slots=True)
+class DatabaseReport:
+    """Whether a server can write to the database. If not, `cached` has a digest of each of its cached rows, by digest of key."""
+
+    is_writable: bool
+    cached: dict[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class CheckDatabase(PeerRequest[DatabaseReport]):
+    """Makes the server test its connection to the database. Not supported by 0.4.0."""
+
+    method = "GET"
+    path = "/database"
+    response_key = "report"
+    needs = 1.0
+
+
+@dataclass(frozen=True, slots=True)
 class GiveHotDriver(PeerRequest[DriverRecord | None]):
     """Transfers the server's hot standby for the context to the caller. Returns None if the server has no such standby."""
 
@@ -492,5 +532,7 @@ OVER_HTTP: tuple[type[PeerRequest[Any]], ...] = (
     Drain,
     Undrain,
     SyncKeys,
+    AnswerQuery,
+    CheckDatabase,
 )
 """The requests that are sent as plain HTTP calls: all except `Submit`."""

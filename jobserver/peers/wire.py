@@ -14,13 +14,20 @@ from jobserver.model.errors import (
     MoveRefused,
     NotFound,
     ObjectRefused,
+    QueueFull,
     TimedOut,
 )
 from jobserver.peers.requests import OVER_HTTP, Incarnation, PeerRequest, Stop
 
 T = TypeVar("T")
 
-_FAILED = {"init": ContextInitFailed, "time": TimedOut, "absent": NotFound, "refused": ObjectRefused}
+_FAILED = {
+    "init": ContextInitFailed,
+    "time": TimedOut,
+    "absent": NotFound,
+    "refused": ObjectRefused,
+    "full": QueueFull,
+}
 FAILURES: tuple[type[JobServerError], ...] = (*_FAILED.values(), MoveRefused)
 """The errors that are sent back to the caller and re-raised there. After any other error, the caller looks up the owner again."""
 

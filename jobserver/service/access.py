@@ -4,7 +4,7 @@ A row of the table `ownership` belongs to a name and outlives the resource. A re
 first reserves the name: it increments the row's `writers` counter. Another team can take the name, by compare-and-set, only if
 the resource does not exist and `writers` is 0. Two teams can therefore never both create a resource with the same name.
 
-Every method may raise StoreUnavailable. If the ownership cannot be read, the request fails instead of being allowed.
+Every method may raise StoreUnavailable. If the ownership is unknown, the request fails instead of being allowed.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable, Collection
 from dataclasses import dataclass, replace
+from functools import partial
 
 from ha.clock import now
 from jobserver.model import ContextRecord, JobRecord
@@ -72,21 +73,27 @@ class Access:
     """
 
     def __init__(
-        self, store: Metadata, data: DataFiles, new_id: Callable[[], str], predefined: Collection[str]
+        self,
+        store: Metadata,
+        data: DataFiles,
+        new_id: Callable[[], str],
+        predefined: Collection[str],
+        cache: OwnershipCache,
     ) -> None:
         self._predefined = predefined
         self._store = store
         self._data = data
         self._new_id = new_id
-        self.cache = OwnershipCache(store.ownership)
+        self.cache = cache
 
     async def check(self, caller: Caller, level: Level, kind: Kind, name: str) -> None:
-        """Raises Forbidden or NotFound unless the caller has this access. Always reads the database before denying access."""
+        """Raises Forbidden or NotFound unless the caller has this access. Denies access from the cache only in an outage."""
         if is_exempt(caller):
             return
         cached = self.cache.get(kind, name)
         if cached is None or not allows(caller, level, cached):
-            await self.checked(caller, level, kind, name)
+            ownership = await self.cache.read((kind, name), partial(self.checked, caller, level, kind, name))
+            check(caller, level, kind, name, ownership)
 
     async def checked(self, caller: Caller, level: Level, kind: Kind, name: str) -> Ownership:
         """Like `check`, but it bypasses the cache and returns the ownership."""
@@ -98,7 +105,11 @@ class Access:
 
     async def owner_of(self, kind: Kind, name: str) -> Ownership:
         """Returns the owning team and the grants of the resource with this name, from the cache if possible."""
-        return self.cache.get(kind, name) or (await self._read(kind, name)).ownership or OPEN
+
+        async def from_database() -> Ownership:
+            return (await self._read(kind, name)).ownership or OPEN
+
+        return self.cache.get(kind, name) or await self.cache.read((kind, name), from_database)
 
     async def listed_tables(self, caller: Caller, context: str) -> Tables | None:
         """The tables to which a context's listings are limited for the caller, or None if the caller may see everything."""
@@ -284,7 +295,7 @@ class Access:
         row = OwnershipRow(new, writers, self._new_id())
         written = await self._store.ownership.replace(kind, name, old, row, assign=assign)
         if written and kind in _CACHED:
-            self.cache.put(kind, name, None if writers else new, now())
+            self.cache.put((kind, name), None if writers else new, now())
         return written
 
     async def _read(self, kind: Kind, name: str) -> _Name:
@@ -295,7 +306,7 @@ class Access:
         found = _Name(row, row.ownership if row else recorded, exists)
         # Do not cache the ownership while the resource is being created, because a failed creation restores the previous team.
         if found.ownership is not None and kind in _CACHED and (exists or not found.writers):
-            self.cache.put(kind, name, found.ownership, began)
+            self.cache.put((kind, name), found.ownership, began)
         return found
 
     async def _resource(self, kind: Kind, name: str) -> tuple[Ownership | None, bool]:

@@ -64,6 +64,7 @@ from jobserver.service.submission import (
     job_record,
     job_spec,
 )
+from jobserver.service.unrecorded import UnrecordedJobs
 from jobserver.store.acceptance import check_same_digest
 from jobserver.store.metadata import Metadata
 
@@ -114,6 +115,7 @@ class Jobs:
         self.credentials = credentials
         self._new_id = new_id
         self.replicas: ReplicaQueries | None = None
+        self.unrecorded = UnrecordedJobs(store)
 
     async def submit(self, submission: Submission) -> Submitted:
         """Accepts a job. With `sync`, awaits its end. Raises TimedOut, Unavailable or an error of `Metadata.insert_job`."""
@@ -359,7 +361,7 @@ class Jobs:
 
     async def find(self, job_id: str) -> JobRecord:
         """The job with its result. Raises NotFound."""
-        job = await self._store.job(job_id)
+        job = self.unrecorded.get(job_id) or await self._store.job(job_id)
         if job is None:
             raise NotFound(f"No such job ID {job_id}")
         return job

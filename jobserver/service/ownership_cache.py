@@ -1,58 +1,44 @@
 """Caches the ownership of recently used names, so that checking a request needs no database round trip.
 
-A background task rereads the cached names. An entry is never used more than `ENTRY_TTL` seconds after it was read, so an outage
-of the database cannot keep a revoked grant in effect.
+A background task rereads the cached names. While any server can write to the database, an entry is never used more than
+`MAX_STALENESS` seconds after it was read, so a server that has lost the database cannot keep a revoked grant in effect.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from dataclasses import dataclass
+from collections.abc import Mapping
 
 from ha.clock import now
 from jobserver.model.access.grants import Kind, Ownership
 from jobserver.model.errors import StoreUnavailable
+from jobserver.service.database_monitor import MAX_STALENESS, DatabaseMonitor
+from jobserver.service.row_cache import RowCache
 from jobserver.store.ownership import OwnershipRows
 
-ENTRY_TTL = 2.0
-"""Seconds for which an entry is valid. A change on another server takes effect within this time."""
-UNUSED = 600.0
-"""An entry is dropped when it has not been requested for this many seconds."""
-MAX_ENTRIES = 1000
-"""The maximum number of entries. The least recently used one is dropped first."""
+Key = tuple[Kind, str]
 
 
-@dataclass(slots=True)
-class _Entry:
-    ownership: Ownership | None
-    read_at: float
-    used_at: float
+class OwnershipCache(RowCache[Key, Ownership]):
+    """An entry is valid for `fresh` seconds, or for `outage_ttl` seconds while no server can write to the database."""
 
-
-class OwnershipCache:
-    """Caches resource ownership in this server. Use it from a single event loop. An entry is valid for `fresh` seconds."""
-
-    def __init__(self, rows: OwnershipRows, fresh: float = ENTRY_TTL) -> None:
-        self.fresh = fresh
+    def __init__(self, rows: OwnershipRows, database: DatabaseMonitor, outage_ttl: float) -> None:
+        super().__init__(database, outage_ttl)
+        self.fresh = MAX_STALENESS
         self._rows = rows
-        self._entries: dict[tuple[Kind, str], _Entry] = {}
         self._refreshing: asyncio.Task[None] | None = None
 
     def get(self, kind: Kind, name: str) -> Ownership | None:
-        """Returns the ownership if a valid entry exists."""
+        """Returns the ownership if an entry is fresh."""
         entry, at = self._entries.get((kind, name)), now()
         if entry is None or at - entry.read_at >= self.fresh:
             return None
         entry.used_at = at
-        return entry.ownership
+        return entry.value
 
-    def put(self, kind: Kind, name: str, ownership: Ownership | None, read_at: float) -> None:
-        """Caches `ownership`, read at time `read_at`, unless the cache has a newer value. Passing None invalidates the entry."""
-        if (entry := self._entries.get((kind, name))) is None or entry.read_at <= read_at:
-            self._entries[kind, name] = _Entry(ownership, read_at, read_at)
-        if len(self._entries) > MAX_ENTRIES:
-            del self._entries[min(self._entries, key=lambda key: self._entries[key].used_at)]
+    def put(self, key: Key, value: Ownership | None, read_at: float) -> None:
+        super().put(key, value, read_at)
         if self._refreshing is None or self._refreshing.done():
             self._refreshing = asyncio.create_task(self._keep_fresh(), name="ownership cache")
 
@@ -65,19 +51,20 @@ class OwnershipCache:
     async def _keep_fresh(self) -> None:
         while self._entries:
             await asyncio.sleep(self.fresh / 2)
-            oldest = now() - UNUSED
-            self._entries = {key: entry for key, entry in self._entries.items() if entry.used_at > oldest}
-            # If the database is down, the entries expire, and later requests then report the outage.
-            with contextlib.suppress(StoreUnavailable):
-                for kind in {kind for kind, _ in self._entries}:
-                    await self._refresh(kind)
+            with contextlib.suppress(
+                StoreUnavailable
+            ):  # the entries age, and requests then report the outage
+                await self.refresh()
 
-    async def _refresh(self, kind: Kind) -> None:
-        began, names = now(), [name for each, name in self._entries if each is kind]
-        rows = await self._rows.find(kind, names)
-        for name in names:
-            if (entry := self._entries.get((kind, name))) is not None and entry.read_at <= began:
-                # If the name has no ownership row, its ownership has never changed, so the cached value remains valid.
-                if (row := rows.get(name)) is not None:
-                    entry.ownership = None if row.writers else row.ownership
-                entry.read_at = began
+    def _version(self, value: Ownership) -> object:
+        return value.team, sorted(
+            (name, level.value, *value.tables.get(name, ())) for name, level in value.grants.items()
+        )
+
+    async def _changes(self, known: Mapping[Key, Ownership | None]) -> Mapping[Key, Ownership | None]:
+        """If a name has no ownership row, its ownership has never changed."""
+        changes: dict[Key, Ownership | None] = {}
+        for kind in {kind for kind, _ in known}:
+            rows = await self._rows.find(kind, [name for each, name in known if each is kind])
+            changes |= {(kind, name): None if row.writers else row.ownership for name, row in rows.items()}
+        return changes

@@ -7,11 +7,14 @@ import logging
 from collections.abc import Mapping
 from typing import Any
 
+from jobserver.model.access.grants import Kind
 from jobserver.model.errors import JobServerError, NotFound
 from jobserver.model.history import Operation
 from jobserver.model.saved import SavedConfig, SavedQuery
 from jobserver.model.written_numbers import as_json, number
 from jobserver.service.credentials import Credentials
+from jobserver.service.database_monitor import DatabaseMonitor
+from jobserver.service.query_caches import SavedCache
 from jobserver.store.metadata import Metadata
 
 log = logging.getLogger(__name__)
@@ -20,35 +23,38 @@ log = logging.getLogger(__name__)
 class Saved:
     """Stores, finds and deletes named job configurations and SQL queries."""
 
-    def __init__(self, store: Metadata, credentials: Credentials) -> None:
+    def __init__(self, store: Metadata, credentials: Credentials, database: DatabaseMonitor) -> None:
         self._store = store
+        self.configs = SavedCache[SavedConfig](
+            database, Kind.CONFIG, store.saved.config, store.saved.change_times
+        )
+        self.queries = SavedCache[SavedQuery](
+            database, Kind.QUERY, store.saved.query, store.saved.change_times
+        )
         self._credentials = credentials
 
     async def config(self, name: str) -> SavedConfig:
         """The saved configuration. Raises NotFound."""
-        config = await self._store.saved.config(name)
-        if config is None:
-            raise NotFound(f"config {name} not found")
-        return config
+        return await self.configs.item(name)
 
     async def save_config(self, name: str, body: Mapping[str, Any], principal: str) -> bool:
         """Creates or replaces a configuration. Returns True if the name is new. Raises BadRequest."""
         now, text = self._store.now(), as_json(body)
         if (encrypted := await self._credentials.in_json(text)) != text:
             body = json.loads(encrypted, parse_float=number)
-        return await self._store.saved.put_config(SavedConfig(name, body, principal, now, now))
+        is_new = await self._store.saved.put_config(SavedConfig(name, body, principal, now, now))
+        self.configs.note_change(name)
+        return is_new
 
     async def delete_config(self, name: str) -> None:
         """Deletes a configuration. Raises NotFound."""
         if not await self._store.saved.delete_config(name):
             raise NotFound(f"config {name} not found")
+        self.configs.note_change(name)
 
     async def query(self, name: str) -> SavedQuery:
         """The saved query. Raises NotFound."""
-        query = await self._store.saved.query(name)
-        if query is None:
-            raise NotFound(f"query {name} not found")
-        return query
+        return await self.queries.item(name)
 
     async def save_query(
         self, name: str, text: str, args: Mapping[str, Any], context: str | None, principal: str
@@ -56,12 +62,15 @@ class Saved:
         """Creates or replaces a query. Returns True if the name is new. `args` are default values that a job can override."""
         now, text = self._store.now(), await self._credentials.in_sql(text)
         query = SavedQuery(name, text, principal, now, now, context=context, defaults=args)
-        return await self._store.saved.put_query(query)
+        is_new = await self._store.saved.put_query(query)
+        self.queries.note_change(name)
+        return is_new
 
     async def delete_query(self, name: str) -> None:
         """Deletes a query. Raises NotFound."""
         if not await self._store.saved.delete_query(name):
             raise NotFound(f"query {name} not found")
+        self.queries.note_change(name)
 
 
 async def note(

@@ -9,6 +9,7 @@ from jobserver.service.access import Access
 from jobserver.service.binaries import Binaries
 from jobserver.service.contexts import Contexts
 from jobserver.service.data_files import DataFiles
+from jobserver.service.database_monitor import DatabaseMonitor
 from jobserver.service.diagnostics import Diagnostics
 from jobserver.service.drills import Faults, Scorecards
 from jobserver.service.endpoints import Endpoints
@@ -26,6 +27,7 @@ from jobserver.service.secret_rotation import SecretRotation
 from jobserver.service.sessions import Sessions
 from jobserver.service.streams import Streams
 from jobserver.service.tokens import Tokens
+from jobserver.service.unrecorded import OutageQueries
 from jobserver.service.watching import JobWatch
 from jobserver.store.metadata import Metadata
 
@@ -57,6 +59,8 @@ class Service:
     monitoring: Monitoring
     coordination: Coordination
     """Cluster membership and the current leader."""
+    database: DatabaseMonitor
+    outage_queries: OutageQueries
     store: Metadata
     """The database. Handlers use it directly only for reads, such as listings and the audit log."""
     faults: Faults | None = None

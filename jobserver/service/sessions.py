@@ -19,6 +19,7 @@ from checkpoint import layout
 from checkpoint.errors import CheckpointError, Missing
 from checkpoint.files import FileStore
 from checkpoint.sealing import persist, seal
+from ha import clock
 from jobserver.model import ContextRecord, ContextState, JobRecord
 from jobserver.model.access.users import Caller
 from jobserver.model.contexts.proxy_users import own_context_name, with_proxy_user
@@ -35,6 +36,7 @@ from jobserver.model.sessions import Clocks, Dialect, Document, Ending, Entry, S
 from jobserver.owner.parts import Run
 from jobserver.service.contexts import Contexts
 from jobserver.service.jobs import Jobs
+from jobserver.service.query_caches import ConnectionCache
 from jobserver.service.saved import note
 from jobserver.store.metadata import Metadata
 
@@ -80,7 +82,9 @@ class Sessions:
         timeouts: IdleTimeouts,
         new_id: Callable[[], str],
         run: Run,
+        connections: ConnectionCache,
     ) -> None:
+        self._connections = connections
         self._store = store
         self._files = files
         self._most = most
@@ -127,12 +131,13 @@ class Sessions:
             request_digest=digest,
             team=caller.team,
         )
+        began = clock.now()
         session = await self._store.sessions.open(wanted, context if wanted.owns_context else None)
         if session.id == session_id:
             if session.owns_context:
                 self._contexts.start_in_background(context)
             await note(self._store, caller.name, "open session", session.label, {"context": context.name})
-        return session
+        return self._connections.note(session, began)
 
     async def _check_room(self, user: str) -> None:
         """Raises TooManySessions if the user is at the session limit. Concurrent requests may together exceed the limit."""
@@ -178,9 +183,18 @@ class Sessions:
 
         With `heartbeat`, a lookup by the session's user counts as a heartbeat. Raises NotFound, also for another user's session.
         """
-        session = await self._store.sessions.find(dialect, which)
-        if session is None or not session.open_to(caller):
-            raise NotFound(f"{caller.name} has no {dialect} session {which}")
+        missing = f"{caller.name} has no {dialect} session {which}"
+
+        async def from_database() -> Session:
+            began = clock.now()
+            if (found := await self._store.sessions.find(dialect, which)) is None:
+                raise NotFound(missing)
+            return self._connections.note(found, began)
+
+        is_cached = dialect is Dialect.JDBC
+        session = await (self._connections.read(which, from_database) if is_cached else from_database())
+        if not session.open_to(caller):
+            raise NotFound(missing)
         if heartbeat and caller.name == session.user:
             self.touch(session)
         return session
@@ -217,14 +231,14 @@ class Sessions:
         while True:
             changed = replace(session, document=change(session.document), revision=session.revision + 1)
             if await self._store.sessions.rewrite(changed):
-                return changed
+                return self._connections.note(changed, clock.now())
             session = await self._again(session)
 
     async def _again(self, session: Session) -> Session:
-        found = await self._store.sessions.by_id(session.id)
+        began, found = clock.now(), await self._store.sessions.by_id(session.id)
         if found is None:
             raise NotFound(f"session {session.label} no longer exists")
-        return found
+        return self._connections.note(found, began)
 
     # Entries
 

@@ -72,6 +72,9 @@ class AccessSettings(Section):
     """User impersonation mode. With `none`, Spark always runs as the service user. With `named`, it runs as the user in the
     context's `spark.proxy.user` setting. With `caller`, it runs as the user who sent the request; this mode gives each user a
     separate namespace for contexts and requires `users_file`."""
+    outage_cache_ttl: Duration = 300.0
+    """How long cached owners and grants remain in use while no server can write to the database. Afterwards, requests that
+    depend on them get a 503. Safe range: 0s to 1h."""
     forbidden_settings: list[str] = []
     """Spark and context settings that requests cannot set, such as `spark.master`. Keys can contain `*` wildcards."""
     max_settings: Maxima = {}

@@ -41,6 +41,7 @@ class Announcer:
         self._standbys = standbys
         self._changed = asyncio.Event()
         self._drain = NO_DRAIN
+        self._is_isolated = False
         self._awake: tuple[str, ...] | None = None
         pool.on_change = pool.budget.on_change = standbys.on_change = self._changed.set
 
@@ -49,6 +50,11 @@ class Announcer:
         if drain != self._drain:
             self._drain = drain
             self._changed.set()
+
+    def isolated(self, is_isolated: bool) -> None:
+        """Announces whether this server alone has lost the database. To the others, it is then draining."""
+        self._is_isolated = is_isolated
+        self._changed.set()
 
     def awake(self, contexts: tuple[str, ...] | None) -> None:
         """Announces which of this server's contexts are awake. See `ServerInfo.awake`."""
@@ -76,7 +82,7 @@ class Announcer:
                 pod_zones=self._standbys.pod_zones,
                 awake=self._awake,
                 memory=self._pool.budget.report,
-                draining=self._drain.under_way,
+                draining=self._drain.under_way or self._is_isolated,
                 leaving=self._drain.leaving,
                 kept=self._drain.kept,
             )

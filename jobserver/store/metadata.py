@@ -62,6 +62,7 @@ from jobserver.store.engine import replication
 from jobserver.store.engine.change import Change
 from jobserver.store.engine.database import Database
 from jobserver.store.old_rows import OldRows
+from jobserver.store.outages import OutageRows
 from jobserver.store.ownership import OwnershipRows
 from jobserver.store.probe import probe
 from jobserver.store.profiles import ProfileRows
@@ -89,6 +90,7 @@ class Metadata:
         self.callbacks = Callbacks(database)
         self.profiles = ProfileRows(database)
         self.replica_jobs = ReplicaJobs(database, server, lambda: self.limits, self._accept)
+        self.outages = OutageRows(database, server)
         self.audit = AuditLog(database, server)
         self.old_rows = OldRows(database)
         self.transfer = Transfer(database)

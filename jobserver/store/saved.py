@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 from contextlib import nullcontext
+from datetime import datetime
 from typing import Any
 
 from sqlalchemy import Connection, Row, Select, Table, delete, insert, select, update
 from sqlalchemy.exc import IntegrityError
 
+from jobserver.model.access.grants import Kind
 from jobserver.model.saved import SavedConfig, SavedQuery
 from jobserver.model.written_numbers import as_json, number
 from jobserver.store.acceptance import check_storable
@@ -79,6 +82,13 @@ class SavedItems:
     async def delete_query(self, name: str) -> bool:
         """Deletes a query. Returns False if it did not exist."""
         return storable(name) and await self._database.write(_delete(queries, name))
+
+    async def change_times(self, kind: Kind, names: Collection[str]) -> dict[str, datetime]:
+        """When each of these queries or configs was last saved. Omits those that do not exist."""
+        table = queries if kind is Kind.QUERY else configs
+        query = select(table.c.name, table.c.changed_at).where(table.c.name.in_([*filter(storable, names)]))
+        rows = await self._database.read(lambda connection: connection.execute(query).all())
+        return {row.name: instant(row.changed_at) for row in rows}
 
 
 def _put(table: Table, values: Values, *, kept: tuple[str, ...]) -> Work[bool]:

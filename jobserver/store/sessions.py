@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -159,6 +159,12 @@ class SessionRows:
         query = _BY_NUMBER if isinstance(which, int) else _BY_NAME
         found = await self._read(query, {"dialect": dialect.value, "which": which}) if findable(which) else []
         return next(iter(found), None)
+
+    async def revisions(self, ids: Collection[str]) -> dict[str, int]:
+        """The revision of each of these sessions that is active, by ID."""
+        query = select(sessions.c.id, sessions.c.revision).where(sessions.c.id.in_(ids), _LIVES)
+        rows = await self._database.read(lambda connection: connection.execute(query).all()) if ids else []
+        return {row.id: row.revision for row in rows}
 
     async def of_key(
         self, dialect: Dialect, user: str, key: str | None, digest: str | None

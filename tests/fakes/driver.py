@@ -87,6 +87,7 @@ class FakeDriver:
         self.die_after: set[type[Request]] = set()
         self.tls: ssl.SSLContext | None = None
         self._nonce = ""
+        self._unrecorded: set[AttemptRef] = set()
         self._waiting_for_warm: list[tuple[int | None, asyncio.StreamWriter]] = []
         self._number: int | None = None  # of the request that is being handled
         self._server: asyncio.Server | None = None
@@ -151,6 +152,8 @@ class FakeDriver:
             error = ErrorInfo(kind.value)
         outcome = AttemptOutcome(attempt.job_id, attempt.attempt, kind, result, error)
         self.jobs[attempt] = outcome
+        if attempt in self._unrecorded:
+            del self.jobs[attempt]
         self._event(AttemptFinished(outcome))
 
     def _event(self, event: Event) -> None:
@@ -272,6 +275,14 @@ class FakeDriver:
         if main.startswith("answer:"):
             self._end(attempt, OutcomeKind.FINISHED, main.removeprefix("answer:"))
         return Done()
+
+    def _on_run_unrecorded(self, request, writer):
+        if self.of_older_release:
+            return Refusal(Refused.UNKNOWN, "unknown request type 'run_unrecorded'")
+        if sum(outcome is None for outcome in self.jobs.values()) >= request.max_jobs:
+            return Refusal(Refused.CANNOT, "it is full")
+        self._unrecorded.add(request.run.ref)
+        return self._on_run(request.run, writer)
 
     def _on_kill(self, request, writer):
         if running := self.jobs.get(request.ref, 0) is None:

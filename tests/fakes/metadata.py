@@ -33,6 +33,7 @@ from jobserver.store.schedules import ScheduleRows
 from jobserver.store.sessions import SessionRows
 from tests.fakes.database import FakeStore, Link
 from tests.fakes.jobs import FakeJobs
+from tests.fakes.outages import FakeOutageRows
 from tests.fakes.replica_jobs import FakeReplicaJobs
 from tests.fakes.saved import FakeAuditLog, FakeCallbacks, FakeSavedItems
 from tests.fakes.sessions import SessionDatabase
@@ -50,6 +51,7 @@ class FakeMetadata(FakeJobs):
         self.schedules = ScheduleRows(SessionDatabase(store, self._call))
         self.callbacks = FakeCallbacks(store.saved, store.jobs, self._call)
         self.replica_jobs = FakeReplicaJobs(self, store, server)
+        self.outages = FakeOutageRows(store, self._call, server)
         self.audit = FakeAuditLog(store.saved, server, self._call)
 
     def now(self) -> datetime:

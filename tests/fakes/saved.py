@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any, Protocol, TypeVar
 
 from jobserver.model import JobRecord
+from jobserver.model.access.grants import Kind
 from jobserver.model.history import NOBODY, Operation
 from jobserver.model.saved import Callback, CallbackState, SavedConfig, SavedQuery
 from jobserver.store.acceptance import check_storable
@@ -66,6 +67,12 @@ class FakeSavedItems:
 
     async def delete_query(self, name: str) -> bool:
         return await self._call("delete_query", lambda: self._tables.queries.pop(name, None) is not None)
+
+    async def change_times(self, kind: Kind, names: Collection[str]) -> dict[str, datetime]:
+        table: dict[str, Any] = self._tables.queries if kind is Kind.QUERY else self._tables.configs
+        return await self._call(
+            "queries", lambda: {name: table[name].changed_at for name in names if name in table}
+        )
 
 
 def _put_kept(table: dict[str, Any], item: SavedConfig | SavedQuery) -> bool:

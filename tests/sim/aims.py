@@ -13,7 +13,7 @@ from random import Random
 
 from tests.sim import fences_off
 from tests.sim.replica_scenarios import APPEND, QUERY
-from tests.sim.scenario import SERVERS, Fault, Request, Scenario, What
+from tests.sim.scenario import SERVERS, UNRECORDED, Fault, Request, Scenario, What
 from tests.sim.simulation import run
 from tests.sim.world import Fences
 
@@ -121,6 +121,12 @@ def superseded_driver_that_confirms(random: Random, seed: int) -> Scenario:
     return _with_replicas(seed, (split,), _asked(random, 3.0, 10.0, 120, APPEND, QUERY, QUERY))
 
 
+def superseded_owner_without_database(random: Random, seed: int) -> Scenario:
+    """The old owner and its driver answer without the database, while the new driver acknowledges appends."""
+    cut = Fault(1.0, What.CUT_PAIR_FROM_SQL, "c1", 12.0)
+    return _with_replicas(seed, (cut,), _asked(random, 3.0, 12.0, 90, APPEND, UNRECORDED, UNRECORDED))
+
+
 def commit_that_only_replicas_see(random: Random, seed: int) -> Scenario:
     """A manifest is stored, but its driver loses the store before it can acknowledge the commit.
 
@@ -165,6 +171,11 @@ AIMS = {
         Fences(store=fences_off.NoFenceOnConfirmation),
         superseded_driver_that_confirms,
         r"on replica \S+ is stale",
+    ),
+    "unrecorded queries ignore the markers": Aim(
+        Fences(replica_driver=fences_off.IgnoresMarkersWithoutDatabase),
+        superseded_owner_without_database,
+        r"job unrecorded-\d+ on the owner is stale",
     ),
     "failed commits are discarded": Aim(
         Fences(replica_driver=fences_off.DiscardsFailedCommits),

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import TypeVar
 
 from jobserver.model import JobRecord, SqlQuery
@@ -18,9 +20,10 @@ from jobserver.model.errors import (
     TimedOut,
 )
 from jobserver.model.sessions import Dialect
-from jobserver.service.jobs import Submission
+from jobserver.peers.requests import NEW_JOB, AnswerQuery, NewJob
 from jobserver.service.sessions import OpenSessionRequest
-from tests.sim.scenario import LOOK, SERVERS, SESSION, TABLE, TEAM, TEAMS, Request
+from jobserver.service.submission import Submission, job_record, job_spec
+from tests.sim.scenario import LOOK, SERVERS, SESSION, TABLE, TEAM, TEAMS, UNRECORDED, Request
 from tests.sim.server import SimServer
 from tests.sim.world import CLIENT, World
 
@@ -80,6 +83,9 @@ class Clients:
         if request.main == SESSION:
             await self._use_session(number, request)
             return
+        if request.main == UNRECORDED:
+            await self._query_unrecorded(number, request)
+            return
         submission = _submission(number, request)
         self._world.oracle.submitting(submission.idempotency_key)
         job_id = await self._submit(number, request, submission)
@@ -88,6 +94,21 @@ class Clients:
             await self._kill(job_id)
         if job_id is not None:
             await self._follow(job_id)
+
+    async def _query_unrecorded(self, number: int, request: Request) -> None:
+        """The result must be current whether or not the database is really lost."""
+        query = _submission(number, replace(request, main=f"select {TABLE}", keyed=False))
+
+        async def ask(server: SimServer) -> JobRecord | None:
+            context = next(one for one in self._world.store.contexts.values() if one.name == request.context)
+            job = job_record(f"unrecorded-{number}", query, job_spec(query, ()), context, server.store.now())
+            new = NEW_JOB.dump_json(NewJob(job, 100)).decode()
+            return await server.core.owners.call(AnswerQuery(context.id, new, request.wait))
+
+        with contextlib.suppress(JobServerError):
+            if job := await self._world.call(None, f"http://{request.server}", request.wait + 3.0, ask):
+                self._world.say(CLIENT, f"was shown job {job.id}: {job.state} {job.result or ''}")
+                self._world.oracle.finished(job)
 
     async def _use_session(self, number: int, request: Request) -> None:
         """Opens a session and closes it again, with one try each. A session whose reply is lost stays open."""

@@ -16,7 +16,7 @@ from jobserver.driver.jobs.attempts import AttemptRefused
 from jobserver.driver.objects.hooks import CommitHooks
 from jobserver.driver.replica.replica import Replica
 from jobserver.model import AttemptOutcome, AttemptRef, Fence, JobRecord
-from tests.sim.driver import SimDriver
+from tests.sim.driver import Call, SimDriver
 from tests.sim.links import SimLinks
 from tests.sim.metadata import SimStore
 from tests.sim.named_values import FULL_EVERY, SECRET
@@ -104,6 +104,14 @@ class NoFreshnessCheck(ReplicaDriver):
     """A replica answers from the manifest of its last poll."""
 
     replica_kind = _StaleReplica
+
+
+class IgnoresMarkersWithoutDatabase(ReplicaDriver):
+    """The driver runs an unrecorded query without asking the store whether it has been superseded."""
+
+    def _on_run_unrecorded(self, call: Call) -> None:
+        self.journal.is_current = lambda: True
+        super()._on_run_unrecorded(call)
 
 
 class NoFenceOnConfirmation(SimStore):

@@ -196,7 +196,7 @@ class ReplicaDriver(SimDriver):
             profiler=profiler,
             answered=SimpleNamespace(count=lambda: None),
         )
-        spark = SimpleNamespace(executors=SimpleNamespace(there=True))
+        spark = SimpleNamespace(executors=SimpleNamespace(there=True, missed=lambda: None))
         parts = SimpleNamespace(ownership=self, runtime=self, services=self.services, spark=spark)
         parts.warm_up = SimpleNamespace(going_on=False)
         self._offers = Offers(parts, lambda: 0.0)
@@ -262,6 +262,11 @@ class ReplicaDriver(SimDriver):
         self._offers.run(call.end, call.request)
         self._reply(call, Done())
 
+    def _on_run_unrecorded(self, call: Call) -> None:
+        self._count_running()
+        self._offers.run_unrecorded(call.end, call.request)
+        self._reply(call, Done())
+
     def _count_running(self) -> None:
         self.services.runner.running = [SimpleNamespace(streams=SimpleNamespace(has_queries=False))] * len(
             self._running
@@ -277,16 +282,14 @@ class ReplicaDriver(SimDriver):
         self._running[ref].cancel()
 
     async def _query(self, order: RunOrder) -> str:
-        assert self.replica is not None
-        text, attempt, source = (
-            order.sql.text,
-            RunningAttempt(order.ref, "", ""),
-            ReplicaInputs(self.replica.pin),
-        )
+        text, attempt = order.sql.text, RunningAttempt(order.ref, "", "")
+        source = self.named.inputs if order.unrecorded else ReplicaInputs(self.replica.pin)
         try:
             await blocking.run(source.admit, attempt, order)
             found = source.for_job(attempt, order.sql, restore=True).versions
             self.requesters[order.ref].send(AttemptAccepted(order.ref).message())
+            if order.unrecorded:
+                return json.dumps({"rows": found[TABLE].value if found else ()})
             await asyncio.sleep(self._random.uniform(0.0, 0.1) + _seconds(text))
             if found[TABLE].value is None:
                 self._oracle.breach(f"job {order.ref.job_id} read a version that its replica had discarded")

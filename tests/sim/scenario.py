@@ -217,6 +217,8 @@ class Scenario:
 
 LOOK = "look"
 """In place of a request's main class: no job, but a look at the named objects."""
+UNRECORDED = "unrecorded"
+"""In place of a request's main class: a query of the table that bypasses the database, as during its outage."""
 SESSION = "session"
 """In place of a request's main class: no job, but a session that stays open for the request's `wait`."""
 FALLING_ASLEEP = (Point.IDLE, Point.ASLEEP)

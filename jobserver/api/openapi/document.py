@@ -40,6 +40,10 @@ _HEADERS: dict[str, tuple[str, dict[str, Any]]] = {
         "Engine that ran the finished job's queries on named DataFrames: `duckdb`, `spark`, or `mixed` if both did.",
         {"type": "string"},
     ),
+    "X-Recorded": (
+        "`false` if the job is not recorded yet, because the database is unavailable.",
+        {"type": "string"},
+    ),
     "X-Replica": ("Server whose replica answered the query. Absent if the owner did.", {"type": "string"}),
     "X-Reused": (
         "Set to `true` if the result came from the result cache and Spark did not run the query.",

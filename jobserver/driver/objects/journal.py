@@ -300,6 +300,10 @@ class Journal:
             return higher.epoch
         return None
 
+    def is_current(self) -> bool:
+        """Whether the store shows that this driver has every acknowledged write. Raises StoreUnavailable."""
+        return self._writer.is_current()
+
     def await_fence(self) -> None:
         """Like a commit without changes: blocks while this driver is superseded. Raises StoreUnavailable."""
         while True:

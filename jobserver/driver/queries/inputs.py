@@ -3,6 +3,7 @@
 A query sees every write that was acknowledged before it began, and every write that a replica has shown by then. So:
 
 * On the active driver, it waits for the commits to its DataFrames that a replica may have seen.
+* Without the database's fence, it runs only if the checkpoint store shows that no later epoch has begun.
 * The result cache and planned shapes bypass Spark's lookups, so they never get the stored rows of a stale view.
 * On a replica, it reads only the versions that were pinned for it, even if the replica is activated meanwhile.
 
@@ -12,6 +13,7 @@ Spark refreshes a view (`DerivedFrames.read`). Only this module asks the registr
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections import ChainMap
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -19,6 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
 
+from checkpoint.errors import CheckpointError
 from checkpoint.records import NamedObject
 from checkpoint.replicated import followed_by, is_refresh_due, replicated_frames, with_sources
 from jobserver.driver.objects.held import LiveVersion
@@ -32,6 +35,7 @@ from jobserver.model.access.table_names import covers_object
 from jobserver.model.derived_statements import is_derived
 from jobserver.model.history_statements import is_about_history
 from jobserver.model.operations import ENDPOINTS, Operation, operation_of
+from jobserver.model.replicas import BEHIND
 from jobserver.model.sql_definitions import VIEW, FindDefinition, through_views
 from jobserver.model.sql_effects import dropped_table
 from jobserver.model.sql_names import MAX_CACHED_LENGTH, from_clauses, names_in, schema_in
@@ -100,11 +104,21 @@ class ActiveInputs:
     def admit(self, attempt: RunningAttempt, order: RunOrder) -> None:
         if (query := _query_in(order)) is None:
             return
+        if order.unrecorded:
+            self._confirm_in_store()
         find = self._registry.derived.sql_definitions.get
         if self._journal and self._journal.has_replicas:
             self._registry.await_commits(through_views(names_in(query.text, None, _schema_of(query)), find))
         if self._journal:
             _report_snapshots(attempt, query, self._journal.objects().get, find)
+
+    def _confirm_in_store(self) -> None:
+        with contextlib.suppress(CheckpointError):
+            if self._journal and self._journal.is_current():
+                return
+        raise JobFailed(
+            ErrorInfo("the checkpoint store has not confirmed that the driver is current", BEHIND)
+        )
 
     def for_job(self, attempt: RunningAttempt, query: SqlQuery, *, restore: bool) -> QueryInputs:
         # In a shared session, other jobs could change what a query means. A statement about a view must not read that view.

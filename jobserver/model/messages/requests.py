@@ -231,6 +231,19 @@ class RunOnReplica(OpenRequest[replies.Done]):
 
 
 @dataclass(frozen=True, slots=True)
+class RunUnrecorded(Request[replies.Done]):
+    """Starts a query that the database has not recorded. Its outcome follows as an event, and needs no acknowledgment.
+
+    The attempt fails with `BEHIND` unless the checkpoint store confirms that the driver is current. The error `cannot` means
+    that the driver is running `max_jobs` jobs. Not supported by 0.4.0.
+    """
+
+    kind = "run_unrecorded"
+    run: Run
+    max_jobs: int
+
+
+@dataclass(frozen=True, slots=True)
 class LookUpResult(Request[replies.CachedResult]):
     """Looks up a query in the result cache, without running anything."""
 

@@ -44,6 +44,7 @@ from jobserver.owner.jobs.streaming_jobs import StreamingJobs
 from jobserver.owner.jobs.suspects import Death
 from jobserver.owner.jobs.table import JobTable, limited_team
 from jobserver.owner.jobs.time_limits import TimeLimits
+from jobserver.owner.jobs.unrecorded import UnrecordedQueries
 from jobserver.owner.jobs.waiters import JobWaiters
 from jobserver.owner.jobs.witnesses import Witnesses
 from jobserver.owner.writes import FencedWrites
@@ -99,6 +100,7 @@ class ContextJobs:
         self._delivery = Delivery(link, self._outcomes, waiters, binary_path)
         self._recovery = JobRecovery(self.table, self._writes, self._outcomes, self._limits, waiters, link)
         self.streaming = StreamingJobs(self.table, writes, link)
+        self.unrecorded = UnrecordedQueries(self.table, link, store, lambda: self._open)
         self._open = False
         self._opened_at = 0.0
         self._closed = False
@@ -231,6 +233,7 @@ class ContextJobs:
         self._closed = True
         self._limits.end_all()
         self.table.close()
+        self.unrecorded.close()
         for task in list(self._tasks):
             task.cancel()
 
@@ -524,7 +527,8 @@ class ContextJobs:
             return
         match event:
             case AttemptFinished(outcome):
-                self._spawn(self._outcomes.finish(outcome))
+                if not self.unrecorded.take(outcome):
+                    self._spawn(self._outcomes.finish(outcome))
             case AttemptAccepted(ref):
                 job = self.table.rows.get(ref.job_id)
                 if job is not None and job.attempt == ref.attempt:

@@ -53,7 +53,7 @@ class Outcomes:
         if job is not None and table.is_current(attempt) and not ended:
             if await self._restart_stream(job, outcome):
                 return
-            ended = await self._commit(job, outcome, _STATES[outcome.kind]) is not None
+            ended = await self._commit(job, outcome, STATES[outcome.kind]) is not None
         self._link.tell_soon(Acknowledge(AttemptRef(outcome.job_id, outcome.attempt), ended))
         if table.is_current(attempt):  # the job continues if only an older attempt ended
             table.release(outcome.job_id)
@@ -199,7 +199,7 @@ class Outcomes:
         return final
 
 
-_STATES = {
+STATES = {
     OutcomeKind.FINISHED: JobState.FINISHED,
     OutcomeKind.KILLED: JobState.KILLED,
     OutcomeKind.FAILED: JobState.ERROR,

@@ -10,6 +10,7 @@ from jobserver.api.auth.principals import Principals
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.model.access.users import Caller
 from jobserver.owner.activity import Rpc
+from jobserver.protocols.jdbc.open_operations import OpenOperations
 from jobserver.protocols.jdbc.results import Results
 from jobserver.service.service import Service
 
@@ -25,6 +26,7 @@ class Jdbc:
     limits: ApiLimits
     principals: Principals
     results: Results = field(default_factory=Results)
+    operations: OpenOperations = field(default_factory=OpenOperations)
 
 
 JDBC_PARTS = web.AppKey("jdbc", Jdbc)
@@ -58,6 +60,10 @@ class JdbcCall:
     @property
     def results(self) -> Results:
         return self.server.results
+
+    @property
+    def operations(self) -> OpenOperations:
+        return self.server.operations
 
     @property
     def principal(self) -> str:

@@ -10,7 +10,9 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import secrets
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from jobserver.api.requests.masked_values import check_unmasked
@@ -30,7 +32,9 @@ from jobserver.model.errors import (
 from jobserver.model.operations import JDBC, Operation, operation_of
 from jobserver.model.sessions import Document, Entry, Session
 from jobserver.model.sql_effects import Effect, dropped_global_view, effect_of
+from jobserver.model.unrecorded import MAX_WAIT
 from jobserver.protocols.jdbc.calls import JdbcCall
+from jobserver.protocols.jdbc.open_operations import OpenOperation
 from jobserver.protocols.jdbc.results import Result
 from jobserver.service import usage
 from jobserver.service.endpoints import OLD_DRIVER
@@ -110,7 +114,8 @@ class Connection:
 
     async def look_up(self, listing: str, patterns: dict[str, Any]) -> Entry:
         """Starts a metadata operation, such as listing schemas or tables."""
-        return await self._begin(self._submission(listing, {"patterns": patterns}), listing, {})
+        request = self._submission(listing, {"patterns": patterns})  # takes the call's name for a write
+        return await self._begin(replace(request, on_failover=OnFailover.RERUN), listing, {})
 
     def _submission(self, text: str, details: dict[str, Any]) -> Submission:
         """Builds the job submission for a statement. It gets the same limits and defaults as a SQL job of the REST API."""
@@ -131,6 +136,26 @@ class Connection:
         )
 
     async def _begin(self, request: Submission, text: str, document: Document) -> Entry:
+        service = self.call.service
+        request = replace(request, job_id=service.outage_queries.new_id())
+
+        async def recorded() -> OpenOperation:
+            return OpenOperation(await self._record(request, text, document), request, is_local=False)
+
+        async def unrecorded() -> OpenOperation | None:
+            if (job := await service.outage_queries.answer(request, MAX_WAIT)) is None:
+                return None
+            entry = Entry(
+                self.session.id, -1, secrets.token_hex(16), job.submitted_at, document, job_id=job.id
+            )
+            return OpenOperation(entry, request, is_local=True)
+
+        operation = await service.database.either(recorded, unrecorded)
+        if operation.is_local or (self.call.is_binary and request.on_failover == OnFailover.RERUN):
+            self.call.operations.add(operation)
+        return operation.entry
+
+    async def _record(self, request: Submission, text: str, document: Document) -> Entry:
         service, number = self.call.service, self.session.entries
         key = call = _digest(f"{self.session.id} {self.sequence or secrets.token_hex()} {text}")
         job = await self._submit(request, key)
@@ -140,7 +165,7 @@ class Connection:
                 if call in (entry.key, entry.document.get("call")):
                     return entry
             key = _digest(f"{call} {number}")
-            job = await self._submit(request, key)
+            job = await self._submit(replace(request, job_id=None), key)
         try:
             return await service.sessions.append(
                 self.session, {**document, "call": call}, kind="operation", key=key, job_id=job.id
@@ -159,16 +184,65 @@ class Connection:
 
     async def operation(self, key: str) -> Entry:
         """Returns an open operation. Raises NotFound."""
-        if entry := await self.call.service.sessions.entry(self.session, key):
-            self.call.reported.job_id = entry.job_id
-            return entry
-        raise NotFound("Invalid OperationHandle: the statement was closed or belongs to another connection")
+
+        async def stored() -> Entry:
+            if entry := await self.call.service.sessions.entry(self.session, key):
+                return entry
+            raise NotFound(
+                "Invalid OperationHandle: the statement was closed or belongs to another connection"
+            )
+
+        entry = await self._entry(key, stored)
+        self.call.reported.job_id = entry.job_id
+        return entry
+
+    async def amend(self, entry: Entry, **fields: Any) -> Entry:
+        """Sets fields of the entry's document."""
+
+        def change(old: Entry) -> Entry:
+            return replace(old, document={**old.document, **fields})
+
+        return await self._entry(
+            entry.key, partial(self.call.service.sessions.change_entry, entry, change), change
+        )
+
+    async def _entry(
+        self, key: str, stored: Callable[[], Awaitable[Entry]], change: Callable[[Entry], Entry] | None = None
+    ) -> Entry:
+        """Reads or changes an entry with `stored`. Without the database, applies `change` to this server's copy instead."""
+        if (operation := self.call.operations.get(self.session.id, key)) is None:
+            return await stored()
+
+        async def local() -> Entry:
+            if change is None:
+                return operation.entry
+            operation.is_local = True
+            return change(operation.entry)
+
+        operation.entry = await (
+            local() if operation.is_local else self.call.service.database.either(stored, local)
+        )
+        return operation.entry
+
+    async def job(self, entry: Entry, seconds: float) -> JobRecord:
+        """Waits up to `seconds` for the job to end. Without the database, a query runs again, unless rows have been fetched."""
+        service, job_id = self.call.service, entry.job_id or ""
+        stored = partial(service.jobs.wait_for_end, job_id, seconds)
+        operation = self.call.operations.get(self.session.id, entry.key)
+        if operation is None or "next" in entry.document or service.jobs.unrecorded.get(job_id):
+            return await stored()
+        job = await service.database.either(
+            stored, partial(service.outage_queries.answer, operation.request, MAX_WAIT)
+        )
+        if job.id != job_id:
+            operation.entry, operation.is_local = replace(operation.entry, job_id=job.id), True
+        return job
 
     async def poll(self, entry: Entry, seconds: float = WAIT) -> Result | JobState:
         """Waits up to `seconds` for the job. Returns the result, or the state of an unfinished job. Raises StatementFailed."""
-        service, job_id = self.call.service, entry.job_id or ""
-        if (result := self.call.results.kept(job_id)) is None:
-            job = await service.jobs.wait_for_end(job_id, seconds)
+        service = self.call.service
+        if (result := self.call.results.kept(entry.job_id or "")) is None:
+            job = await self.job(entry, seconds)
             if not job.state.final:
                 return job.state
             if job.state is not JobState.FINISHED:
@@ -193,10 +267,7 @@ class Connection:
         at, row = start if from_start else known.get("last" if repeated else "next", start)
         lines, after = await result.lines(at, most)
         if lines or (from_start and "next" in known):
-            moved = {"sequence": self.sequence, "last": [at, row], "next": [after, row + len(lines)]}
-            await self.call.service.sessions.change_entry(
-                entry, lambda old: replace(old, document={**old.document, **moved})
-            )
+            await self.amend(entry, sequence=self.sequence, last=[at, row], next=[after, row + len(lines)])
         return Page(lines, row, after < result.end)
 
     async def cancel(self, entry: Entry) -> None:
@@ -206,8 +277,14 @@ class Connection:
 
     async def close(self, entry: Entry) -> None:
         """Cancels the operation, and deletes its entry and its cached result."""
+
+        async def remove() -> Entry:
+            await self.call.service.sessions.forget(entry)
+            return entry
+
         await self.cancel(entry)
-        await self.call.service.sessions.forget(entry)
+        await self._entry(entry.key, remove)  # without the database, the row stays until the session ends
+        self.call.operations.forget(entry)
         self.call.results.forget(entry.job_id or "")
 
     async def _kill(self, job_id: str) -> None:

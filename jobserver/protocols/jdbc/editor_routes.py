@@ -164,7 +164,10 @@ async def post_sql_statement(call: Call) -> HttpResponse | StreamedResponse:
     entry = await connection.execute(query.text, {})
     wait = preferred_wait(call.request.headers)
     seconds = call.limits.default_wait if wait is None else min(wait, call.limits.max_wait)
-    job = call.request[JOB] = await call.service.jobs.wait_for_end(entry.job_id or "", seconds)
+    try:
+        job = call.request[JOB] = await connection.job(entry, seconds)
+    finally:
+        jdbc.operations.forget(entry)
     if job.state is JobState.FINISHED and not is_query:
         await connection.poll(entry)  # stores the session's new state
         connection.call.results.forget(job.id)

@@ -146,9 +146,7 @@ async def _execute(connection: Connection, message: Message) -> Struct:
         )
     # Superset reads view names from the first column. Spark returns them in its second column, so drop all other columns.
     if pyhive and _SUPERSET_VIEWS.fullmatch(text):
-        entry = await connection.call.service.sessions.change_entry(
-            entry, lambda old: replace(old, document={**old.document, "column": 1})
-        )
+        entry = await connection.amend(entry, column=1)
     return await _handle(connection, entry, 0, wait=not fields.of(request.RUN_ASYNC, bool))
 
 

@@ -6,7 +6,6 @@ The lines are derived from the job's record. The operation's entry stores the li
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 
 from jobserver.model import JobRecord, JobState
 from jobserver.model.listing import JobQuery, Place
@@ -26,15 +25,13 @@ async def fetch_log(connection: Connection, entry: Entry, most: int, *, from_sta
     fetched = [] if from_start else entry.document.get("logged", [])
     if lines := [line for line in report if line not in fetched][:most]:
         logged = [line for line in report if line in fetched or line in lines]
-        await connection.call.service.sessions.change_entry(
-            entry, lambda old: replace(old, document={**old.document, "logged": logged})
-        )
+        await connection.amend(entry, logged=logged)
     return lines
 
 
 async def _report(connection: Connection, entry: Entry) -> list[str]:
     service = connection.call.service
-    job = await service.watch.with_waiting(await service.jobs.find(entry.job_id or ""))
+    job = await service.watch.with_waiting(await connection.job(entry, 0.0))
     ahead, warnings = 0, list(job.warnings)
     if job.state is JobState.QUEUED:
         waiting = frozenset({JobState.QUEUED, JobState.RESTARTING})

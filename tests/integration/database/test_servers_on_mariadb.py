@@ -20,6 +20,7 @@ import pytest
 from jobserver.drills.checker import JobSeen
 from jobserver.drills.workload import Workload
 from jobserver.local.zookeeper import ZooKeeperNode
+from jobserver.model.unrecorded import UNRECORDED
 from tests.fakes.proxy import Cut, Proxies, TcpProxy
 from tests.integration.harness import clock_ahead, frozen_writer
 from tests.integration.harness.forked_servers import ForkedServers, all_here, ask, context_at, until
@@ -148,25 +149,30 @@ def test_a_takeover_is_not_blocked_by_an_owner_that_froze_in_the_middle_of_a_wri
 
 
 @pytest.mark.parametrize("how", list(Cut), ids=lambda how: how.value)
-def test_an_owner_that_alone_is_cut_off_from_the_database_acknowledges_nothing_and_loses_nothing(
+def test_an_owner_that_alone_is_cut_off_from_the_database_hands_over_and_loses_nothing(
     servers: ForkedServers, proxies: Proxies, ways: dict[str, TcpProxy], how: Cut
 ) -> None:
     before = until(lambda: context_at(servers, "s1", NAME), "the context")
     owner = before["owner"]
     elsewhere = next(name for name in servers.urls if name != owner)
+    query = "POST", f"/jobs?context={NAME}&sync=true", b'sql = "select 1"'
     with load_on(servers) as load:
         goes_on(load, "clients are answered")
         with proxies.cut(how, ways[owner]):
-            until(lambda: (ask(servers.urls[owner], "GET", "/healthz") or (0,))[0] == 500, "it says so")
-            query = f"appName=t&classPath=t.Answer&context={NAME}"
-            job = answered(servers, elsewhere, 202, "POST", f"/jobs?{query}")["jobId"]
-            assert answered(servers, elsewhere, 200, "GET", f"/jobs/{job}")["status"] == "QUEUED"
-            assert context_at(servers, elsewhere, NAME)["epoch"] == before["epoch"]
-        goes_on(load, "clients are answered again")
-        ended = answered(servers, elsewhere, 200, "GET", f"/jobs/{job}?wait=30s")
-    assert (ended["status"], ended["result"]) == ("FINISHED", 1)
-    answered(servers, elsewhere, 200, "GET", "/healthz")
-    judge(servers, load, before, also=job)
+            after = until(lambda: _next_owner(servers, elsewhere, before["epoch"]), "the next owner")
+            answered(servers, owner, 503, "GET", "/readyz")
+            answered(servers, elsewhere, 200, "GET", "/readyz")
+            job = answered(servers, owner, 200, *query)
+            assert job["warnings"] == [UNRECORDED]
+            goes_on(load, "the other servers answer")
+        until(
+            lambda: (ask(servers.urls[elsewhere], "GET", f"/jobs/{job['jobId']}") or (0,))[0] == 200,
+            "its record",
+        )
+        until(lambda: (ask(servers.urls[owner], "GET", "/readyz") or (0,))[0] == 200, "it is ready again")
+        goes_on(load, "clients are answered by all three")
+    assert (after["owner"] != owner, after["driver"]) == (True, before["driver"])
+    judge(servers, load, after, also=job["jobId"])
 
 
 def test_a_job_with_a_time_limit_runs_on_where_the_next_owners_clock_is_ahead(

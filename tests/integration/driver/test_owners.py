@@ -5,14 +5,25 @@ from __future__ import annotations
 import itertools
 import json
 from pathlib import Path
+from typing import Any
 
 from checkpoint import binaries, queries
 from checkpoint.epoch import begin_epoch
 from jobserver.driver.code.uploads import Source
 from jobserver.driver.standby.recorded_queries import QueryShape, decode
-from jobserver.model import BinaryType
+from jobserver.model import AttemptRef, BinaryType, SqlQuery
+from jobserver.model.messages.requests import Run, RunUnrecorded
+from jobserver.model.replicas import BEHIND
 from tests.integration.driver.making import MAKE
-from tests.integration.harness.driver_client import CONTEXT, DriverProcess, Running, eventually, is_running
+from tests.integration.harness.driver_client import (
+    CONTEXT,
+    DriverClient,
+    DriverProcess,
+    Running,
+    eventually,
+    is_running,
+    numbers,
+)
 from tests.integration.harness.settings import REHEARSAL_ROUNDS
 
 
@@ -156,6 +167,13 @@ def run(spark, env, config):
 """
 
 
+def _unrecorded(client: DriverClient, text: str) -> dict[str, Any]:
+    """Runs a query as an owner does without the database."""
+    ref = AttemptRef(f"job-{next(numbers)}", 1)
+    client.send(RunUnrecorded(Run(ref, "sql", (), "{}", sql=SqlQuery(text)), 8).message() | {"n": 0})
+    return client.event("finished", ref.job_id)
+
+
 def test_named_objects_are_restored_equal_in_the_next_driver(running: Running, tmp_path: Path) -> None:
     running.value(MAKE, name="kept", n=4)
     binary = running.uploads.python(OWN_CLASS)
@@ -186,6 +204,8 @@ def run(spark, env, config):
 """
         assert running.value(read) == [12, True, {"a": [1, 2]}, 10, [1, 2, 3]]
         assert running.value(READ_OWN_CLASS) == [7, "Point"]
+        assert _unrecorded(client, "select count(*) from kept")["kind"] == "finished"
+        assert _unrecorded(older, "select count(*) from kept")["error"]["error_class"] == BEHIND
         running.client = older
         held = running.start("def run(s, e, c): e.named_objects.update('late', lambda: 1)")
         assert older.event("superseded", None)["epoch"] == 50

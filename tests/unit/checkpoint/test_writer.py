@@ -329,6 +329,18 @@ class TestAdoption:
             assert seen.value.epoch == 2
         assert [manifest.epoch for manifest in manifests(files)] == [1, 2, 2]
 
+    def test_it_is_current_until_another_driver_may_have_acknowledged_a_write(
+        self, files: FaultyFiles
+    ) -> None:
+        writer = begin(files)
+        assert writer.is_current()
+        begin_marker_only(files, CONTEXT, 2, "dead owner")
+        assert not writer.is_current()
+        writer.readopt(4, "t4")
+        assert writer.is_current()
+        begin(files, 3).commit(put("theirs"))
+        assert not writer.is_current()
+
     def test_a_second_adoption_works_as_the_first(self, files: FaultyFiles) -> None:
         writer = begin(files)
         for epoch in (3, 4, 9):

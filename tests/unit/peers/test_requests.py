@@ -41,6 +41,8 @@ from jobserver.peers.http import SECRET_HEADER, HttpPeers
 from jobserver.peers.requests import (
     OVER_HTTP,
     Accepted,
+    AnswerQuery,
+    CheckDatabase,
     Claim,
     CollectProfile,
     Configure,
@@ -234,6 +236,8 @@ def answering(one, asked):
 
 def test_every_question_is_in_the_frozen_text():
     assert {type(one.question) for one in exchanges()} == {*OVER_HTTP, Submit} - {
+        AnswerQuery,
+        CheckDatabase,
         Configure,
         FindReplica,
         IsSteady,

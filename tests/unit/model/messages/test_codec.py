@@ -22,6 +22,7 @@ from jobserver.model.messages.requests import (
     Ping,
     Run,
     RunOnReplica,
+    RunUnrecorded,
     UseKeys,
 )
 from jobserver.model.protocol import ProtocolError, Refused
@@ -43,7 +44,7 @@ def parsed(request):
 
 
 def test_every_request_of_that_release_was_recorded():
-    later = {UseKeys.kind, ConfirmUpkeep.kind, OfferQuery.kind, RunOnReplica.kind}
+    later = {UseKeys.kind, ConfirmUpkeep.kind, OfferQuery.kind, RunOnReplica.kind, RunUnrecorded.kind}
     assert {one["request"]["t"] for one in EXCHANGES} == REQUESTS.keys() - later
 
 

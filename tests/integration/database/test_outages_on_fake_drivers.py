@@ -1,0 +1,300 @@
+"""Two whole servers whose database is down, frozen or read-only. The first owns the context `ctx` of the team `sales`."""
+
+import asyncio
+import contextlib
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from jobserver.api.auth.principals import UsersFile
+from jobserver.client import Work
+from jobserver.client.aio import AsyncJobClient
+from jobserver.daemon.background_tasks import outage_tasks
+from jobserver.daemon.http_api import http_app
+from jobserver.daemon.thrift_port import thrift_port
+from jobserver.local.ports import free_ports
+from jobserver.model import ErrorInfo, JobState, OutcomeKind
+from jobserver.model.access.team_limits import Limit
+from jobserver.model.jdbc import LAST_LINE, first_line
+from jobserver.model.operations import operation_of
+from jobserver.model.replicas import BEHIND
+from jobserver.model.unrecorded import UNRECORDED
+from jobserver.service import database_monitor, unrecorded
+from jobserver.settings import settings_of
+from tests.contract.conftest import served
+from tests.contract.teams.conftest import TEAMS, Server, write_users
+from tests.fakes.cluster import FakeCluster, until
+from tests.fakes.driver import FakeDriver, FakeLauncher
+from tests.fakes.hive_binary_client import BinaryClient
+from tests.fakes.hive_client import HiveClient, HiveError
+from tests.fakes.metadata import FakeMetadata
+from tests.fakes.outages import FailingLink
+from tests.integration.protocols.test_thrift_port import CTX, PLAIN, log_of
+
+FAULTS = ["down", "frozen", "read-only"]
+QUERY = "/jobs?context=ctx&sync=true&timeout=30"
+RESULT = {"schema": [], "rows": [[1]]}
+ROWS = [(n,) for n in range(10)]
+PATIENCE = 30.0
+
+
+class Answering(FakeDriver):
+    """Answers at once, unless the text has the word `slowly`. `requests` has those that it has started."""
+
+    def __init__(self, pid):
+        super().__init__(pid)
+        self.requests, self.is_superseded = [], False
+
+    def _on_run(self, request, writer):
+        self.requests.append(request)
+        reply, text = super()._on_run(request, writer), (request.sql or operation_of(request.config)).text
+        if self.is_superseded:
+            self._end(request.ref, OutcomeKind.FAILED, error=ErrorInfo("superseded", BEHIND))
+        elif "slowly" not in text:
+            self.answer(request)
+        return reply
+
+    def answer(self, request):
+        if request.sql:
+            return self.finish(request.ref.job_id, json.dumps(RESULT))
+        operation, head = operation_of(request.config), {"schema": [{"name": "n", "type": "int"}]}
+        if operation.text.startswith("set"):
+            head["state"] = {"version": operation.details["state"]["version"] + 1}
+        return self.finish(
+            request.ref.job_id, first_line(head) + ",".join(f"\n[{n}]" for (n,) in ROWS) + LAST_LINE
+        )
+
+
+@pytest.fixture
+async def world(tmp_path):
+    links = {"s1": FailingLink(), "s2": FailingLink()}
+    cluster = FakeCluster(
+        tmp_path,
+        max_jobs=2,
+        start_timeout=PATIENCE,
+        launcher=FakeLauncher(Answering),
+        store_of=lambda name: FakeMetadata(cluster.store, links[name], name),
+    )
+    driver = cluster.settings.driver.model_copy(
+        update={"driver_timeout": PATIENCE, "adopt_timeout": PATIENCE}
+    )
+    cluster.settings = cluster.settings.model_copy(update={"driver": driver})
+    users = write_users(tmp_path / "users.yaml", TEAMS)
+
+    def fail(fault, *names):
+        for name in names or links:
+            links[name].fault = fault
+
+    async def start(name):
+        server = await cluster.start(name)
+        for task in map(asyncio.create_task, outage_tasks(server.core).values()):
+            stack.callback(task.cancel)
+        api = Server(
+            await stack.enter_async_context(served(server.service, None, UsersFile(users))), server.service
+        )
+        api.plain = await stack.enter_async_context(served(server.service))
+        return api
+
+    async def binary(api):
+        [port] = free_ports(1)
+        settings = settings_of({"server": {"thrift_port": port}})
+        await stack.enter_async_context(thrift_port(settings, http_app(api.service, None), PLAIN, 1.0))
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        stack.callback(writer.transport.abort)
+        return await (await BinaryClient(reader, writer).log_in()).open(CTX)
+
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(cluster.close)
+        first = await start("s1")
+        await first.ok("ann", "POST", "/contexts/ctx")
+        second = await start("s2")
+        await until(
+            lambda: all(one.service.outage_queries._contexts for one in (first, second)), "ready", PATIENCE
+        )
+        yield SimpleNamespace(
+            cluster=cluster, first=first, second=second, fail=fail, binary=binary, driver=cluster.driver()
+        )
+        fail(None)
+
+
+def ask(server, user="ann", sql="select 1", path=QUERY, headers=None):
+    return asyncio.ensure_future(server(user, "POST", path, {"sql": sql} if sql else {}, headers))
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_queries_are_answered_by_any_server_and_recorded_afterwards(world, fault):
+    await world.first.ok("ann", "PUT", "/queries/sales-total", {"sql": "select 2", "context": "ctx"})
+    saved, key = "/jobs?query=sales-total&sync=true", {"Idempotency-Key": "k"}
+    for server in (world.first, world.second):
+        await server.ok("board", "POST", saved)
+    world.fail(fault)
+    replies = await asyncio.gather(
+        *(ask(server) for server in (world.first, world.second)),
+        *(ask(server, "board", None, saved) for server in (world.first, world.second)),
+        ask(world.second, path="/jobs?context=ctx", headers={"Prefer": "wait=1", **key}),
+    )
+    for reply in replies:
+        assert (reply.status, reply.headers.get("X-Recorded")) == (200, "false"), reply.text
+        assert (reply.json["result"], reply.json["warnings"]) == (RESULT, [UNRECORDED])
+    assert await world.first.status("ann", "GET", "/readyz") == 200
+    ids, jobs = [reply.json["jobId"] for reply in replies], world.cluster.store.jobs
+    assert await world.second.ok("ann", "GET", f"/jobs/{ids[-1]}/result") == RESULT
+    world.fail(None)
+    await until(lambda: set(ids) <= jobs.keys(), "they are recorded", PATIENCE)
+    assert {(jobs[one].state, jobs[one].warnings, jobs[one].idempotency_key) for one in ids} == {
+        (JobState.FINISHED, (), None)
+    }
+    assert [jobs[one].principal for one in ids] == ["ann", "ann", "board", "board", "ann"]
+
+
+async def test_other_jobs_need_the_database_and_a_superseded_or_older_driver_answers_nothing(world):
+    world.fail("down")
+    refused = [
+        await ask(world.first, sql="insert into t values (1)"),
+        await ask(world.first, sql="insert into t values (1)", path=f"{QUERY}&onFailover=rerun"),
+        await ask(world.first, path=f"{QUERY}&onFailover=fail"),
+        await ask(world.first, path=f"{QUERY}&callbackUrl=http://127.0.0.1:1/"),
+        await ask(world.first, path="/jobs?context=ctx"),
+    ]
+    assert world.driver.requests == []
+    world.driver.is_superseded = True
+    refused.append(await ask(world.first))
+    world.driver.is_superseded, world.driver.of_older_release = False, True
+    refused.append(await ask(world.first))
+    assert [reply.status for reply in refused] == [503] * 7
+
+
+async def test_a_query_that_is_running_when_the_database_freezes_does_not_run_twice(world):
+    reply = ask(world.second, sql="select slowly")
+    await until(lambda: world.driver.requests, "it runs", PATIENCE)
+    world.fail("frozen")
+    world.driver.answer(world.driver.requests[0])
+    assert ((await reply).json["result"], len(world.driver.requests)) == (RESULT, 1)
+
+
+async def test_limits_apply(world):
+    world.first.service.store.limits.source = world.second.service.store.limits.source = lambda team: {
+        Limit.RUNNING_JOBS: 1,
+        Limit.QUEUED_JOBS: 1,
+    }
+    assert (await world.first.plain("POST", "/jobs?context=ctx", '{"sql": "select slowly"}')).status == 202
+    world.fail("down")
+    running = ask(world.first, sql="select slowly")
+    await until(lambda: len(world.driver.requests) == 2, "the driver is full", PATIENCE)
+    too_many = [ask(world.first), ask(world.first)]
+    (refused,), (waiting,) = await asyncio.wait(too_many, return_when=asyncio.FIRST_COMPLETED)
+    assert refused.result().status == 429
+    late = await world.first.plain("POST", "/jobs?context=ctx&sync=true&timeout=1", '{"sql": "select 1"}')
+    assert (late.json["status"], len(world.driver.requests)) == ("KILLED", 2)
+    world.driver.answer(world.driver.requests[1])
+    assert (await running).json["result"] == (await waiting).json["result"] == RESULT
+    over = await ask(world.first, sql="select slowly", path=f"{QUERY}&timeoutRun=1")
+    assert "exceeded its time limit of 1 s" in over.json["result"]["message"]
+    await until(lambda: len(world.driver.jobs) == 1, "it was killed", PATIENCE)
+
+
+async def test_a_full_buffer_drops_the_oldest_jobs_and_reports_that(world, monkeypatch):
+    monkeypatch.setattr(unrecorded, "BUFFER_SIZE", 3 * unrecorded.JOB_OVERHEAD)
+    world.fail("down")
+    ids = [(await ask(world.first)).json["jobId"] for _ in range(5)]
+    world.fail(None)
+    await until(lambda: list(world.cluster.store.jobs) == ids[3:], "the newest are recorded", PATIENCE)
+    assert "3 queries that ran during an outage" in (await world.first.plain("GET", "/healthz")).text
+
+
+async def test_cached_grants_decide_until_they_expire(world):
+    await world.first.ok("ann", "PUT", "/access/context/grants/ctx?team=risk&level=query&tables=t")
+    assert (await ask(world.second, "bob")).status == 200
+    world.fail("down")
+    world.second.service.access.cache.fresh = 0.001
+    assert [(await ask(world.second, user)).status for user in ("bob", "zoe")] == [200, 403]
+    assert world.driver.requests[-1].sql.tables == ("spark_catalog.default.t",)
+    world.second.service.access.cache._max_age = 0.001
+    assert [(await ask(world.second, user)).status for user in ("bob", "zoe", "root")] == [503, 503, 200]
+
+
+async def test_a_change_just_before_the_outage_is_not_undone_by_another_servers_cache(world):
+    await world.first.grant("context", "ctx", "run")
+    await world.first.ok("root", "PUT", "/queries/q", {"sql": "select 2", "context": "ctx"})
+    requests = [("bob", "select 1", QUERY), ("root", None, "/jobs?query=q&sync=true")]
+    assert [(await ask(world.second, *request)).status for request in requests] == [200, 200]
+    world.fail("down", "s2")
+    await world.first.ok("ann", "DELETE", "/access/context/grants/ctx?team=risk")
+    await world.first.ok("root", "DELETE", "/queries/q")
+    world.fail("down")
+    await until(lambda: world.second.service.database.is_lost_everywhere, "they agree", PATIENCE)
+    world.second.service.access.cache.fresh = 0.001
+    assert [(await ask(world.second, *request)).status for request in requests] == [503, 503]
+
+
+async def test_cached_grants_are_not_used_while_another_server_is_silent(world):
+    assert (await ask(world.first)).status == 200
+    world.cluster.by_url["http://s2"].alive = False
+    world.fail("down")
+    world.first.service.access.cache.fresh = 0.001
+    assert [(await ask(world.first, user)).status for user in ("ann", "root")] == [503, 200]
+    world.cluster.by_url["http://s2"].alive = True
+
+
+async def test_a_server_that_alone_has_lost_the_database_hands_over_and_is_not_ready(world, monkeypatch):
+    monkeypatch.setattr(database_monitor, "ISOLATED_AFTER", 0.1)
+    [context_id] = world.cluster.ensemble.owners
+    world.fail("down", "s1")
+    world.first.service.access.cache.fresh = 0.001
+    await until(lambda: world.cluster.by_url["http://s2"].registry.owned(), "it has moved", PATIENCE)
+    assert (world.cluster.driver(), world.cluster.owner(context_id).me.id) == (world.driver, "s2")
+    assert [(await one.plain("GET", "/readyz")).status for one in (world.first, world.second)] == [503, 200]
+    assert [(await ask(world.first, user)).status for user in ("ann", "root")] == [503, 200]
+    assert (await ask(world.second, sql="insert into t values (1)")).status == 200
+    world.fail(None)
+    await until(lambda: world.cluster.by_url["http://s1"].registry.takes_contexts, "it is back", PATIENCE)
+    assert (await world.first.plain("GET", "/readyz")).status == 200
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_open_jdbc_connections_continue(world, fault):
+    binary, http = (
+        await world.binary(world.second),
+        await HiveClient(f"{world.second.plain.base}/jdbc/ctx").open(),
+    )
+    await binary.rows("set a=1")
+    half, unread, running = [await binary.start(text) for text in ("select", "select", "select slowly")]
+    begun, slow = await binary.fetch(half, 3), world.driver.requests[-1]
+    await until(
+        lambda: len(world.cluster.store.unfinished(*world.cluster.ensemble.owners)) == 1, "one runs", PATIENCE
+    )
+    world.fail(fault)
+    world.driver.answer(slow)
+    assert begun + await binary.fetch(half, 3) == ROWS[:6]
+    assert await binary.rest(unread) == await binary.rest(running) == ROWS
+    handle = await binary.start("select")
+    assert operation_of(world.driver.requests[-1].config).details["state"] == {"version": 1}
+    assert f"Warning: {UNRECORDED}" in await log_of(binary, handle)
+    assert await binary.rest(handle) == await http.rows("select") == await http.listing("GetTables") == ROWS
+    world.fail(None)
+    await until(lambda: not world.second.service.database.is_lost, "it is back", PATIENCE)
+    assert await binary.rest(half) == ROWS[6:]
+
+
+async def test_a_jdbc_connection_does_not_continue_with_a_state_that_another_server_has_replaced(world):
+    client = await HiveClient(url := f"{world.second.plain.base}/jdbc/ctx").open()
+    world.fail("down", "s2")
+    client.url = f"{world.first.plain.base}/jdbc/ctx"
+    await client.rows("set a=1")
+    world.fail("down")
+    await until(lambda: world.second.service.database.is_lost_everywhere, "they agree", PATIENCE)
+    client.url = url
+    with pytest.raises(HiveError, match="the database is down"):
+        await client.rows("select")
+
+
+async def test_the_python_client_and_sql_sessions_get_results(world):
+    rest = world.second.plain
+    session = (await rest("POST", "/contexts/ctx/sql-sessions")).json["id"]
+    world.fail("down")
+    async with AsyncJobClient([rest.base], patience=PATIENCE) as client:
+        job = await client.run(Work(sql="select 1", context="ctx"))
+    assert (job.status, job.value, job.warnings) == ("FINISHED", RESULT, (UNRECORDED,))
+    reply = await rest("POST", f"/contexts/ctx/sql-sessions/{session}", '{"sql": "select 1"}')
+    assert (reply.status, reply.headers["X-Recorded"]) == (200, "false")
