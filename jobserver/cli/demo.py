@@ -57,12 +57,17 @@ def run(
             f"{directory} contains the data of another cluster. The demo requires an empty directory."
         )
     folder = directory or Path(tempfile.mkdtemp(prefix="jobserver-drill-"))
+    drills = order.programme.drills
+    mysql = any(one.needs is Fault.FREEZE_DATABASE for one in drills) and not any(
+        one.restores for one in drills
+    )
     started = {one.starts for one in order.programme.drills if one.starts}
     plan = Plan(
         folder,
         servers,
         port or free_row(servers),
         sections(standby),
+        mysql=mysql,
         hdfs="HDFS" in started,
         tls=tls,
         zones=zones,

@@ -10,7 +10,7 @@ from functools import partial
 from random import Random
 from typing import Literal
 
-from jobserver.drills import full_disk, lagging_promotion, stalls
+from jobserver.drills import database_outage, full_disk, lagging_promotion, stalls
 from jobserver.drills.checker import NO_ERROR, RetryReason
 from jobserver.drills.nemesis import IDLE, Nemesis
 from jobserver.model.drills import Fault
@@ -133,11 +133,12 @@ DRILLS = (
     ),
     _local(Fault.KILL_ZOOKEEPER, "kills ZooKeeper", _GOES_ON, "ZooKeeper killed and restarted"),
     _local(Fault.FREEZE_ZOOKEEPER, "freezes ZooKeeper", _GOES_ON, "ZooKeeper frozen for {seconds}"),
-    _local(
-        Fault.FREEZE_DATABASE,
-        "freezes the database",
-        "requests wait and nothing is lost",
-        "database frozen for {seconds}",
+    Drill(
+        "freeze-database",
+        "freezes the database (local clusters)",
+        "queries are answered, other requests wait and nothing is lost",
+        database_outage.strike,
+        needs=Fault.FREEZE_DATABASE,
     ),
     _local(
         Fault.STOP_STORE,

@@ -8,6 +8,7 @@ The checks of a scorecard fail in these cases:
 * `answers`: a response was wrong or an error. Drills such as `stop-store` and `disk-full` allow errors that name their fault.
 * `requests`: a server failed a request during a planned move, even if a retry succeeded.
 * `jobs`: an acknowledged job is lost, has a wrong result or finished twice, or one idempotency key created two jobs.
+* `queries`: a query was refused while the database was frozen, or all of them waited for it.
 * `updates`, `rewrites`: an acknowledged update from this or an earlier drill is missing or was applied twice.
 * `rdd` (Scala workload): an acknowledged element has changed, or the RDD has lost its order or its partitioner.
 * `progress`: a step that was acknowledged to the long-running job is missing from its result.
@@ -43,7 +44,7 @@ class Operation:
     """One submission as its client saw it. Times are from one monotonic clock.
 
     `error` describes an unexpected response. `epoch` is the latest epoch that the drill had seen when it sent the request.
-    `replica` is the server whose replica answered, if one did.
+    `replica` is the server whose replica answered, if one did. `unrecorded` means that the query ran without the database.
     """
 
     number: int
@@ -57,6 +58,7 @@ class Operation:
     error: str | None = None
     epoch: int = 0
     replica: str | None = None
+    unrecorded: bool = False
 
     @property
     def responded(self) -> bool:
@@ -196,7 +198,11 @@ def _doubled_jobs(history: Sequence[Operation], seen: Mapping[str, JobSeen]) -> 
         f"{count} idempotency keys refer to the same job {job}" for job, count in given.items() if count > 1
     )
     strangers = sorted(job for job in seen if job not in given)
-    if len(strangers) > without_id:
+    # The database may also have accepted an unrecorded query as an ordinary job. A write has no columns.
+    queries = sum(
+        isinstance(result := seen[job].result, dict) and bool(result.get("schema")) for job in strangers
+    )
+    if len(strangers) - min(queries, sum(one.unrecorded for one in history)) > without_id:
         yield (
             f"an idempotency key created two jobs: no client received the IDs {strangers}, and {without_id} "
             "requests returned no ID"

@@ -188,7 +188,7 @@ def why_again(response: Response | None, *, waited: bool) -> RetryReason | None:
 
 def with_response(request: Operation, response: Response) -> Operation:
     """The operation, updated with the job id and the result or error from its response."""
-    fields = _fields(response)
+    fields, request = _fields(response), replace(request, unrecorded="x-recorded" in response.headers)
     good = (200, None) if request.sync else (202, "STARTED")
     if (response.status, fields.get("status")) == good and "jobId" in fields:
         return replace(

@@ -17,7 +17,7 @@ from jobserver.drills.checker import judged
 from jobserver.drills.cluster import with_query
 from jobserver.drills.nemesis import Nemesis
 from jobserver.drills.play import unknown_on_error
-from jobserver.model.drills import Check, Verdict
+from jobserver.model.drills import Check, Fault, Verdict
 from tests.soak.backups import Backups
 from tests.soak.clients import Clients
 from tests.soak.rotation import Rotation
@@ -125,6 +125,8 @@ class Faults:
         self._injected += 1
         if drill.name == "switchover":
             self.target.context.switchover(GRACE)
+        elif drill.needs is Fault.FREEZE_DATABASE:  # the drill's own check needs more frequent queries
+            nemesis.take_away(drill.needs, "database frozen for {seconds}")
         else:
             drill.strike(nemesis)
         after = nemesis.heal()

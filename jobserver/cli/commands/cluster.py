@@ -103,7 +103,7 @@ def drill(
         typer.Option(
             "--local",
             help="Run the drills on a temporary cluster of three servers without warm drivers. If you name lose-zone, "
-            "it has six servers in three zones.",
+            "it has six servers in three zones. If you name freeze-database without restore, it uses MariaDB.",
         ),
     ] = False,
     kube_context: Annotated[

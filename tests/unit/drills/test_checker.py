@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from jobserver.drills import checker
+from jobserver.drills import checker, database_outage
 from jobserver.drills.checker import JobSeen, Operation, Place, Repeat, RetryReason
 
 SYNC = Operation(1, "update", True, 1, 0.0, 1.0, "a", 1, epoch=2)
@@ -36,6 +36,22 @@ def holds(check, verdict, words):
 )
 def test_answers_are_right_or_name_the_fault(history, verdict, words):
     holds(checker.answers(history, excused="store"), verdict, words)
+
+
+@pytest.mark.parametrize(
+    ("unrecorded", "retry", "verdict"),
+    [
+        (True, None, "ok"),
+        (True, RetryReason.SLOW, "ok"),
+        (True, RetryReason.LATER, "failed"),
+        (False, RetryReason.SLOW, "failed"),
+        (False, None, "unknown"),
+    ],
+)
+def test_queries_must_be_answered_while_the_database_is_frozen(unrecorded, retry, verdict):
+    history = [replace(SYNC, kind="query", unrecorded=unrecorded), SILENT]
+    repeated = [Repeat(SILENT.number, "s1", RetryReason.LATER), *([Repeat(1, "s1", retry)] if retry else [])]
+    assert database_outage.queries(history, repeated).verdict == verdict
 
 
 FIRST, SECOND, THIRD = ({"position": n, "number": n + 1, "token": 70 + n} for n in range(3))
@@ -81,6 +97,9 @@ def test_no_error_is_excused_unless_the_drill_says_so():
         ([REFUSED], [JobSeen("d", "FINISHED", 4)], "failed", "returned an error"),
         ([SYNC, replace(SYNC, number=5)], [A], "failed", "2 idempotency keys refer to the same job a"),
         ([SYNC, ASYNC], [A, B, C], "failed", "key created two jobs"),
+        ([replace(SYNC, unrecorded=True)], [A, replace(C, result={"schema": ["n"]})], "ok", "jobs ended"),
+        ([replace(SYNC, unrecorded=True)], [A, replace(C, result={"schema": []})], "failed", "two jobs"),
+        ([SYNC], [A, replace(C, result={"schema": ["n"]})], "failed", "two jobs"),
         ([SYNC], [replace(A, moves=[("FINISHED", 2), ("FINISHED", 3)])], "failed", "has ended 2 times"),
     ],
 )
