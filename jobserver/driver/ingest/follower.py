@@ -10,7 +10,6 @@ from typing import Any
 from checkpoint import layout
 from checkpoint.records import StreamBatch
 from checkpoint.stream_positions import GRACE, Layers
-from jobserver.driver.allocator import release_free_memory
 from jobserver.driver.ingest import cleaning, inherited
 from jobserver.driver.ingest.definition import OFFSETS, StreamingTable
 from jobserver.driver.ingest.dialects import is_set
@@ -26,6 +25,17 @@ from jobserver.model.streams import INPUT_CHANGED
 POLL_INTERVAL, REMOTE_IDLE_INTERVAL = 0.2, 5.0
 BUSY_FACTOR, IDLE_FACTOR, UNCHANGED_FACTOR = 4, 50, 200
 """The pause between two listings, as a multiple of the time that one takes."""
+
+
+def is_listing_due(folder: InputFolder, waited: float, idle: float, cost: float) -> bool:
+    """The arguments are the seconds since the last listing and since the last new file, and those that a listing takes.
+
+    Without new names, a listing can only find a file that has begun to grow again, which is rare.
+    """
+    ceiling = max(IDLE_FACTOR * cost, 0 if folder.is_local else REMOTE_IDLE_INTERVAL)
+    if waited < max(BUSY_FACTOR * cost, min(idle / 4, ceiling)):
+        return False
+    return waited >= min(idle / 2, UNCHANGED_FACTOR * cost) or folder.may_have_new_names()
 
 
 class Follower:
@@ -76,7 +86,13 @@ class Follower:
     def _poll(self) -> float:
         (tracker := self._tracker or self._load()).shrink()
         now = time.monotonic()
-        fully = bool(self._unlistable) or tracker.wants_listing or self._is_listing_due(now, tracker)
+        fully = (
+            bool(self._unlistable)
+            or tracker.wants_listing
+            or is_listing_due(
+                self._folder, now - self._listed_at, now - tracker.last_arrival, self._listing_time
+            )
+        )
         tracker.observe(now, fully=fully)
         took, self._unlistable = time.monotonic() - now, None
         if fully:
@@ -93,14 +109,6 @@ class Follower:
         if self._offered or tracker.has_backlog or tracker.wants_listing:
             return 0.0
         return POLL_INTERVAL if fully else min(1.0, max(POLL_INTERVAL, IDLE_FACTOR * took))
-
-    def _is_listing_due(self, now: float, tracker: Tracker) -> bool:
-        """Without new names, a listing can only find a file that has begun to grow again, which is rare."""
-        waited, idle, cost = now - self._listed_at, now - tracker.last_arrival, self._listing_time
-        ceiling = max(IDLE_FACTOR * cost, 0 if self._folder.is_local else REMOTE_IDLE_INTERVAL)
-        if waited < max(BUSY_FACTOR * cost, min(idle / 4, ceiling)):
-            return False
-        return waited >= min(idle / 2, UNCHANGED_FACTOR * cost) or self._folder.may_have_new_names()
 
     def _check_visible(self) -> None:
         """After two failed batches, fails if the driver finds all of their files still in place."""
