@@ -288,7 +288,7 @@ class Commands:
             standby=driver.standby.progress(),
             profiles=self._services.profiler.has_news(),
             no_executors=driver.spark.executors.missed(),
-            has_executors=driver.spark.executors.there,
+            has_executors=not driver.spark.executors.are_lost,
             jobs=tuple(attempt.ref.job_id for attempt in self._services.runner.running),
             store_trouble=driver.store.trouble.plain(),
             storage_trouble=self._probes.storage_trouble(),

@@ -14,6 +14,7 @@ from datetime import timedelta
 from typing import NamedTuple
 
 from ha.clock import now
+from ha.phases import MOVING
 from jobserver.model import JobState, ListedJob
 from jobserver.model.errors import JobServerError
 from jobserver.model.lifecycle import UNFINISHED_JOB_STATES
@@ -118,7 +119,7 @@ class StallMonitor:
         if controller is None or controller.jobs is None:
             return True
         if job.state is not JobState.RUNNING:
-            return not controller.jobs.is_held_back(job.id)
+            return controller.phase not in MOVING and not controller.jobs.is_held_back(job.id)
         on_driver = controller.watch.jobs
         return job.id not in (controller.jobs.running if on_driver is None else on_driver)
 

@@ -30,6 +30,11 @@ class Executors:
         """Whether executors are available to run tasks. Does not call the JVM."""
         return True
 
+    @property
+    def are_lost(self) -> bool:
+        """Whether the application has had executors and needs them, but has none. Does not call the JVM."""
+        return False
+
     def start(self) -> None:
         """Starts the threads that monitor the executors."""
 
@@ -58,16 +63,21 @@ class ClusterExecutors(Executors):
         self._dynamic = context.getConf().get("spark.dynamicAllocation.enabled", "false").lower() == "true"
         self._clock = clock
         self._missed_since: float | None = clock()
+        self._had_any = False
 
     @property
     def there(self) -> bool:
         return self._missed_since is None
 
+    @property
+    def are_lost(self) -> bool:
+        return self._had_any and not (self._dynamic or self.there)
+
     def count(self) -> None:
         """Updates `_missed_since`, the time since which the application has needed executors but had none. Raises Py4JError."""
         needless = self._dynamic and not len(self._scala.statusTracker().getActiveJobIds())
         if needless or self._scala.getExecutorIds().size():
-            self._missed_since = None
+            self._missed_since, self._had_any = None, True
         elif self._missed_since is None:
             self._missed_since = self._clock()
 

@@ -54,6 +54,7 @@ class StandaloneExecutors(ClusterExecutors):
         self._forgotten_since: float | None = None
         self._applications: frozenset[str] = frozenset()
         self._next_request = -math.inf
+        self._is_postponed = False
 
     def start(self) -> None:
         super().start()
@@ -110,8 +111,10 @@ class StandaloneExecutors(ClusterExecutors):
 
     def _take_free_cores(self, applications: frozenset[str]) -> None:
         """The master assigns free cores before it acknowledges a request, and a withdrawal does not take them back."""
-        if self._applications - applications:
-            self._next_request = self._clock() + SUCCESSOR_TIME
+        if (
+            self._applications - applications and not self._is_postponed
+        ):  # a busy cluster must not postpone it forever
+            self._next_request, self._is_postponed = self._clock() + SUCCESSOR_TIME, True
         self._applications = applications
         with self._requesting:
             if self._is_claimed or not self.missed():
@@ -121,7 +124,7 @@ class StandaloneExecutors(ClusterExecutors):
                     "%s has no executors for this standby driver; it will take only spare cores", self._master
                 )
             elif self._clock() >= self._next_request:
-                self._next_request = self._clock() + REQUEST_INTERVAL
+                self._next_request, self._is_postponed = self._clock() + REQUEST_INTERVAL, False
                 self._request(UNLIMITED)
             else:
                 return
@@ -156,8 +159,11 @@ class StandaloneExecutors(ClusterExecutors):
             return
         master, applications = self._find_leader()
         if master is None:
-            log.warning("cannot remove application %s, because %s does not respond", replaces, self._master)
+            log.warning("cannot remove application %s until %s responds", replaces, self._master)
+        while master is None and not superseded():
+            time.sleep(CHECK_INTERVAL)
+            master, applications = self._find_leader()
         # If this driver is superseded, a newer owner may have adopted the previous one.
-        elif replaces in applications and not superseded():
+        if replaces in applications and not superseded():
             self._registration.unregister(master, applications[replaces])
             log.info("asked %s to remove application %s", self._master, applications[replaces])

@@ -256,6 +256,6 @@ class Status(Reply):
     """A stopped stream with the problems of each streaming table. None from release 0.4.0."""
     upkeep: Annotated[tuple[Upkeep, ...], OMITTED_AT_DEFAULT] = ()
     has_executors: Annotated[bool, OMITTED_AT_DEFAULT] = True
-    """False as soon as tasks would wait, while `no_executors` is set only after a delay."""
+    """False as soon as all executors are lost. `no_executors` also covers those that do not start, but only after a delay."""
     jobs: Annotated[tuple[str, ...] | None, OMITTED_AT_DEFAULT] = None
     """The IDs of the running jobs. None from releases up to 0.4.0."""

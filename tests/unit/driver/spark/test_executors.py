@@ -52,6 +52,16 @@ def test_with_dynamic_allocation_they_are_missed_by_jobs_only(jobs):
     assert bool(executors.missed()) == bool(jobs)
 
 
+@pytest.mark.parametrize(("dynamic", "lost"), [("false", True), ("true", False)])
+def test_executors_that_are_still_starting_are_not_lost(dynamic, lost):
+    executors, scala, _ = on_full_cluster(dynamic)
+    scala.statusTracker().getActiveJobIds.return_value = [7]
+    for count, expected in ((0, False), (1, False), (0, lost)):
+        scala.getExecutorIds().size.return_value = count
+        executors.count()
+        assert executors.are_lost == expected
+
+
 class Master:
     """A standalone driver, `app-2`, with a fake of its registration. `known` is None while no master is active."""
 
@@ -107,6 +117,23 @@ def test_a_standby_leaves_the_cores_of_an_ended_application_to_its_successor():
     master.after(MISSING_EXECUTORS_DELAY)
     del master.known["app-1"]
     assert [master.after(seconds) for seconds in (1, SUCCESSOR_TIME - 1, 1)] == [[], [], [UNLIMITED, 0]]
+
+
+def test_applications_that_keep_ending_do_not_keep_a_standby_from_spare_cores():
+    master, requests = Master(), []
+    master.after(MISSING_EXECUTORS_DELAY)
+    for number in range(4):
+        master.known = {"app-2": "app-2", f"short-{number}": f"short-{number}"}
+        requests += master.after(SUCCESSOR_TIME / 2)
+    assert requests == [UNLIMITED, 0]
+
+
+def test_the_old_application_is_removed_once_the_master_responds(monkeypatch):
+    monkeypatch.setattr("jobserver.driver.spark.standalone.CHECK_INTERVAL", 0)
+    master = Master()
+    master.registration.applications.side_effect = [None, None, master.known]
+    master.claim()
+    assert [call.args[1] for call in master.registration.unregister.call_args_list] == ["app-1"]
 
 
 def test_a_forgotten_application_registers_once_and_a_standby_after_the_active_drivers():
