@@ -11,7 +11,7 @@ from jobserver.model import JobState
 from jobserver.store.engine.transaction import Work
 from jobserver.store.old_rows import old_jobs
 from jobserver.store.rows import instant
-from jobserver.store.tables import jobs
+from jobserver.store.tables import callbacks, jobs
 
 
 def job_states(ids: Collection[str]) -> Work[dict[str, tuple[int, JobState]]]:
@@ -22,7 +22,9 @@ def job_states(ids: Collection[str]) -> Work[dict[str, tuple[int, JobState]]]:
 
 
 def first_deletable_job(before: datetime) -> Work[datetime | None]:
-    query = old_jobs(before).with_only_columns(jobs.c.ended_at).limit(1)
+    # Retention may have skipped a job while its callback was pending, so such a job says nothing about later ones.
+    has_callback = select(callbacks.c.job_id).where(callbacks.c.job_id == jobs.c.id).correlate(jobs).exists()
+    query = old_jobs(before).where(~has_callback).with_only_columns(jobs.c.ended_at).limit(1)
 
     def run(connection: Connection) -> datetime | None:
         ended = connection.scalar(query)

@@ -110,6 +110,7 @@ class FakeJobs(Access):
     async def first_deletable_job(self, before: datetime) -> datetime | None:
         def first() -> datetime | None:
             ended = [job for job in self._store.jobs.values() if job.ended_at and job.ended_at < before]
+            ended = [job for job in ended if job.id not in self._store.saved.callbacks]
             return min(ended, key=lambda job: job.submitted_at).ended_at if ended else None
 
         return await self._call("first_deletable_job", first)

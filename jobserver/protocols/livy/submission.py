@@ -8,6 +8,8 @@ batch on any server, or by the leader's periodic session maintenance.
 from __future__ import annotations
 
 import contextlib
+import hashlib
+import json
 import logging
 from collections.abc import Callable
 from dataclasses import replace
@@ -67,14 +69,18 @@ class Work:
         # The job record will store the code, so the session entry no longer needs its own copy.
         document = {}
         try:
-            await self._accept(session, entry.job_id or "", _spec(session, entry), entry.document.get("user"))
+            await self._accept(
+                session, entry.job_id or "", _spec(session, entry), entry.document.get("user"), _key(entry)
+            )
         except CallerError as error:
             document = {**entry.document, "refused": error.message}
             if session.dialect is Dialect.BATCH:
                 await self._store.sessions.end(session, Ending.FAILED, error.message, self._store.now())
         await self._sessions.change_entry(entry, partial(replace, kind=SUBMITTED, document=document))
 
-    async def _accept(self, session: Session, job_id: str, spec: JobSpec, user: str | None = None) -> None:
+    async def _accept(
+        self, session: Session, job_id: str, spec: JobSpec, user: str | None = None, key: str | None = None
+    ) -> None:
         record = JobRecord(
             job_id,
             session.context_id,
@@ -84,6 +90,7 @@ class Work:
             self._store.now(),
             principal=user or session.user,
             team=session.team,
+            idempotency_key=key,
         )
         # Skip the queue limit, because it was already checked when the POST was accepted.
         await self._jobs.accept(record, limited=False)
@@ -110,6 +117,12 @@ class Work:
         if session.entries and not session.owns_context:
             with contextlib.suppress(NotFound, ContextStopping):
                 await self._accept(session, self._new_id(), closing_spec(session.id))
+
+
+def _key(entry: Entry) -> str:
+    """Lets the driver recognize a statement that is posted again after the database has lost both its entry and its job."""
+    request = json.dumps([entry.session_id, entry.key, entry.request_digest])
+    return f"livy-{hashlib.sha256(request.encode()).hexdigest()}"
 
 
 def _spec(session: Session, entry: Entry) -> JobSpec:

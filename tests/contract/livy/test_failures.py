@@ -7,6 +7,7 @@ import pytest
 
 from jobserver.model import ContextState
 from jobserver.model.errors import OutcomeUnknown, StoreUnavailable
+from jobserver.model.rewinds import receipt_of
 from jobserver.model.sessions import Dialect
 from jobserver.protocols.livy.submission import POSTED
 from tests.contract.livy.conftest import IN_SHOP, PATIENCE, SCRIPT
@@ -99,6 +100,13 @@ async def test_a_post_that_is_repeated_with_its_key_is_accepted_once(cluster, li
     assert replies[0].headers["Location"] == replies[1].headers["Location"]
     assert (await livy.ask("POST", f"{path}?other", POSTS[path], key)).status == 422
     assert await made(cluster, path) == before + 1
+
+
+async def test_each_statement_has_a_receipt_key_so_that_a_lost_one_is_not_repeated(cluster, livy, joined):
+    for headers in ({"Idempotency-Key": "a"}, {"Idempotency-Key": "b"}, {}):
+        await livy.ask("POST", f"{joined}/statements", {"code": "n += 1"}, headers)
+    await cluster.round()
+    assert len({receipt_of(job).key for job in cluster.store.jobs.values()} - {""}) == 3
 
 
 @pytest.mark.parametrize("sections", [{"contexts": {"max_jobs": 1, "queue_limit": 0}}])

@@ -26,6 +26,17 @@ async def test_the_states_of_jobs_and_the_first_one_that_retention_would_delete(
     assert [await store.first_deletable_job(after(at)) for at in (5, 15, 25)] == [None, after(10), after(20)]
 
 
+async def test_a_job_that_retention_may_have_skipped_for_its_callback_is_not_the_first_one(store):
+    fence = await owned(store)
+    await store.insert_job(a_job(), queue_limit=1, callback_url="http://127.0.0.1/x")
+    await store.start_attempt(fence, "j1", 1, after(1))
+    await store.finish_job(fence, an_outcome("j1"), JobState.FINISHED, after(2))
+    (callback,) = await store.callbacks.due(after(3), 10)
+    await store.callbacks.take(callback, after(9))
+    await store.callbacks.delivered("j1", 1, after(4))
+    assert await store.first_deletable_job(after(100)) is None
+
+
 async def test_missing_audit_entries_are_found_by_their_times(store):
     await store.audit.add(Operation(T0, "ann", "grant", "shop"))
     assert await store.audit.missing([]) == []
