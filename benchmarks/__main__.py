@@ -65,6 +65,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "logs_idle": ("streaming_tables", {"run": "run_idle"}),
     "switchover": ("switchover", {}),
     "replicas": ("replicas", {}),
+    "database_outage": ("database_outage", {}),
     "waking": ("sleep", {}),
     "sleepers": ("sleep", {"run": "run_many"}),
     "sizing": ("sizing", {}),

@@ -7,7 +7,7 @@ import fcntl
 import json
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -185,6 +185,7 @@ def cluster(
     *,
     hdfs: bool = False,
     mysql: bool = False,
+    mysql_options: Sequence[str] = (),
     postgres: bool = False,
     connect: bool = False,
     drills: bool = False,
@@ -218,6 +219,7 @@ def cluster(
             port,
             {**(store or {}), **sections},
             mysql=mysql,
+            mysql_options=mysql_options,
             postgres=postgres,
             hdfs=hdfs,
         )
