@@ -158,11 +158,12 @@ function outcomesOf(tab, signal, { draw, remember }) {
   }
   const { result, reused, engine, replica, warnings = [] } = outcome.answer;
   const [rows, hasColumns] = [count(result.rows.length, "row"), result.schema.length > 0];
+  const notes = warnings.map((text) => h("p.warn", text));
   const truncation = `Showing only the first ${rows}. Summaries and charts omit the rest; downloads do not.`;
   return [
     choice,
     hasColumns && rowsView(result, (tab.looks[outcome.asked.sql] ??= {}), remember),
-    h("div.notes", result.truncated && h("p.warn", truncation), warnings.map((text) => h("p.warn", text)), engineReasons(engine)),
+    h("div.notes", result.truncated && h("p.warn", truncation), notes, engineReasons(engine)),
     row(
       soft(`${hasColumns ? rows : "Done"} in ${duration(outcome.seconds)}`),
       reused && reusedPill(),
