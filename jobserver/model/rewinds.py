@@ -10,10 +10,12 @@ from typing import Any, TypeVar
 
 from checkpoint.receipts import Receipt
 from jobserver.model.derived import STREAM_JOB
+from jobserver.model.derived_statements import is_derived
 from jobserver.model.history import NOBODY, Operation
+from jobserver.model.operations import CONNECT, JDBC, operation_of
 from jobserver.model.records.error_info import ErrorInfo
 from jobserver.model.records.jobs import JobRecord, JobSpec, JobState, OnFailover
-from jobserver.model.replicas import query_of
+from jobserver.model.sql_effects import Effect, effect_of
 from jobserver.model.timeline import Kind
 
 T = TypeVar("T")
@@ -33,7 +35,18 @@ def resumes(spec: JobSpec) -> bool:
 
 def is_repeatable(spec: JobSpec) -> bool:
     """Whether the job may run again although its outcome is unknown."""
-    return resumes(spec) or spec.main_class == STREAM_JOB or query_of(spec) is not None
+    return resumes(spec) or spec.main_class == STREAM_JOB or _only_reads(spec)
+
+
+def _only_reads(spec: JobSpec) -> bool:
+    """A statement that writes has `RERUN` only on request, or for a view or streaming table. That spares tokenizing all of it."""
+    if spec.binaries or spec.on_failover is not OnFailover.RERUN:
+        return False
+    if spec.sql is not None:
+        return effect_of(spec.sql.text) is Effect.QUERY if spec.rerun_given else not is_derived(spec.sql.text)
+    return spec.main_class == CONNECT or (
+        spec.main_class == JDBC and not is_derived(operation_of(spec.config).text)
+    )
 
 
 def receipt_of(job: JobRecord) -> Receipt:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
 
-from checkpoint.receipts import Receipts
+from checkpoint.receipts import Receipt, Receipts
 from jobserver.launch.link import DriverLink
 from jobserver.model import ContextRecord, DriverRecord, ErrorInfo, JobRecord, JobState, rewinds
 from jobserver.model.contexts.settings import RESTORE_FROM
@@ -92,9 +92,11 @@ class Rewind:
             log.error("context %s: the database has lost its last transactions: %s", self.context_id, why)
         self.why, self.epoch = self.why or why, max(self.epoch, epoch)
 
-    async def check(self, receipts: Receipts) -> list[str]:
+    async def check(self, receipts: Receipts, held: Held | None) -> list[str]:
         """Compares the database with a driver's or checkpoint's `receipts`, and with this server's. Returns the lost jobs."""
-        known = {**receipts, **self.receipts}
+        # A stream's later attempts have no receipts. With the time 0, a missing row does not count.
+        restarts = {ref.job_id: Receipt(ref.attempt, 0) for ref in held or () if ref.attempt > 1}
+        known = {**receipts, **self.receipts, **restarts}
         lost = await retried(self.context_id, partial(lost_jobs, self.store, self.context_id, known))
         if lost:
             self.found(f"the record of job {lost[-1]} is missing or outdated")

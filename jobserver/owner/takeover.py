@@ -448,7 +448,7 @@ class Takeover:
 
     async def _reconcile(self, jobs: ContextJobs) -> None:
         """After a rewind, repairs the records of jobs, and fails the jobs that the driver would not recognize as repeated."""
-        lost = await self._rewind.check(self._receipts)
+        lost = await self._rewind.check(self._receipts, self._held)
         if self._rewind.why is None:
             return
         # A driver has seen all that the database has lost if it is the recorded one, and if its receipts reach back far enough.

@@ -16,7 +16,7 @@ import pytest
 
 from checkpoint import receipts
 from jobserver.driver.objects import receipts as driver_receipts
-from jobserver.model import JobRecord, JobState, SqlQuery
+from jobserver.model import AttemptRef, JobRecord, JobState, SqlQuery
 from jobserver.model.access.users import Caller
 from jobserver.model.errors import JobServerError
 from jobserver.model.rewinds import OUTCOME_UNKNOWN
@@ -263,3 +263,24 @@ def test_a_lost_change_of_settings_is_stored_again_with_its_driver():
         assert (after.settings, after.driver.driver_id) == (changed.settings, changed.driver.driver_id)
 
     Promotion(0).run(course)
+
+
+@pytest.mark.parametrize("during", DURING, ids=str)
+def test_a_stream_whose_restarts_are_lost_keeps_running_once(during):
+    async def course(run: Promotion) -> None:
+        world = run.world
+        await run.start()
+        submission = Submission("stream ffr", ("bin",), {}, CONTEXT, False, 5.0)
+        job = (await world.call(None, "http://s1", 10.0, lambda one: one.jobs.submit(submission))).job
+        await asyncio.sleep(1.5)
+        rewind = world.store.snapshot()
+        await asyncio.sleep(10.0)
+        assert world.store.jobs[job.id].attempt == 3
+        await run.promote(rewind)
+        await asyncio.sleep(2 * NORMAL_WITHIN)
+        stored = world.store.jobs[job.id]
+        running = [held.ref for held in world.driver_of(CONTEXT).attempts.listing()]
+        assert (stored.state, running) == (JobState.RUNNING, [AttemptRef(job.id, stored.attempt)])
+        assert stored.attempt == 3 or during in (What.KILL_DRIVER, What.KILL_BOTH)
+
+    Promotion(0, during=during).run(course)

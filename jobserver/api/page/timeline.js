@@ -50,7 +50,7 @@ function entryOf(entry) {
 }
 
 function describe(entry) {
-  if (entry.kind === "rewind") return h("p.message.bad", `The database went back in time, and has lost ${entry.why}.`);
+  if (entry.kind === "rewind") return h("p", `The database went back in time, and has lost ${entry.why}.`);
   return entry.context ? takeover(entry) : h("p", h("strong", entry.server), ` ${OF_SERVERS[entry.kind]}`);
 }
 

@@ -6,7 +6,7 @@ const TONES = {
   good: ["finished", "alive", "ok", "joined", "hot"],
   busy: ["running", "move", "cached", "warm"],
   warn: ["queued", "restarting", "started", "stopping", "draining", "drained", "unknown", "failover"],
-  bad: ["error", "killed", "lost", "failed", "damaged"],
+  bad: ["error", "killed", "lost", "failed", "damaged", "rewind"],
 };
 
 export const toneOf = (state) => Object.keys(TONES).find((tone) => TONES[tone].includes(state.toLowerCase())) ?? "plain";
