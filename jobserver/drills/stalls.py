@@ -60,6 +60,7 @@ def restart_spark_master(nemesis: Nemesis) -> None:
     def have_executors() -> bool:
         return len([one for one in spark.applications() if one["cores"]]) >= 2
 
+    cluster.until("a hot standby", lambda: any(one["standby"] for one in nemesis.context.traces().values()))
     cluster.until("the driver and its standby to have executors", have_executors)
     reader.prepare()
     before, drivers, outage = nemesis.poll(), set(nemesis.context.drivers), max(nemesis.outage, MIN_OUTAGE)
