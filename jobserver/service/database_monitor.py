@@ -44,6 +44,8 @@ class SharedCache(Protocol):
 
     def compare(self, digests: Mapping[str, str]) -> None: ...
 
+    async def refresh(self) -> None: ...
+
 
 @dataclass(slots=True, eq=False)
 class _Call:
@@ -72,6 +74,7 @@ class DatabaseMonitor:
         self._tested_at = self._agreed_at = -math.inf
         self._alone_since = math.inf
         self._tests_passed = 0
+        self._known: set[str] = set()
 
     @property
     def is_lost_everywhere(self) -> bool:
@@ -123,7 +126,7 @@ class DatabaseMonitor:
         try:
             while True:
                 await asyncio.sleep(SLOW)
-                is_slow = any(now() - call.began >= SLOW for call in self._calls)
+                is_slow = self._departed() or any(now() - call.began >= SLOW for call in self._calls)
                 if now() - checked_at >= (PATIENCE if self.is_lost else SLOW if is_slow else IDLE_INTERVAL):
                     checked_at = now()
                     await self._check()
@@ -198,16 +201,25 @@ class DatabaseMonitor:
             await asyncio.wait([test], timeout=seconds_left(self._tested_at + patience))
         return _has_passed(test)
 
+    def _departed(self) -> set[str]:
+        """The servers that have left ZooKeeper since the last test that passed. They may be cut off, and still be writing."""
+        self._known |= self._coordination.servers.keys()
+        return self._known - self._coordination.servers.keys() - {self._me}
+
     async def _write(self) -> bool:
+        departed = self._departed()
         try:
             await self._store.outages.test_write()
+            self._note_write()
+            for cache in self.caches if departed else ():  # they can no longer report their last changes
+                await cache.refresh()
         except JobServerError:
             return False
-        self._note_write()
+        self._known -= departed
         return True
 
     async def _ask_peers(self) -> None:
-        began, peers = now(), sorted(self._coordination.servers.keys() - {self._me})
+        began, peers = now(), sorted((self._known | self._coordination.servers.keys()) - {self._me})
         reports = dict(zip(peers, await asyncio.gather(*map(self._ask, peers)), strict=True))
         self.writable_on = tuple(peer for peer, report in reports.items() if report and report.is_writable)
         for report in filter(None, reports.values()):

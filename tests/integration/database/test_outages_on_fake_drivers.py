@@ -298,3 +298,33 @@ async def test_the_python_client_and_sql_sessions_get_results(world):
     assert (job.status, job.value, job.warnings) == ("FINISHED", RESULT, (UNRECORDED,))
     reply = await rest("POST", f"/contexts/ctx/sql-sessions/{session}", '{"sql": "select 1"}')
     assert (reply.status, reply.headers["X-Recorded"]) == (200, "false")
+
+
+async def test_a_server_whose_session_expires_during_the_outage_may_still_revoke_grants(world):
+    await world.first.grant("context", "ctx", "run")
+    assert (await ask(world.first, "bob")).status == 200
+    other = world.cluster.by_url["http://s2"]
+    await until(lambda: "s2" in world.first.service.database._known, "it is known", PATIENCE)
+    world.fail("down", "s1")
+    other.alive = False
+    other.coordination.cut()
+    world.cluster.ensemble.expire("s2")
+    await world.second.ok("root", "DELETE", "/access/context/grants/ctx?team=risk")
+    world.first.service.access.cache.fresh = 0.001
+    assert [(await ask(world.first, user)).status for user in ("bob", "root")] == [503, 200]
+    other.alive = True
+
+
+async def test_a_server_that_stopped_before_the_outage_does_not_count_but_its_last_change_does(world):
+    await world.first.grant("context", "ctx", "run")
+    assert (await ask(world.first, "bob")).status == 200
+    other, database = world.cluster.by_url["http://s2"], world.first.service.database
+    await until(lambda: "s2" in database._known, "it is known", PATIENCE)
+    await world.second.ok("root", "DELETE", "/access/context/grants/ctx?team=risk")
+    await other.coordination.stop()
+    other.alive = False
+    await until(lambda: "s2" not in database._known, "it is forgotten", PATIENCE)
+    world.fail("down")
+    world.first.service.access.cache.fresh = 0.001
+    assert [(await ask(world.first, user)).status for user in ("ann", "bob")] == [200, 403]
+    other.alive = True
