@@ -119,7 +119,7 @@ class AnswerQuery(OwnerRequest[JobRecord | None]):
     """Runs a read-only query without the database, for up to `seconds`, and returns the ended job. Not supported by 0.4.0.
 
     `job` is a `NewJob` as JSON. If the driver already has an attempt of the job `same_as`, or of the job with the same
-    idempotency key, that job is returned instead. Returns None if the team's queue is full. Raises QueueFull.
+    idempotency key, its outcome is used. Returns None if the team's queue is full. Raises QueueFull.
     """
 
     path = "/contexts/{context_id}/query"

@@ -16,7 +16,15 @@ from typing import Any
 
 from ha.clock import now
 from jobserver.launch.link import DriverLink
-from jobserver.model import AttemptRef, ContextRecord, ErrorInfo, JobRecord, JobState
+from jobserver.model import (
+    AttemptOutcome,
+    AttemptRef,
+    ContextRecord,
+    ErrorInfo,
+    JobRecord,
+    JobState,
+    OutcomeKind,
+)
 from jobserver.model.cells import is_cell
 from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.errors import JobServerError, OutcomeUnknown, OwnerUnavailable, Superseded
@@ -43,7 +51,7 @@ from jobserver.owner.jobs.restart_policy import after_move
 from jobserver.owner.jobs.streaming_jobs import StreamingJobs
 from jobserver.owner.jobs.suspects import Death
 from jobserver.owner.jobs.table import JobTable, limited_team
-from jobserver.owner.jobs.time_limits import TimeLimits
+from jobserver.owner.jobs.time_limits import TIME_LIMIT_EXCEEDED, TimeLimits
 from jobserver.owner.jobs.unrecorded import UnrecordedQueries
 from jobserver.owner.jobs.waiters import JobWaiters
 from jobserver.owner.jobs.witnesses import Witnesses
@@ -508,7 +516,8 @@ class ContextJobs:
         if job is None or job.state is not JobState.RUNNING or job.attempt != attempt:
             return
         text = f"Job {job_id} exceeded its time limit of {job.spec.time_limit:g} s"
-        error = ErrorInfo(text, "jobserver.TimeLimitExceeded")
+        error = ErrorInfo(text, TIME_LIMIT_EXCEEDED)
+        self.unrecorded.take(AttemptOutcome(job_id, attempt, OutcomeKind.KILLED, error=error))
         await self._outcomes.kill(job, error)
 
     # Driver events

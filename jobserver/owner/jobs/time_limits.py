@@ -7,6 +7,8 @@ from collections.abc import Callable
 
 from jobserver.model import JobRecord
 
+TIME_LIMIT_EXCEEDED = "jobserver.TimeLimitExceeded"
+
 
 class TimeLimits:
     """Calls `over` with the job ID and attempt number when a time limit expires. Use only on the event loop."""

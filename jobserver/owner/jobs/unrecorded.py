@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from ha.clock import now, seconds_left
 from jobserver.launch.link import DriverLink, RefusedByDriver
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, JobRecord, JobState, OutcomeKind
 from jobserver.model.access.team_limits import Limit
@@ -16,10 +17,12 @@ from jobserver.model.errors import DriverFailed, OwnerUnavailable, QueueFull
 from jobserver.model.messages.requests import Kill, RunUnrecorded
 from jobserver.model.protocol import Refused
 from jobserver.model.replicas import BEHIND
+from jobserver.model.stored_results import stored_result
 from jobserver.owner.jobs.admission import Admission, Submitter
 from jobserver.owner.jobs.delivery import RUN_TIMEOUT, run_request
 from jobserver.owner.jobs.outcomes import STATES
 from jobserver.owner.jobs.table import JobTable
+from jobserver.owner.jobs.time_limits import TIME_LIMIT_EXCEEDED
 from jobserver.peers.requests import NewJob
 from jobserver.store.metadata import Metadata
 
@@ -46,15 +49,20 @@ class UnrecordedQueries:
 
     async def answer(self, new: NewJob, seconds: float, same_as: str | None) -> JobRecord | None:
         """Implements `AnswerQuery`. Raises OwnerUnavailable if the driver cannot answer."""
-        if (recorded := self._recorded(new.record, same_as)) is not None:
-            return await self._join(recorded, seconds)
-        job, others = new.record, self._jobs.values()
+        job, deadline = new.record.moved(JobState.RUNNING, attempt=1), now() + seconds
+        if (recorded := self._recorded(job, same_as)) is not None:
+            outcome = await self._join(recorded, seconds)
+            # The recorded job may yet end differently, so its ID is not used. A stored result can be read only under that ID.
+            if stored_result(outcome.result) is None:
+                return self._ended(job, outcome)
+            seconds = round(seconds_left(deadline), 1)
+        others = self._jobs.values()
         if sum(other.principal == job.principal for other in others) >= new.queue_limit:
             raise QueueFull(f"Too many running jobs ({new.queue_limit}) for job context '{job.context_name}'")
         waiting = sum(other.team == job.team and other.id not in self._admission.running for other in others)
         if waiting >= self._store.limits.of(job.team).get(Limit.QUEUED_JOBS, waiting + 1):
             return None
-        job = self._jobs[job.id] = job.moved(JobState.RUNNING, attempt=1)
+        self._jobs[job.id] = job
         try:
             return await self._run(job, seconds)
         finally:
@@ -63,13 +71,14 @@ class UnrecordedQueries:
             self._start_next()
 
     def take(self, outcome: AttemptOutcome) -> bool:
-        """Takes any outcome from the driver. Returns whether it belongs to an unrecorded query."""
+        """Takes any outcome, of which an attempt's first counts. Returns whether it belongs to an unrecorded query."""
         self._outcomes = {
             job_id: kept
             for job_id, kept in self._outcomes.items()
             if job_id in self._jobs or job_id in self._table.rows
         }
-        self._outcomes[outcome.job_id] = outcome
+        if (first := self._outcomes.get(outcome.job_id)) is None or first.attempt != outcome.attempt:
+            self._outcomes[outcome.job_id] = outcome
         self._wake()
         return outcome.job_id in self._jobs
 
@@ -87,15 +96,17 @@ class UnrecordedQueries:
         rows = self._table.rows.values()
         return next((row for row in rows if row.state is JobState.RUNNING and is_same(row)), None)
 
-    async def _join(self, job: JobRecord, seconds: float) -> JobRecord:
+    async def _join(self, job: JobRecord, seconds: float) -> AttemptOutcome:
         try:
             async with asyncio.timeout(seconds):
                 outcome = await self._outcome(job)
         except TimeoutError:
             raise OwnerUnavailable(f"job {job.id} is still running") from None
-        if outcome.kind is OutcomeKind.KILLED:
+        if outcome.error is not None and outcome.error.error_class == TIME_LIMIT_EXCEEDED:
+            self._link.tell(Kill(AttemptRef(job.id, job.attempt)))  # the usual kill waits for its commit
+        elif outcome.kind is OutcomeKind.KILLED:
             raise OwnerUnavailable(f"job {job.id} was interrupted")
-        return self._ended(job, outcome)
+        return outcome
 
     async def _run(self, job: JobRecord, seconds: float) -> JobRecord:
         turn = self._turns[job.id] = asyncio.Event()
@@ -115,7 +126,7 @@ class UnrecordedQueries:
                     why = f"exceeded its time limit of {limit:g} s"
                 outcome = await self._outcome(job)
         except TimeoutError:
-            error = ErrorInfo(f"Job {job.id} {why}", "jobserver.TimeLimitExceeded")
+            error = ErrorInfo(f"Job {job.id} {why}", TIME_LIMIT_EXCEEDED)
             outcome = AttemptOutcome(job.id, job.attempt, OutcomeKind.KILLED, error=error)
         finally:
             if job.id not in self._outcomes:

@@ -171,6 +171,28 @@ async def test_a_query_that_is_running_when_the_database_freezes_does_not_run_tw
     world.fail("frozen")
     world.driver.answer(world.driver.requests[0])
     assert ((await reply).json["result"], len(world.driver.requests)) == (RESULT, 1)
+    assert (await reply).json["jobId"] != world.driver.requests[0].ref.job_id
+
+
+async def test_a_query_that_is_running_when_the_database_freezes_keeps_its_time_limit(world):
+    reply = ask(world.second, sql="select slowly", path=f"{QUERY}&timeoutRun=2")
+    await until(lambda: world.driver.requests, "it runs", PATIENCE)
+    world.fail("frozen")
+    assert "exceeded its time limit of 2 s" in (await reply).json["result"]["message"]
+    await until(lambda: None not in world.driver.jobs.values(), "it was killed", PATIENCE)
+    world.fail(None)
+    jobs = world.cluster.store.jobs
+    await until(lambda: [job.state for job in jobs.values()] == [JobState.KILLED] * 2, "recorded", PATIENCE)
+
+
+async def test_a_running_query_runs_again_if_its_result_is_stored_under_the_recorded_id(world):
+    reply = ask(world.second, sql="select slowly")
+    await until(lambda: world.driver.requests, "it runs", PATIENCE)
+    world.fail("frozen")
+    world.driver.finish(world.driver.requests[0].ref.job_id, f"@stored 9 {'0' * 64}")
+    await until(lambda: len(world.driver.requests) == 2, "it runs again", PATIENCE)
+    world.driver.answer(again := world.driver.requests[1])
+    assert ((await reply).json["jobId"], (await reply).json["result"]) == (again.ref.job_id, RESULT)
 
 
 async def test_limits_apply(world):
