@@ -228,8 +228,10 @@ class DatabaseMonitor:
         if self.writable_on:
             self.written_at, self._agreed_at = now(), -math.inf
             self._alone_since = min(self._alone_since, now())
-        elif all(reports.values()):  # a silent peer may be on the database's side of a partition
-            self._agreed_at, self._alone_since = began, math.inf
+        else:
+            self._alone_since = math.inf
+            if all(reports.values()):  # a silent peer may be on the database's side of a partition
+                self._agreed_at = began
 
     async def _ask(self, peer: str) -> DatabaseReport | None:
         with contextlib.suppress(JobServerError, TimeoutError):

@@ -350,3 +350,14 @@ async def test_a_server_that_stopped_before_the_outage_does_not_count_but_its_la
     world.first.service.access.cache.fresh = 0.001
     assert [(await ask(world.first, user)).status for user in ("ann", "bob")] == [200, 403]
     other.alive = True
+
+
+async def test_a_server_is_ready_again_when_no_other_is_known_to_write(world, monkeypatch):
+    monkeypatch.setattr(database_monitor, "ISOLATED_AFTER", 0.1)
+    registry = world.cluster.by_url["http://s2"].registry
+    world.fail("down", "s2")
+    await until(lambda: registry.isolated, "it is alone", PATIENCE)
+    world.cluster.by_url["http://s1"].alive = False
+    await until(lambda: not registry.isolated, "it is not alone", PATIENCE)
+    assert (await world.second.plain("GET", "/readyz")).status == 200
+    world.cluster.by_url["http://s1"].alive = True
