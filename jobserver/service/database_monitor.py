@@ -25,7 +25,9 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 SLOW = 0.1
-"""While a call has taken this many seconds, the database is tested this often. A test that takes as long involves the peers."""
+"""A call that takes this many seconds causes a test of the database. A test that takes as long involves the peers."""
+SLOW_INTERVAL = 0.3
+"""Seconds between the tests that slow calls cause. Together with `PATIENCE`, it bounds the delay of a query."""
 PATIENCE = 0.5
 """The database counts as lost if a test write takes this many seconds. It is then tested this often."""
 IDLE_INTERVAL = 1.0
@@ -127,7 +129,9 @@ class DatabaseMonitor:
             while True:
                 await asyncio.sleep(SLOW)
                 is_slow = self._departed() or any(now() - call.began >= SLOW for call in self._calls)
-                if now() - checked_at >= (PATIENCE if self.is_lost else SLOW if is_slow else IDLE_INTERVAL):
+                if now() - checked_at >= (
+                    PATIENCE if self.is_lost else SLOW_INTERVAL if is_slow else IDLE_INTERVAL
+                ):
                     checked_at = now()
                     await self._check()
         finally:

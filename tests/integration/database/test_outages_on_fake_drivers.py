@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from ha.clock import now
 from jobserver.api.auth.principals import UsersFile
 from jobserver.client import Work
 from jobserver.client.aio import AsyncJobClient
@@ -361,3 +362,13 @@ async def test_a_server_is_ready_again_when_no_other_is_known_to_write(world, mo
     await until(lambda: not registry.isolated, "it is not alone", PATIENCE)
     assert (await world.second.plain("GET", "/readyz")).status == 200
     world.cluster.by_url["http://s1"].alive = True
+
+
+async def test_a_long_query_causes_few_test_writes(world):
+    database = world.first.service.database
+    reply = ask(world.first, sql="select slowly")
+    before, began = database._tests_passed, now()
+    await until(lambda: database._tests_passed >= before + 5, "five tests have passed", PATIENCE)
+    assert now() - began >= 3 * database_monitor.SLOW_INTERVAL
+    world.driver.answer(world.driver.requests[0])
+    assert "X-Recorded" not in (await reply).headers
