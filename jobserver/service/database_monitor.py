@@ -16,7 +16,7 @@ from typing import Any, Protocol, TypeVar
 
 from ha.clock import now, seconds_left
 from ha.coordination import Coordination
-from jobserver.model.errors import JobServerError, OutcomeUnknown, StoreUnavailable
+from jobserver.model.errors import JobServerError, LimitReached, OutcomeUnknown, QueueFull, StoreUnavailable
 from jobserver.peers.requests import CheckDatabase, DatabaseReport
 from jobserver.service.owners import Owners
 from jobserver.store.metadata import Metadata
@@ -185,12 +185,14 @@ class DatabaseMonitor:
                 call.task = None
 
     def _fallback_ended(self, call: _Call, task: asyncio.Task[Any]) -> None:
-        has_outcome = not task.cancelled() and (task.exception() is not None or task.result() is not None)
+        outcome = None if task.cancelled() else task.exception() or task.result()
         if call in self._calls and call.task is task:
-            if has_outcome:
-                call.interrupt.reschedule(now())
-            else:
+            if outcome is None or isinstance(
+                outcome, QueueFull | LimitReached
+            ):  # the job may have been accepted
                 call.task = None  # the next check tries again
+            else:
+                call.interrupt.reschedule(now())
 
     async def _is_writable(self, patience: float) -> bool:
         test = self._test

@@ -155,8 +155,9 @@ class OutageQueries:
         if job is None:
             limits = self._store.limits.of(record.team)
             raise rejection(record.team or "", limits, limits, TO_WAIT)
+        job = replace(job, idempotency_key=None, request_digest=None)
         if job.id == record.id:
-            self._job_ended(job := replace(job, idempotency_key=None, request_digest=None))
+            self._job_ended(job)
         self._buffer.add(job)
         return self._buffer.get(job.id)
 

@@ -44,11 +44,30 @@ class UnrecordedQueries:
         self._jobs: dict[str, JobRecord] = {}
         self._turns: dict[str, asyncio.Event] = {}
         self._outcomes: dict[str, AttemptOutcome] = {}
+        self._answers: dict[object, asyncio.Future[JobRecord | None]] = {}
         self._changed = asyncio.Event()
         self._closed = False
 
     async def answer(self, new: NewJob, seconds: float, same_as: str | None) -> JobRecord | None:
-        """Implements `AnswerQuery`. Raises OwnerUnavailable if the driver cannot answer."""
+        """Implements `AnswerQuery`. Raises OwnerUnavailable if the driver cannot answer.
+
+        A repeated request shares the first one's job, which keeps running if a remote caller gives up.
+        """
+        key = (same_as or new.record.id) if new.record.idempotency_key is None else _request(new.record)
+        if (first := self._answers.get(key)) is not None:
+            await asyncio.wait([first], timeout=seconds)
+            if not first.done() or first.cancelled():
+                raise OwnerUnavailable("an earlier try of the same request has no outcome")
+            return first.result()
+        answer = self._answers[key] = asyncio.get_running_loop().create_future()
+        try:
+            answer.set_result(job := await self._answer(new, seconds, same_as))
+            return job
+        finally:
+            del self._answers[key]
+            answer.cancel()
+
+    async def _answer(self, new: NewJob, seconds: float, same_as: str | None) -> JobRecord | None:
         job, deadline = new.record.moved(JobState.RUNNING, attempt=1), now() + seconds
         if (recorded := self._recorded(job, same_as)) is not None:
             outcome = await self._join(recorded, seconds)

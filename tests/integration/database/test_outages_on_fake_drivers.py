@@ -17,6 +17,7 @@ from jobserver.daemon.thrift_port import thrift_port
 from jobserver.local.ports import free_ports
 from jobserver.model import ErrorInfo, JobState, OutcomeKind
 from jobserver.model.access.team_limits import Limit
+from jobserver.model.errors import QueueFull
 from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.operations import operation_of
 from jobserver.model.replicas import BEHIND
@@ -372,3 +373,35 @@ async def test_a_long_query_causes_few_test_writes(world):
     assert now() - began >= 3 * database_monitor.SLOW_INTERVAL
     world.driver.answer(world.driver.requests[0])
     assert "X-Recorded" not in (await reply).headers
+
+
+async def test_a_repeated_request_shares_the_running_query(world):
+    assert (await ask(world.second)).status == 200  # caches the grants
+    world.driver.requests.clear()
+    world.fail("down")
+    key = {"Idempotency-Key": "k"}
+    first = ask(world.first, sql="select slowly", headers=key)
+    await until(lambda: world.driver.requests, "it runs", PATIENCE)
+    again = ask(world.second, "ann", "select slowly", headers=key)
+    assert (await ask(world.second)).status == 200
+    world.driver.answer(world.driver.requests[0])
+    job_id = world.driver.requests[0].ref.job_id
+    assert [(await reply).json["jobId"] for reply in (first, again)] == [job_id] * 2
+    assert len(world.driver.requests) == 2
+    world.fail(None)
+    await until(lambda: job_id in world.cluster.store.jobs, "it is recorded", PATIENCE)
+    assert world.cluster.store.jobs[job_id].idempotency_key is None
+
+
+async def test_a_full_queue_without_the_database_does_not_fail_an_accepted_job(world):
+    database, accepted, tries = world.first.service.database, asyncio.Future(), []
+
+    async def full():
+        tries.append(None)
+        raise QueueFull("full")
+
+    call = asyncio.ensure_future(database.either(lambda: accepted, full))
+    world.fail("frozen")
+    await until(lambda: len(tries) == 2, "it has declined twice", PATIENCE)
+    accepted.set_result("done")
+    assert await call == "done"
