@@ -89,6 +89,8 @@ POLL = 20.0
 POLL_WITH_PROGRESS = 1.0
 FIRST_WAIT = 1
 """Seconds for which the request that submits a query waits for its result."""
+ACCEPTING = 15.0
+"""Seconds that a server has to accept a query, even if the caller's timeout is shorter."""
 CONNECTING = 2.5
 """The connection timeout, in seconds. It is short, so that a host that is down is detected quickly."""
 MOVE_TIME = 120.0
@@ -118,11 +120,18 @@ class Conversations(Requester):
         """Submits a job and returns its ID. The same key always refers to the same job."""
         return str((yield from self._post_job(work, key, {}, 0.0)).json()["jobId"])
 
-    def _post_job(self, work: Work, key: str, more: Mapping[str, str], wait: float) -> Conversation[Response]:
+    def _post_job(
+        self, work: Work, key: str, more: Mapping[str, str], wait: float, seconds: float | None = None
+    ) -> Conversation[Response]:
         query, body = _job_request(work)
         headers = {"Content-Type": "application/json", "Idempotency-Key": key, "Accept": work.accept, **more}
         return self.request(
-            "POST", _with_query("/jobs", {"sync": "false", **query}), body, headers, wait=wait
+            "POST",
+            _with_query("/jobs", {"sync": "false", **query}),
+            body,
+            headers,
+            wait=wait,
+            seconds=seconds,
         )
 
     def end(
@@ -171,7 +180,8 @@ class Conversations(Requester):
             return (yield from self.submit(work, key))
         # In the other formats, the response would have the rows, which the caller fetches separately.
         wait = FIRST_WAIT if work.accept == JSON and (seconds is None or seconds >= FIRST_WAIT) else 0
-        response = yield from self._post_job(work, key, {"Prefer": f"wait={wait}"}, POLL)
+        limit = None if seconds is None else max(seconds, ACCEPTING)
+        response = yield from self._post_job(work, key, {"Prefer": f"wait={wait}"}, POLL, limit)
         if "x-job-id" in response.headers:
             return response.headers["x-job-id"]
         job = {"status": "FINISHED", **response.json()}

@@ -5,6 +5,7 @@ If a server is busy or does not respond, the next one is tried until the retry t
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import BinaryIO
@@ -21,11 +22,13 @@ from jobserver.client.messages import (
     checked,
     error_message,
 )
-from jobserver.model.errors import BadRequest, Unavailable
+from jobserver.model.errors import BadRequest, TimedOut, Unavailable
 
 PAUSE = 0.2
 """Seconds to wait before trying the servers again, once all of them have failed."""
 LONGEST_PAUSE = 2.0
+CLOCK_SLACK = 0.1
+"""How many seconds early a transport's timeout may expire."""
 _TLS_ADVICE = (
     "The server must have TLS enabled and a certificate for that host name. Specify its CA bundle with --ca "
     "or JOBSERVER_CA, or with ca= in Python"
@@ -69,22 +72,35 @@ class Requester:
         later: Collection[int] = LATER,
         wait: float = 0.0,
         into: BinaryIO | None = None,
+        seconds: float | None = None,
     ) -> Conversation[Response]:
         """Sends a request, with retries, and returns the final response. Tries each server once before it can time out.
 
         A request whose response is lost is retried only if `repeatable` is set. The HTTP statuses in `later` also cause a retry.
         Each try's timeout is extended by `wait` seconds. If `into` is set, the response body is written to that file.
+        If `seconds` is set, a request that gets no response is repeated for that long, and then raises TimedOut.
         Raises Refused or TimedOut for an error response, and Unavailable if no server responds in time.
         """
         # An upload may take longer than the retry timeout, so an upload's retry timeout starts only when its first try fails.
         deadline = None if isinstance(body, FileBody) else self._now() + self._patience
         trouble, asked = "no request was sent", 0
         distrusted: set[int] = set()
+        end = math.inf if seconds is None else self._now() + seconds
         while True:
             server = self._servers[self._at]
             left = max(self._patience if deadline is None else deadline - self._now(), 1.0)
             sent = {**server.headers, **(headers or {})}
-            response = yield Send(server.url, method, path, body, sent, wait + min(left, 30.0), into)
+            timeout = wait + min(left, 30.0)
+            if seconds is not None:
+                expiry = min(self._now() + timeout, end)
+                timeout = min(timeout, max(end - self._now(), 3.0))
+            response = yield Send(server.url, method, path, body, sent, timeout, into)
+            if response is None and seconds is not None and self._now() >= expiry - CLOCK_SLACK:
+                if expiry == end:
+                    raise TimedOut(
+                        f"{method} {path} got no response within {seconds:g} s; it may still be running"
+                    )
+                deadline = None  # the server may be working on it, so the retry timeout starts again
             if response is not None and response.status not in (UNSENT.status, *later):
                 return checked(response)
             if response is None and not repeatable:

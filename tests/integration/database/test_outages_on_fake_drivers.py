@@ -11,13 +11,15 @@ from ha.clock import now
 from jobserver.api.auth.principals import UsersFile
 from jobserver.client import Work
 from jobserver.client.aio import AsyncJobClient
+from jobserver.client.core import Conversations
+from jobserver.client.messages import Send
 from jobserver.daemon.background_tasks import outage_tasks
 from jobserver.daemon.http_api import http_app
 from jobserver.daemon.thrift_port import thrift_port
 from jobserver.local.ports import free_ports
 from jobserver.model import ErrorInfo, JobState, OutcomeKind
 from jobserver.model.access.team_limits import Limit
-from jobserver.model.errors import QueueFull
+from jobserver.model.errors import QueueFull, TimedOut, Unavailable
 from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.operations import operation_of
 from jobserver.model.replicas import BEHIND
@@ -405,3 +407,19 @@ async def test_a_full_queue_without_the_database_does_not_fail_an_accepted_job(w
     await until(lambda: len(tries) == 2, "it has declined twice", PATIENCE)
     accepted.set_result("done")
     assert await call == "done"
+
+
+@pytest.mark.parametrize(
+    ("seconds", "waited", "error"), [(1, 15, TimedOut), (200, 200, TimedOut), (None, 80, Unavailable)]
+)
+def test_the_python_client_waits_for_its_own_timeout_while_the_server_holds_a_query(seconds, waited, error):
+    clock = SimpleNamespace(at=1000.0)
+    client = Conversations(["http://s1", "http://s2"], lambda: clock.at)
+
+    def never_respond():
+        for step in client.run(Work(sql="select 1", context="ctx"), "k", seconds, None):
+            clock.at += step.timeout if isinstance(step, Send) else step.seconds
+
+    with pytest.raises(error):
+        never_respond()
+    assert clock.at - 1000.0 == pytest.approx(waited, abs=1)
