@@ -194,6 +194,7 @@ def assemble(settings: Settings, secret: Secret, ports: Ports) -> Core:
     owners = Owners(ports.me, registry, peer_handlers, ports.peers)
     service = _service(settings, secret, ports, registry, owners, pool, kept, writes, activity)
     peer_handlers.check_database = service.database.report
+    service.database.on_write = peer_handlers.end_waiting_queries
     livy_settings = from_settings.livy_settings(settings, partial(cores.spec, server=ports.me))
     livy = Livy(ports.store, service.sessions, service.jobs, service.watch, livy_settings, ports.new_id)
     announcer = Announcer(ports.me, ports.coordination, pool, standbys)

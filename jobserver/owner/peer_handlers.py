@@ -167,6 +167,12 @@ class PeerHandlers:
 
     # Jobs
 
+    def end_waiting_queries(self) -> None:
+        """Call it when this server has written to the database. See `UnrecordedQueries.end_waiting`."""
+        for controller in self._registry.holding():
+            if controller.jobs is not None:
+                controller.jobs.unrecorded.end_waiting()
+
     async def _submit(self, request: Submit) -> Accepted:
         """Accepts a job, and waits up to `request.seconds` for it to reach the stage that `request.until` names.
 

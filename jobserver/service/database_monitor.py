@@ -66,6 +66,7 @@ class DatabaseMonitor:
         self._coordination = coordination
         self._servers = servers
         self.caches: list[SharedCache] = []
+        self.on_write: Callable[[], None] = lambda: None
         self.is_lost = False
         self.written_at = -math.inf
         self.writable_on: tuple[str, ...] = ()
@@ -183,6 +184,7 @@ class DatabaseMonitor:
         for call in self._calls:
             if call.task is not None and call.task.cancel():
                 call.task = None
+        self.on_write()
 
     def _fallback_ended(self, call: _Call, task: asyncio.Task[Any]) -> None:
         outcome = None if task.cancelled() else task.exception() or task.result()

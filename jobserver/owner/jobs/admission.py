@@ -45,6 +45,8 @@ class Admission:
     def __init__(self, max_jobs: int, team_has_room: TeamHasRoom = lambda team, running: True) -> None:
         self.max_jobs = max_jobs
         self.running: set[str] = set()
+        self.lent = 0
+        """The number of slots that unrecorded queries are using."""
         self._team_has_room = team_has_room
         self._entries: dict[str, _Entry] = {}
         # One heap per submitter. The top entry is always a waiting job. Other entries may be stale, and are dropped lazily.
@@ -82,7 +84,7 @@ class Admission:
     def next(self) -> str | None:
         """Assigns a slot to the next job, which holds it until `release` or `requeue`. Returns the job's ID, or None."""
         if self.isolating:
-            free = self.running <= self._cleared and len(self.running) < self.max_jobs
+            free = self.running <= self._cleared and not self.is_full
             chosen = self._entries[self._suspects[0]] if free else None
         else:
             chosen = self._first() if self._free() else None
@@ -132,6 +134,10 @@ class Admission:
     def holds_back(self, job_id: str) -> bool:
         """Whether a waiting job cannot start because jobs suspected of crashing the driver are being isolated."""
         return self.isolating or job_id in self._held
+
+    @property
+    def is_full(self) -> bool:
+        return len(self.running) + self.lent >= self.max_jobs
 
     @property
     def isolating(self) -> bool:
@@ -204,7 +210,7 @@ class Admission:
         return by.team is None or self._team_has_room(by.team, self._slots_of_team[by.team])
 
     def _free(self) -> bool:
-        return not self.isolating and len(self.running) < self.max_jobs
+        return not self.isolating and not self.is_full
 
     def _occupy(self, entry: _Entry) -> None:
         self.running.add(entry.job_id)

@@ -205,7 +205,7 @@ class ContextJobs:
         job, admission = self._with_waiting(job_id), self.table.admission
         if not self._open or job is None or job.waiting is None:
             return False
-        return job.waiting.reason != "slot" or len(admission.running) >= admission.max_jobs
+        return job.waiting.reason != "slot" or admission.is_full
 
     @property
     def steady(self) -> bool:

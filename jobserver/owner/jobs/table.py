@@ -6,8 +6,9 @@ A row is updated here only after the change is committed. Use only on the event 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from collections.abc import Set as AbstractSet
+from contextlib import contextmanager
 
 from ha.clock import seconds_left
 from jobserver.model import AttemptRef, JobRecord, JobState, OnFailover, waiting
@@ -116,6 +117,16 @@ class JobTable:
                 self.admission.arrive(job_id, priority=job.spec.priority, by=_by(job))
         return self.admission.next() or self.spare.next()
 
+    @contextmanager
+    def lending_slot(self) -> Iterator[None]:
+        """Counts an unrecorded query against `max_jobs` during the block."""
+        self.admission.lent += 1
+        try:
+            yield
+        finally:
+            self.admission.lent -= 1
+            self._freed()
+
     def hold(self, job_id: str, team: str) -> None:
         """Puts a job back into the queue because its team is at its limit, and frees its slot."""
         self.teams.rejected(job_id, team)
@@ -144,7 +155,7 @@ class JobTable:
             return waiting.FOR_SESSION
         if admission.holds_back(job.id):
             return waiting.for_isolation(self.isolation.seconds_left)
-        if team is not None and len(admission.running) < admission.max_jobs:
+        if team is not None and not admission.is_full:
             return waiting.for_team(team)
         return waiting.for_slot(admission.max_jobs)
 

@@ -1,7 +1,7 @@
 """Runs read-only queries on the context's driver without the database. Use only on the event loop.
 
 These queries have their own queue, because jobs whose writes are waiting for the database keep their slots in the owner's. The
-driver enforces `max_jobs` for both kinds together.
+driver starts one only below `max_jobs`, and the owner's table then counts it.
 """
 
 from __future__ import annotations
@@ -85,7 +85,8 @@ class UnrecordedQueries:
         try:
             return await self._run(job, seconds)
         finally:
-            del self._jobs[job.id], self._turns[job.id]
+            del self._jobs[job.id]
+            self._turns.pop(job.id, None)
             self._admission.release(job.id)
             self._start_next()
 
@@ -100,6 +101,11 @@ class UnrecordedQueries:
             self._outcomes[outcome.job_id] = outcome
         self._wake()
         return outcome.job_id in self._jobs
+
+    def end_waiting(self) -> None:
+        """Fails the queries that have not started, so that their callers use the database."""
+        while self._turns:
+            self._turns.popitem()[1].set()
 
     def close(self) -> None:
         """Fails all queries. Those in the driver are killed, because no later owner waits for them."""
@@ -143,7 +149,8 @@ class UnrecordedQueries:
                 ):
                     timeout.reschedule(end)
                     why = f"exceeded its time limit of {limit:g} s"
-                outcome = await self._outcome(job)
+                with self._table.lending_slot():
+                    outcome = await self._outcome(job)
         except TimeoutError:
             error = ErrorInfo(f"Job {job.id} {why}", TIME_LIMIT_EXCEEDED)
             outcome = AttemptOutcome(job.id, job.attempt, OutcomeKind.KILLED, error=error)
@@ -158,7 +165,7 @@ class UnrecordedQueries:
         request = RunUnrecorded(
             run_request(job, lambda binary: None, awaited=False), self._admission.max_jobs
         )
-        while self._is_open() and not self._table.admission.isolating:
+        while job.id in self._turns and self._is_open() and not self._table.admission.isolating:
             try:
                 await self._link.request(request, timeout=RUN_TIMEOUT)
             except DriverFailed as error:
@@ -167,7 +174,7 @@ class UnrecordedQueries:
                 await asyncio.sleep(SLOT_RETRY)
             else:
                 return
-        raise OwnerUnavailable("the context is not starting jobs")
+        raise OwnerUnavailable("the context is not starting unrecorded queries")
 
     async def _outcome(self, job: JobRecord) -> AttemptOutcome:
         while (outcome := self._outcomes.get(job.id)) is None or outcome.attempt != job.attempt:
@@ -188,7 +195,8 @@ class UnrecordedQueries:
 
     def _start_next(self) -> None:
         while (job_id := self._admission.next()) is not None:
-            self._turns[job_id].set()
+            if turn := self._turns.get(job_id):
+                turn.set()
 
     def _wake(self) -> None:
         self._changed.set()

@@ -423,3 +423,20 @@ def test_the_python_client_waits_for_its_own_timeout_while_the_server_holds_a_qu
     with pytest.raises(error):
         never_respond()
     assert clock.at - 1000.0 == pytest.approx(waited, abs=1)
+
+
+async def test_after_the_outage_running_queries_keep_their_slots_and_waiting_ones_are_recorded(world):
+    world.fail("down")
+    running = [ask(world.first, sql="select slowly") for _ in range(2)]
+    await until(lambda: len(world.driver.requests) == 2, "the driver is full", PATIENCE)
+    waiting = ask(world.second, "root")
+    [controller] = world.cluster.by_url["http://s1"].registry.holding()
+    await until(lambda: len(controller.jobs.unrecorded._jobs) == 3, "it waits", PATIENCE)
+    world.fail(None)
+    await until(lambda: controller.jobs.counts == (0, 1), "it is in the usual queue", PATIENCE)
+    assert len(world.driver.requests) == 2
+    for request in world.driver.requests[:2]:
+        world.driver.answer(request)
+    replies = await asyncio.gather(*running, waiting)
+    assert [reply.headers.get("X-Recorded") for reply in replies] == ["false", "false", None]
+    assert replies[-1].json["result"] == RESULT
