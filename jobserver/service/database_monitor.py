@@ -1,6 +1,6 @@
 """Detects that the database is down, frozen or read-only, and whether it is so for every server. Use only on the event loop.
 
-A wrong suspicion is harmless, because no fallback depends on the database really being lost.
+A wrong suspicion delays the records of queries, but no result depends on the database really being lost.
 """
 
 from __future__ import annotations
@@ -30,6 +30,8 @@ SLOW_INTERVAL = 0.3
 """Seconds between the tests that slow calls cause. Together with `PATIENCE`, it bounds the delay of a query."""
 PATIENCE = 0.5
 """The database counts as lost if a test write takes this many seconds. It is then tested this often."""
+LOCAL_PATIENCE = 10.0
+"""How long a test write to SQLite may take."""
 IDLE_INTERVAL = 1.0
 """Seconds between tests at all other times."""
 MAX_STALENESS = 2.0
@@ -155,7 +157,7 @@ class DatabaseMonitor:
 
     async def _judge(self) -> None:
         passed = self._tests_passed
-        if await self._is_writable(SLOW):
+        if await self._is_writable(LOCAL_PATIENCE if self._store.outages.is_local else SLOW):
             return
         # Ask the peers now, so that their tests overlap with ours.
         asking = asyncio.create_task(self._ask_peers(), name="check-database-of-peers")

@@ -37,6 +37,11 @@ class OutageRows:
     database: Database
     server: str
 
+    @property
+    def is_local(self) -> bool:
+        """Whether the database is a file on this machine, so that a slow write usually means that the machine is busy."""
+        return self.database.writing.dialect.name == "sqlite"
+
     async def test_write(self) -> None:
         """A write that changes nothing. After a failed write it is `probe`, because a full disk accepts an empty one."""
         await self.database.write(probe() if self.database.trouble else one(_NO_CHANGE, {"nobody": ""}))

@@ -28,6 +28,7 @@ class FakeOutageRows:
     store: FakeStore
     call: Call
     server: str
+    is_local = False
 
     async def test_write(self) -> None:
         await self.call("test_write", lambda: None)

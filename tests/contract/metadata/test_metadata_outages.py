@@ -7,6 +7,8 @@ from store_records import PROBLEM, a_job, after, owned, the_job
 from jobserver.model import JobState, OutcomeKind
 from jobserver.model.access.grants import Kind
 from jobserver.model.saved import SavedConfig, SavedQuery
+from jobserver.store.engine.database import Database
+from jobserver.store.outages import OutageRows
 
 
 async def test_an_ended_job_is_recorded_once_with_its_history_and_only_in_an_existing_context(servers):
@@ -22,6 +24,13 @@ async def test_an_ended_job_is_recorded_once_with_its_history_and_only_in_an_exi
     assert [await the_job(store), await the_job(store, "j2"), await store.job("j3")] == [job, failed, None]
     assert [move.state for move in await store.job_history("j1")] == [JobState.RUNNING, JobState.FINISHED]
     assert (await store.fence(fence.context_id)).epoch == fence.epoch
+
+
+async def test_only_sqlite_is_local(tmp_path):
+    for url, is_local in ((f"sqlite:///{tmp_path}/db", True), ("mysql://user@127.0.0.1/db", False)):
+        database = Database.open(url, timeout=1.0)  # does not connect
+        assert OutageRows(database, "s1").is_local is is_local
+        await database.close()
 
 
 async def test_the_times_of_the_last_changes_of_saved_items(store):

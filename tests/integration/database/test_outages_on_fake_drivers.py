@@ -33,7 +33,7 @@ from tests.fakes.driver import FakeDriver, FakeLauncher
 from tests.fakes.hive_binary_client import BinaryClient
 from tests.fakes.hive_client import HiveClient, HiveError
 from tests.fakes.metadata import FakeMetadata
-from tests.fakes.outages import FailingLink
+from tests.fakes.outages import FailingLink, FakeOutageRows
 from tests.integration.protocols.test_thrift_port import CTX, PLAIN, log_of
 
 FAULTS = ["down", "frozen", "read-only"]
@@ -440,3 +440,12 @@ async def test_after_the_outage_running_queries_keep_their_slots_and_waiting_one
     replies = await asyncio.gather(*running, waiting)
     assert [reply.headers.get("X-Recorded") for reply in replies] == ["false", "false", None]
     assert replies[-1].json["result"] == RESULT
+
+
+async def test_a_slow_write_to_sqlite_is_not_an_outage(world, monkeypatch):
+    monkeypatch.setattr(FakeOutageRows, "is_local", True)
+    world.fail("frozen")
+    reply = ask(world.second, "root")
+    await asyncio.wait([reply], timeout=3 * database_monitor.PATIENCE)
+    world.fail(None)
+    assert ((await reply).status, (await reply).headers.get("X-Recorded")) == (200, None)
