@@ -95,7 +95,8 @@ class DatabaseMonitor:
     ) -> T:
         """Returns the result of `usual`, which needs the database, or else that of `fallback`, which declines with None.
 
-        If the database is lost while `usual` is waiting, both run, and the first result cancels the other call.
+        If the database is lost while `usual` is waiting, both run, and the first result cancels the other call. `usual` must
+        be safe to repeat.
         """
         if not self._running:
             return await usual()
@@ -118,9 +119,12 @@ class DatabaseMonitor:
             for _ in range(2):  # the first check may have begun before the failure
                 if not self.is_lost:
                     await self._check()
-            if (found := (call.task and await call.task) or await fallback()) is None:
+            began = now()
+            if (found := (call.task and await call.task) or await fallback()) is not None:
+                return found
+            if now() - began < SLOW:
                 raise
-            return found
+            return await usual()  # the fallback has waited, and declines if the database has returned
         finally:
             if call.task is not None:
                 call.task.cancel()

@@ -429,6 +429,7 @@ async def test_after_the_outage_running_queries_keep_their_slots_and_waiting_one
     world.fail("down")
     running = [ask(world.first, sql="select slowly") for _ in range(2)]
     await until(lambda: len(world.driver.requests) == 2, "the driver is full", PATIENCE)
+    await until(lambda: world.second.service.database.is_lost, "it has noticed", PATIENCE)
     waiting = ask(world.second, "root")
     [controller] = world.cluster.by_url["http://s1"].registry.holding()
     await until(lambda: len(controller.jobs.unrecorded._jobs) == 3, "it waits", PATIENCE)
@@ -449,3 +450,15 @@ async def test_a_slow_write_to_sqlite_is_not_an_outage(world, monkeypatch):
     await asyncio.wait([reply], timeout=3 * database_monitor.PATIENCE)
     world.fail(None)
     assert ((await reply).status, (await reply).headers.get("X-Recorded")) == (200, None)
+
+
+async def test_a_request_that_failed_and_then_waited_without_the_database_is_tried_again(world):
+    store = world.first.service.store
+
+    async def decline_after_the_outage():
+        await asyncio.sleep(2 * database_monitor.SLOW)
+        world.fail(None)
+
+    world.fail("down")
+    [context] = await world.first.service.database.either(store.active_contexts, decline_after_the_outage)
+    assert context.name == "ctx"
