@@ -97,16 +97,17 @@ async def test_an_attempt_that_never_reached_the_driver_can_be_killed_and_leaves
         await cluster.close()
 
 
-async def test_an_attempt_that_the_driver_began_and_lost_is_followed_by_the_next(cluster, three):
+async def test_an_attempt_that_the_driver_began_and_forgot_is_not_repeated(cluster, three):
+    """A driver forgets an attempt only after its outcome was committed, so the database must have lost that commit."""
     context = await three[0].contexts.create("ctx", {})
     owner = cluster.owner(context.id)
     job = await lost_before_it_reached_the_driver(cluster, owner)
     cluster.driver().begun.add(AttemptRef(job.id, 1))
     await cluster.kill(owner)
-    await until(lambda: cluster.driver().started, "the next attempt began")
-    cluster.driver().finish(job.id, "4")
     await until(lambda: job_of(cluster, job.id).state.final, "the outcome is committed")
-    assert (job_of(cluster, job.id).attempt, job_of(cluster, job.id).deaths) == (2, 0)
+    ended = job_of(cluster, job.id)
+    assert (ended.attempt, ended.deaths, ended.error.error_class) == (1, 0, "jobserver.OutcomeLost")
+    assert not cluster.driver().started
 
 
 async def test_a_job_that_kills_its_driver_every_time_ends_in_error_and_the_others_finish(cluster, three):

@@ -317,7 +317,7 @@ async def test_an_eviction_starts_a_switchover_that_is_retried_until_the_driver_
 
 async def test_a_superseded_server_does_not_delete_the_pod_that_it_failed_to_adopt():
     parts = Mock()
-    callbacks = dict.fromkeys(("superseded", "driver_lost", "job_ended", "restarting", "previous"))
+    callbacks = dict.fromkeys(("superseded", "driver_lost", "job_ended", "rewound", "restarting", "previous"))
     takeover = Takeover("context", parts, None, SimpleNamespace(id="s1"), **callbacks)
     takeover._driver = DriverRecord("d1", "127.0.0.1", 7070, 0, 0, "", 1)
     takeover._writes = SimpleNamespace(is_superseded=AsyncMock(return_value=True))
