@@ -84,7 +84,7 @@ def strike(nemesis: Nemesis) -> None:
     for server in cluster.urls:
         cluster.until(
             f"/healthz of {server} to report {expected}",
-            lambda: all(text.encode() in cluster.send(server, "GET", "/healthz").body for text in expected),  # noqa: B023
+            lambda: all(text.encode() in cluster.send(server, "GET", "/healthz").body for text in expected),  # noqa: B023 - called at once
         )
     create(created, **{"restore-from": lost_id})
     created.delete()

@@ -29,8 +29,8 @@ async def grant(
     """Increments the context's epoch in the database. An unused epoch is harmless, because only the order of epochs matters.
 
     An owner that has lost its driver passes its fence as `held`. If that fence is outdated, another server has become the owner
-    (and may have adopted the driver), so the grant is refused. If the database has gone back instead, `rewind` is told, and the
-    new epoch exceeds all that are known.
+    (and may have adopted the driver), so the grant is refused. If the database has lost that fence instead, this records the loss
+    in `rewind`, and the new epoch exceeds all known ones.
     """
     row = await retried(context_id, lambda: parts.store.fence(context_id))
     if held is not None and (row is None or row.token != held.token):
