@@ -148,7 +148,7 @@ quick: setup
 
 # Runs every suite with a new seed, or resumes an earlier run; see scripts/release_check.py. Some suites need root.
 # To select suites: SUITES="sim soak". FULL=1 uses the large samples. RELEASED is the commit of the previous release.
-RELEASED := 69033abb
+RELEASED := deea1f68
 release-check: setup
 	@$(BIN)/python -m scripts.release_check $(if $(FULL),--full) $(SUITES)
 
@@ -318,7 +318,7 @@ setup-jre: setup
 
 # Builds the container image with Docker, Podman or Buildah. ENGINE selects one, and BASE replaces python:3.11-slim.
 # SAVE=FILE also writes the image to a file for `docker load`.
-IMAGE ?= jobserver:0.4.0
+IMAGE ?= jobserver:0.5.0
 image: setup-jre
 	scripts/image.sh $(BIN)/python $(IMAGE)
 
