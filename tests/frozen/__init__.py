@@ -29,6 +29,7 @@ A JDBC result that was truncated at the size limit is in `jdbc_truncated_result.
 A Spark Connect step with captured changes is in `connect_step_changes_1.json`.
 A checkpoint of manifest format 4, with segments, a stream batch and a retention period, is in `appends_1.tar.xz`.
 A target with one backup is in `backup_1.tar.xz`, beside the files that backups and restores leave in a checkpoint store.
+The backup of a cluster with isolation domains is in `backup_2.tar.xz`.
 A manifest with the checksums of segments is in `manifest_checksums_1.json`, and a damage report in `damage_report_1.json`.
 The checksums of a catalog table are in `table_checksums_1.json`, and the record of a commit to one in `table_commit_1.json`.
 The logs of a stream, with and without checksums, are in `stream_logs_1.json`.
