@@ -76,6 +76,7 @@ __all__ = [
     "decode",
     "digest_of",
     "encode",
+    "format_of",
     "resigned_manifest",
 ]
 
@@ -178,6 +179,11 @@ class Manifest:
         return layout.manifest_name(self.epoch, self.seq)
 
 
+def format_of(lines: bytes) -> int:
+    """The oldest manifest format that can hold the objects with these JSON lines."""
+    return next((number for number, needs in LATER_FORMATS.items() if needs(lines)), FORMAT)
+
+
 def encode(manifest: Manifest, secret: Secret) -> bytes:
     """Serializes and signs a manifest. Equal manifests produce equal bytes."""
     lines = Records.of(manifest.objects).lines
@@ -185,7 +191,7 @@ def encode(manifest: Manifest, secret: Secret) -> bytes:
     head = _text_of({**_plain(manifest), "names": names})[:-1] + ',"objects":[\n'
     objects = b",\n".join([lines[name] for name in names])
     body = head.encode("ascii") + objects + _LINES_END
-    number = next((number for number, needs in LATER_FORMATS.items() if needs(objects)), FORMAT)
+    number = format_of(objects)
     return _envelope(
         number, _proof(number, body, keyring(secret).signing), hashlib.sha256(body).hexdigest(), body
     )

@@ -24,6 +24,8 @@ from checkpoint.domains import UnknownDomain, domain_phrase, domain_secret
 from checkpoint.errors import CheckpointError, CheckpointLost, Damaged, UnknownFormat
 from checkpoint.files import FileStore
 from checkpoint.keys import Secret
+from checkpoint.manifest import format_of
+from checkpoint.records import line_of
 from jobserver.cli import shown
 from jobserver.daemon.from_settings import checkpoint_files
 from jobserver.model import ContextRecord
@@ -141,6 +143,7 @@ def show(config: Path, context_id: str, manifest: str | None, *, as_json: bool) 
             "rows": item.rows,
             "bytes": item.size,
             "files": len(item.files) + sum(segment.files for segment in item.segments),
+            "format": format_of(line_of(item)),
         }
         for item in base.objects.values()
     ]
@@ -155,7 +158,7 @@ def show(config: Path, context_id: str, manifest: str | None, *, as_json: bool) 
     typer.echo(f"context {context_id}, manifest {base.name or 'none'} of {len(found.manifests)}")
     for fault in found.faults:
         typer.echo(f"ERROR {fault}")
-    names = ("object", "kind", "version", "strategy", "durability", "rows", "bytes", "files")
+    names = ("object", "kind", "version", "strategy", "durability", "rows", "bytes", "files", "format")
     shown.show(shown.table(names, ([_cell(value) for value in item.values()] for item in objects)))
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from checkpoint import removal
+from checkpoint import layout, manifest, removal
 from checkpoint.stores.local import LocalFiles
 from jobserver.cli import checkpoint as tool
 from jobserver.cli.db import upgrade_url
@@ -18,6 +18,7 @@ from jobserver.model import ContextRecord, ContextState
 from jobserver.model.errors import StoreUnavailable
 from jobserver.store.metadata import Metadata
 from tests.unit.checkpoint.test_ends import lived
+from tests.unit.checkpoint.test_frozen_tables import TABLE, sample
 
 LIVING, ENDED, KEPT, UNKNOWN = "living-1", "ended-1", "kept-1", "unknown-1"
 
@@ -96,6 +97,21 @@ def test_show_tells_the_objects_of_a_manifest(config: Path, capsys: pytest.Captu
     assert "manifest 000000000001-000000000004 of 5" in capsys.readouterr().out
     with pytest.raises(tool.CheckpointToolFailed, match="no checkpoint found for nobody"):
         tool.show(config, "nobody", None, as_json=False)
+
+
+def test_show_gives_the_manifest_format_that_each_object_needs(
+    config: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    table = sample().objects[TABLE]
+    value = manifest.NamedObject(
+        "rate", manifest.Kind.VALUE, table.version, "materialize", "sync", inline=b"1"
+    )
+    stored = manifest.Manifest(ENDED, 1, 5, None, full=True, objects={TABLE: table, "rate": value})
+    file = tmp_path / "checkpoints" / "default" / layout.manifest_path(ENDED, stored.name)
+    file.write_bytes(manifest.encode(stored, b"secret"))
+    tool.show(config, ENDED, None, as_json=True)
+    objects = json.loads(capsys.readouterr().out)["objects"]
+    assert {each["name"]: each["format"] for each in objects} == {TABLE: 6, "rate": 3}
 
 
 def test_verify_finds_what_is_damaged_and_says_so_by_its_exit_code(
