@@ -124,7 +124,8 @@ def _copy_streams(copy: Copy, context: ContextFiles, base: Base, *, is_newest: b
         persist(lambda: context.files.seal_tree(context.path(STREAMS)))
     files, unusable = visible(context.listing(STREAMS)), []
     feeding = set(filter(layout.is_streaming, stored_batches(base.objects.values())))
-    others = {f"{STREAMS}/{path.split('/')[1]}" for path in files} if context.has_tables(base) else set()
+    has_tables = any(item.is_table for item in base.objects.values()) or context.has_tables(base)
+    others = {f"{STREAMS}/{path.split('/')[1]}" for path in files} if has_tables else set()
     for location in sorted(feeding | others):
         paths = (path for path in files if path.startswith(f"{location}/"))
         if not ((is_newest or location in feeding) and _copy_stream(copy, paths)):
