@@ -119,7 +119,7 @@ class AsyncJobClient:
             )
 
     async def drop(self, name: str, context: str) -> None:
-        """Permanently deletes a table or another named object."""
+        """Drops a table or another named object. A stored table is kept for the context's undo period."""
         await self._carry_out(self._talk.drop(name, context))
 
     async def result(self, job_id: str, accept: str = JSON) -> bytes:

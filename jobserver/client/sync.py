@@ -132,7 +132,7 @@ class JobClient:
             )
 
     def drop(self, name: str, context: str) -> None:
-        """Permanently deletes a table or another named object."""
+        """Drops a table or another named object. A stored table is kept for the context's undo period."""
         self._carry_out(self._talk.drop(name, context))
 
     def result(self, job_id: str, accept: str = JSON) -> bytes:

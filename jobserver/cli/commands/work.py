@@ -163,7 +163,7 @@ def drop(
     as_json: JsonOption = False,
     url: UrlsOption = DEFAULT_URLS,
 ) -> None:
-    """Permanently delete a named DataFrame or another named object."""
+    """Drop a table or another named object. A stored table is kept for the context's undo period."""
     from jobserver.cli.credentials import client
 
     client(url).drop(name, context)
