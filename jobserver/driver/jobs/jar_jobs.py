@@ -39,7 +39,6 @@ class JarJobs:
     ) -> None:
         self._spark = spark
         self._config = config
-        self._services = services
         self._listener = JvmListener(services)
         self._warmed_up = False
         self.scopes = JarScopes(spark, config, stored, lambda: (services.places(), self._listener.start()))

@@ -51,7 +51,6 @@ class Sessions:
     ) -> None:  # fmt: skip
         self._config = config
         self._spark = spark
-        self._processes = processes
         self._registry = registry
         self._journal = journal
         self._paths = paths

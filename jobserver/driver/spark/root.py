@@ -56,7 +56,6 @@ class JavaClasses:
     properties: Any
     thread: Any
     set_active_session: Any
-    session_module: Any
     rows_of: Any
     system: Any
     scala_context: Any
@@ -69,7 +68,6 @@ class JavaClasses:
             properties=jvm.java.util.Properties,
             thread=jvm.java.lang.Thread,
             set_active_session=getattr(jvm, f"{CLASSIC}.SparkSession").setActiveSession,
-            session_module=getattr(getattr(jvm, f"{CLASSIC}.SparkSession$"), "MODULE$"),
             rows_of=getattr(jvm, f"{CLASSIC}.Dataset").ofRows,
             system=jvm.java.lang.System,
             scala_context=handles.java_context(context).sc(),
