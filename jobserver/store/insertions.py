@@ -10,11 +10,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from sqlalchemy import (
     ColumnElement,
-    Select,
     bindparam,
     case,
     func,
@@ -73,26 +72,59 @@ COUNT_WITH_TEAM = Statement(
 """Like COUNT, but also counts the team's unfinished jobs. It runs after both the team's and the context's rows are locked."""
 
 
-def _insert(
-    names: list[str], states: Collection[ContextState], *guards: ColumnElement[bool], counted: bool = False
-) -> Statement:
-    """Builds a job's INSERT. The context must be in `states`, the user's queue must have room, and the binary must be the latest.
+@dataclass(frozen=True, slots=True)
+class Insertions:
+    """The variants of a job's INSERT. MySQL prepares every subquery, even one that it never evaluates, so each has a cost.
 
-    If `counted` is set, the queue length is first estimated by adding the batch's earlier inserts to the total from `COUNT`. The
-    estimate can be too high, so the jobs are counted exactly whenever it reaches the limit.
+    `alone` counts the unfinished jobs itself. `counted` first estimates them, by adding the batch's earlier inserts to the total
+    that `count` stored. `without_binary` is `counted` for a job whose binary needs no check.
+    """
+
+    alone: Statement
+    counted: Statement
+    without_binary: Statement
+    count: Statement
+
+
+def _insertions(
+    names: list[str],
+    states: Collection[ContextState],
+    *guards: ColumnElement[bool],
+    limit: Limit | None = None,
+    recounts: bool = True,
+) -> Insertions:
+    """Builds the INSERTs for a context that must be in `states`. `limit` is the team's limit that the job must fit.
+
+    The estimate can be too high. With `recounts`, the jobs are counted exactly whenever it reaches the limit.
 
     A failed condition makes the context ID NULL, so no row is inserted. (`history.RECORD` explains why INSERT … SELECT is not
-    used.) A duplicate ID or key also inserts nothing. MySQL requires a derived table to count jobs while inserting into `jobs`.
+    used.) A duplicate ID or key also inserts nothing.
     """
+    context = select(contexts.c.id).where(
+        contexts.c.id == bindparam("this_context"), among(contexts.c.state, states)
+    )
+    exact, is_short = context.where(_has_room()), text("@:unfinished + :ahead < :queue_limit")
+    estimated = context.where(case((is_short, true()), else_=_has_room()) if recounts else is_short)
+    of_team, estimated_of_team = (
+        ([_TEAM_ROOM[limit]], [quotas.conservative_room(limit)]) if limit else ([], [])
+    )
+    insert = partial(insertion_for, jobs, "context_id", columns=names)
+    return Insertions(
+        insert(exact.where(_is_latest(), *guards, *of_team)),
+        insert(estimated.where(_is_latest(), *guards, *estimated_of_team)),
+        insert(estimated.where(*guards, *estimated_of_team)),
+        COUNT_WITH_TEAM if limit else COUNT,
+    )
+
+
+def _has_room() -> ColumnElement[bool]:
     # Count all unfinished jobs of the context first, which needs only the index. Count the user's only if that reaches the limit.
     of_user = func.count(case((jobs.c.principal == bindparam("principal"), literal_column("1"))))
-    room = case((_below_limit(func.count(), "unfinished"), true()), else_=_below_limit(of_user, "own"))
-    if counted:
-        room = case((text("@:unfinished + :ahead < :queue_limit"), true()), else_=room)
-    return insertion_for(jobs, "context_id", _accepting(states, room, *guards), names)
+    return case((_below_limit(func.count(), "unfinished"), true()), else_=_below_limit(of_user, "own"))
 
 
 def _below_limit(count: ColumnElement[int], name: str) -> ColumnElement[bool]:
+    """MySQL requires a derived table to count jobs while inserting into `jobs`."""
     unfinished = (
         select(count.label("number"))
         .select_from(jobs)
@@ -102,10 +134,8 @@ def _below_limit(count: ColumnElement[int], name: str) -> ColumnElement[bool]:
     return select(unfinished.c.number).scalar_subquery() < bindparam("queue_limit")
 
 
-def _accepting(
-    states: Collection[ContextState], room: ColumnElement[bool], *guards: ColumnElement[bool]
-) -> Select[Any]:
-    """Selects the context's ID if the context is in one of `states`, `room` holds and the job's binary is the latest version.
+def _is_latest() -> ColumnElement[bool]:
+    """Whether the job's binary is the latest version.
 
     Binaries are compared by type and digest rather than by row ID, because SQLite can reuse the ID of a deleted row.
     """
@@ -117,58 +147,21 @@ def _accepting(
         # Lock the binary's row, so that a concurrent deletion waits for this insert and then sees that a job needs the file.
         .with_for_update(read=True)
     )
-    return select(contexts.c.id).where(
-        contexts.c.id == bindparam("this_context"),
-        among(contexts.c.state, states),
-        room,
-        func.coalesce(newest.scalar_subquery(), "") == bindparam("latest_code"),
-        *guards,
-    )
+    return func.coalesce(newest.scalar_subquery(), "") == bindparam("latest_code")
 
 
-@dataclass(frozen=True, slots=True)
-class Insertions:
-    """Two variants of a job's INSERT. `alone` counts unfinished jobs itself. `counted` reads the total that `count` stored."""
-
-    alone: Statement
-    counted: Statement
-    count: Statement = COUNT
-
-
-INSERT = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES)
-INSERT_COUNTED = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES, counted=True)
+_TEAM_ROOM: Final = {
+    Limit.QUEUED_JOBS: quotas.room(Limit.QUEUED_JOBS),
+    Limit.RUNNING_JOBS: quotas.room_to_run("changed_at"),
+}
 _STARTED = [*_INSERTED, "started_at"]
-INSERT_STARTED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contexts.c.id))
-INSERT_STARTED_COUNTED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contexts.c.id), counted=True)
 _ENDED = [*_INSERTED, *(name for name in _UNSET_AT_FIRST if name != "replica")]
-INSERT_ENDED = _insert(_ENDED, {ContextState.RUNNING}, fenced(contexts.c.id))
-INSERT_ENDED_COUNTED = _insert(_ENDED, {ContextState.RUNNING}, fenced(contexts.c.id), counted=True)
+_WAITING = partial(_insertions, _INSERTED, ACCEPTING_CONTEXT_STATES)
+# If this refuses a job, `Metadata.insert_started_job` tries to queue it, which counts exactly.
+_BEGUN = partial(_insertions, _STARTED, {ContextState.RUNNING}, fenced(contexts.c.id), recounts=False)
+_ON_REPLICA = partial(_insertions, [*_STARTED, "replica"], ACCEPTING_CONTEXT_STATES, confirmed(contexts.c.id))
 
-WAITING = Insertions(INSERT, INSERT_COUNTED)
-BEGUN = Insertions(INSERT_STARTED, INSERT_STARTED_COUNTED)
-ENDED = Insertions(INSERT_ENDED, INSERT_ENDED_COUNTED)
-
-INSERT_LIMITED = _insert(_INSERTED, ACCEPTING_CONTEXT_STATES, quotas.room(Limit.QUEUED_JOBS))
-INSERT_LIMITED_COUNTED = _insert(
-    _INSERTED, ACCEPTING_CONTEXT_STATES, quotas.conservative_room(Limit.QUEUED_JOBS), counted=True
-)
-_MAY_RUN = quotas.room_to_run("changed_at")
-INSERT_STARTED_LIMITED = _insert(_STARTED, {ContextState.RUNNING}, fenced(contexts.c.id), _MAY_RUN)
-INSERT_STARTED_LIMITED_COUNTED = _insert(
-    _STARTED,
-    {ContextState.RUNNING},
-    fenced(contexts.c.id),
-    quotas.conservative_room(Limit.RUNNING_JOBS),
-    counted=True,
-)
-
-WAITING_LIMITED = Insertions(INSERT_LIMITED, INSERT_LIMITED_COUNTED, COUNT_WITH_TEAM)
-BEGUN_LIMITED = Insertions(INSERT_STARTED_LIMITED, INSERT_STARTED_LIMITED_COUNTED, COUNT_WITH_TEAM)
-
-_ON_REPLICA = partial(_insert, [*_STARTED, "replica"], ACCEPTING_CONTEXT_STATES, confirmed(contexts.c.id))
-ON_REPLICA = Insertions(_ON_REPLICA(), _ON_REPLICA(counted=True))
-ON_REPLICA_LIMITED = Insertions(
-    _ON_REPLICA(_MAY_RUN),
-    _ON_REPLICA(quotas.conservative_room(Limit.RUNNING_JOBS), counted=True),
-    COUNT_WITH_TEAM,
-)
+WAITING, WAITING_LIMITED = _WAITING(), _WAITING(limit=Limit.QUEUED_JOBS)
+BEGUN, BEGUN_LIMITED = _BEGUN(), _BEGUN(limit=Limit.RUNNING_JOBS)
+ON_REPLICA, ON_REPLICA_LIMITED = _ON_REPLICA(), _ON_REPLICA(limit=Limit.RUNNING_JOBS)
+ENDED = _insertions(_ENDED, {ContextState.RUNNING}, fenced(contexts.c.id))

@@ -182,7 +182,8 @@ def insertion(
     # Names the SQL variable for the context's job count. The ID is hashed, as MySQL ignores case and accents in variable names.
     unfinished = hashlib.blake2b(context.encode(), digest_size=16).hexdigest()
     known = {**values, **conditions, **(lock.values if lock else {}), "unfinished": unfinished}
-    insertion = Step(ways.alone, known, turn=(LOCK_CONTEXT_ROW, ways.count), after_turn=ways.counted)
+    counted = ways.without_binary if conditions["latest_name"] is None else ways.counted
+    insertion = Step(ways.alone, known, turn=(LOCK_CONTEXT_ROW, ways.count), after_turn=counted)
     steps = (insertion, *[history.record(values["id"], move, inserted=moves[-1].state) for move in moves])
     return Change(steps, changed_one, lock=lock)
 

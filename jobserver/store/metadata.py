@@ -409,8 +409,8 @@ class Metadata:
 
         If `cached_result` holds a cached result as JSON, the same write also finishes the job.
 
-        If the owner has been superseded or the context is not running, this falls back to `insert_job`, which only queues the
-        job. The returned job's state shows whether it was started. On a retry, the existing job may be in any state.
+        If the owner has been superseded, the context is not running or the queue may be full, this falls back to `insert_job`,
+        which only queues the job. The returned job's state shows whether it was started. On a retry, it may be in any state.
         """
         check_insertable(record)
         acceptance = jobs.accept_started(

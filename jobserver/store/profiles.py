@@ -7,22 +7,20 @@ from collections.abc import Iterator, Sequence
 from sqlalchemy import bindparam, select, update
 
 from jobserver.model.profiles import StoredProfile
-from jobserver.store.engine.change import Change, Step, insertion_where
+from jobserver.store.engine.change import Change, Step, insertion_for
 from jobserver.store.engine.database import Database
 from jobserver.store.engine.statement import Statement
 from jobserver.store.tables import job_profiles, jobs
 
-_IS_OWN_JOB = (
-    select(jobs.c.id).where(jobs.c.id == bindparam("job"), jobs.c.context_id == bindparam("context")).exists()
-)
-_ADD = insertion_where(job_profiles, [column.name for column in job_profiles.c], _IS_OWN_JOB)
+_OWN_JOB = select(jobs.c.id).where(jobs.c.id == bindparam("job"), jobs.c.context_id == bindparam("context"))
+_ADD = insertion_for(job_profiles, "job_id", _OWN_JOB, [column.name for column in job_profiles.c])
 _REPLACE = Statement(
     update(job_profiles)
     .where(
         job_profiles.c.job_id == bindparam("job"),
         job_profiles.c.attempt == bindparam("this_attempt"),
         job_profiles.c.revision < bindparam("new_revision"),
-        _IS_OWN_JOB,
+        _OWN_JOB.exists(),
     )
     .values(revision=bindparam("new_revision"), document=bindparam("new_document"))
 )
@@ -54,9 +52,7 @@ class ProfileRows:
 def _steps(context_id: str, profile: StoredProfile) -> Iterator[Step]:
     job_id, attempt, revision, document, replaces = profile
     own = {"job": job_id, "context": context_id}
-    yield Step(
-        _ADD, {**own, "job_id": job_id, "attempt": attempt, "revision": revision, "document": document}
-    )
+    yield Step(_ADD, {**own, "attempt": attempt, "revision": revision, "document": document})
     if replaces:
         values = {**own, "this_attempt": attempt, "new_revision": revision, "new_document": document}
         yield Step(_REPLACE, values)

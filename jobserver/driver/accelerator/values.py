@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any
 
 Convert = Callable[[Any], Any]
@@ -132,7 +133,7 @@ def for_rest(kind: str, zone: Zone) -> Convert | None:
         # PySpark receives decimals in engineering notation, which can add zeros: 4.5E-7 arrives as 450E-9, which is 4.50E-7.
         return lambda unscaled: Decimal(Decimal(f"{unscaled}E-{scale}").to_eng_string())
     if kind == "date":
-        return lambda days: _reading(days * _DAY)[:10]
+        return _date
     if kind == "timestamp":
         return lambda instant: _reading(zone.local(instant))
     if kind == "timestamp_ntz":
@@ -168,6 +169,12 @@ def converted(rows: Sequence[Sequence[Any]], columns: Sequence[Convert | None]) 
 
 def _scale(kind: str) -> int:
     return int(kind.partition(",")[2].removesuffix(")"))
+
+
+@lru_cache(maxsize=4096)
+def _date(days: int) -> str:
+    """Cached, because a dashboard's results repeat the same few days."""
+    return _reading(days * _DAY)[:10]
 
 
 def _reading(local: int) -> str:

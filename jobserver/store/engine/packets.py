@@ -22,7 +22,6 @@ from enum import Enum, auto
 from typing import Any, Final
 
 import pymysql
-from pymysql.converters import escape_string
 from sqlalchemy import Engine
 from sqlalchemy.engine import Dialect
 from sqlalchemy.exc import SQLAlchemyError
@@ -329,11 +328,12 @@ def _literals(values: Sequence[Any]) -> tuple[str, ...]:
 
 
 def _literal(value: object) -> str:
-    """Formats a value as an SQL literal. This quoting relies on the SQL mode that `mysql.py` sets."""
+    """Formats a value as an SQL literal. This quoting relies on the SQL mode and the character set that `mysql.py` sets."""
     if isinstance(value, str):
         if not value.isascii():
             value.encode()  # raises if the text cannot be encoded as UTF-8
-        return f"'{escape_string(value)}'"
+        # Only these characters need an escape. PyMySQL's function takes many times as long for the JSON of a result.
+        return "'" + value.replace("\\", "\\\\").replace("'", "''").replace("\0", "\\0") + "'"
     if isinstance(value, int):
         return repr(int(value))
     if value is None:

@@ -69,6 +69,19 @@ async def test_a_full_queue_rejects_only_its_own_user(servers, store, fences):
     assert Counter(one.principal for one in await store.unfinished_jobs("c0")) == dict.fromkeys(users, 4)
 
 
+async def test_the_owner_accepts_a_job_although_another_users_queue_is_full(store, fences):
+    def submit(name, user):
+        return store.insert_started_job(
+            fences[0], job(name, team=None, principal=user), queue_limit=1, at=after(1)
+        )
+
+    await submit("first", "ann")
+    with pytest.raises(QueueFull):
+        await submit("second", "ann")
+    await submit("other", "bob")
+    assert {one.id for one in await store.unfinished_jobs("c0")} == {"first", "other"}
+
+
 async def test_queued_jobs_are_limited_across_servers_and_contexts(servers, store, fences, limit):
     limit(queued_jobs=7)
     calls = [servers[n % 2].insert_job(job(f"j{n}", f"c{n % 2}"), queue_limit=99) for n in range(40)]

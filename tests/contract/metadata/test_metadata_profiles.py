@@ -50,3 +50,11 @@ async def test_the_frozen_profiles_can_be_imported_and_read(store):
     assert (failed[:5], trivial[:1]) == ("zlib:", "{")
     assert decode(failed)["stages"][-1]["status"] == "FAILED"
     assert decode(trivial)["final"]
+
+
+async def test_quotes_backslashes_and_control_characters_are_stored_unchanged(store):
+    await running(store, await owned(store))
+    signs = "\\'\"\n\r\x1a%_;0Zü"
+    text = "".join(a + b + c for a in signs for b in signs for c in signs) + "\\"
+    await store.profiles.put("c1", [StoredProfile("j1", 1, 1, text)])
+    assert await store.profiles.document("j1", 1) == text

@@ -102,12 +102,12 @@ GUARDED: dict[str, Statement] = {
     "end context": contexts.move_statement(frozenset({ContextState.STARTED}), ContextState.ERROR),
     "driver": contexts.DRIVER,
     "failover": contexts.FAILOVER,
-    "accept and start": insertions.INSERT_STARTED,
+    "accept and start": insertions.BEGUN.alone,
 }
 
 
 OTHERS: dict[str, Statement] = {
-    "insert": insertions.INSERT,
+    "insert": insertions.WAITING.alone,
     "turn": insertions.LOCK_CONTEXT_ROW,
     "grant": fences.GRANT,
     "history of an end": history.RECORD_END,
@@ -190,7 +190,7 @@ def test_a_guarded_write_looks_at_epoch_and_token_and_locks_the_fence_where_that
 
 @pytest.mark.parametrize(
     "statement",
-    [insertions.INSERT, insertions.INSERT_STARTED, history.RECORD],
+    [insertions.WAITING.alone, insertions.BEGUN.alone, history.RECORD],
     ids=["queued", "started", "history"],
 )
 def test_no_insertion_of_the_hot_path_selects_its_row(statement: Statement) -> None:
