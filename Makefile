@@ -290,7 +290,7 @@ format: setup
 
 bench: setup $(if $(filter first_requests dashboard dashboard_relative connect,$(or $(BENCH),dashboard)),.venv-sail/.set-up) \
 		$(if $(filter small_inserts,$(BENCH)),.venv-clickhouse/.set-up)
-	$(BIN)/python -m benchmarks --page docs/performance.md --page README.md $(BENCH)
+	RELEASED=$(RELEASED) $(BIN)/python -m benchmarks --page docs/performance.md --page README.md $(BENCH)
 
 # Sail is a baseline of these benchmarks. Its client cannot be installed beside pyspark.
 .venv-sail/.set-up: | $(STAMP)

@@ -67,6 +67,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "switchover": ("switchover", {}),
     "replicas": ("replicas", {}),
     "database_outage": ("database_outage", {}),
+    "previous_release": ("previous_release", {}),
     "store_outage": ("store_outage", {}),
     "spark_master_outage": ("spark_master_outage", {}),
     "waking": ("sleep", {}),
@@ -134,9 +135,8 @@ def main() -> None:
     if not chosen.names:
         console.print(headline.markdown(measured, environment), markup=False)
         for page in [] if chosen.quick else chosen.page:
-            # The goals would make the README's table too wide.
-            figures = headline.markdown(measured, environment, with_goals=page.name != "README.md")
-            page.write_text(headline.with_table(page.read_text(), figures))
+            render = headline.for_readme if page.name == "README.md" else headline.markdown
+            page.write_text(headline.with_table(page.read_text(), render(measured, environment)))
 
 
 def measure(name: str, effort: Effort, cases: Mapping[str, object]) -> Section:

@@ -194,11 +194,12 @@ def cluster(
     store: Mapping[str, Any] | None = None,
     users_file: Path | None = None,
     headers: Mapping[str, str] | None = None,
+    prefix: Sequence[str] = (),
 ) -> Iterator[BenchCluster]:
     """Starts a cluster with the same Spark settings as the plain PySpark process. Stops it and all its drivers on exit.
 
     Each server has one warm driver if `standby` is "warm", and otherwise none. `contexts` holds the servers' `contexts` settings.
-    `drivers` holds further `driver` settings. `drills` lets clients inject faults.
+    `drivers` holds further `driver` settings. `drills` lets clients inject faults. `prefix` precedes the servers' command.
     `mysql` or `postgres` starts a dedicated database server. If `connect` is true, each server opens a Spark Connect port.
     `store` contains the settings of a different checkpoint store, as returned by `Minio.sections`.
     `users_file` enables authentication. In that case, `headers` holds the credentials that `BenchCluster.ask` sends.
@@ -222,6 +223,7 @@ def cluster(
             mysql_options=mysql_options,
             postgres=postgres,
             hdfs=hdfs,
+            prefix=prefix,
         )
         with LocalCluster(plan, prepare_database=upgrade_url) as started:
             bench = BenchCluster(started, warm)

@@ -31,12 +31,7 @@ def run(effort: Effort) -> Section:
         replica = LocalReplica(primary)
         stack.callback(replica.stop)
         replica.start()
-        bench.create_context(CONTEXT)
-        for name, text in tables(rows).items():
-            bench.run(CONTEXT, "build_table", {"name": name, "text": text}, limit=600)
-        for query in QUERIES.values():
-            OverRest(bench).wait_until_accelerated(requests.texts([query], 1)[0] for _ in itertools.count())
-        OverRest(bench).run(requests.texts(QUERIES.values(), effort.times(100, 10)))
+        prepare_dashboard(bench, rows, requests, effort)
         series = _without_fault(bench, requests, effort)
         faults = {
             "promoted": _promoted(primary, replica),
@@ -54,10 +49,23 @@ def run(effort: Effort) -> Section:
     )
 
 
+def prepare_dashboard(bench: BenchCluster, rows: int, requests: Requests, effort: Effort) -> None:
+    """Creates the context and its tables, and warms up the queries."""
+    bench.create_context(CONTEXT)
+    for name, text in tables(rows).items():
+        bench.run(CONTEXT, "build_table", {"name": name, "text": text}, limit=600)
+    for query in QUERIES.values():
+        OverRest(bench).wait_until_accelerated(requests.texts([query], 1)[0] for _ in itertools.count())
+    OverRest(bench).run(requests.texts(QUERIES.values(), effort.times(100, 10)))
+
+
 def _without_fault(bench: BenchCluster, requests: Requests, effort: Effort) -> list[Series]:
-    """A query with `onFailover=fail` always needs the database, and so skips the code that prepares for an outage."""
+    """A query with `onFailover=fail` always needs the database, and so skips the code that prepares for an outage.
+
+    `previous_release.py` checks that queries are no slower than before that code existed.
+    """
     baseline = Series("no fault, onFailover=fail")
-    usual = Series("no fault", goals=(Goal(0.5, 1.0, GoalBasis.RATIO),), baseline=baseline)
+    usual = Series("no fault", baseline=baseline)
     for _ in range(effort.times(100, 5)):
         for one, options in ((baseline, "&onFailover=fail"), (usual, "")):
             one.values += [

@@ -94,6 +94,17 @@ FIGURES = (
     Figure("Result cache hits, 64 clients", "queries", "group-by, cache hit, 64 clients", rate=True),
     Figure("First query of a sleeping context", "waking", "group-by that wakes its context", "when awake"),
 )
+README_LABELS = (
+    "Dashboard query on a million rows",
+    "Dashboard queries, 8 clients",
+    "First requests of 27 queries on ten million rows, in total",
+    "Appending 1,000 rows to ten million",
+    "Failover: server killed",
+    "Failover: driver killed, hot standby",
+    "Failover: driver killed, warm standby",
+    "Trivial Python job",
+)
+"""The figures that matter most to a new user."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,23 +148,24 @@ TARGETS = {
 }
 """Maps the label of each figure to its goals."""
 FAILED_REQUESTS = ("switchover", "failed requests per move")
+_HEAD = "| Measurement | Median | p95 | Baseline (median) |"
 _BLOCK = re.compile(r"(?<=<!-- measured -->\n).*?(?=<!-- end -->)", re.DOTALL)
 
 
-def markdown(measured: Mapping[str, Section], environment: str, *, with_goals: bool = True) -> str:
-    """Returns the Markdown table of figures, followed by the text `environment`. Raises ValueError if a figure is missing."""
-    rows = [_row(figure, measured) for figure in FIGURES]
+def markdown(measured: Mapping[str, Section], environment: str) -> str:
+    """Returns the table of all figures and their goals, followed by `environment`. Raises ValueError if a figure is missing."""
+    lines = [f"{_HEAD} Goal and result |", "|---" * 5 + "|"]
+    for figure in FIGURES:
+        goals = "<br>".join(_result(one, figure, measured) for one in TARGETS[figure.label])
+        lines.append(f"{_row(figure, measured)} {goals} |")
     failed = sum(_series(measured, *FAILED_REQUESTS).values)
-    head = ["| Measurement | Median | p95 | Baseline (median) |", "|---|---|---|---|"]
-    if with_goals:
-        head = [f"{head[0]} Goal and result |", f"{head[1]}---|"]
-        cells = (
-            "<br>".join(_result(one, figure, measured) for one in TARGETS[figure.label]) for figure in FIGURES
-        )
-        rows = [f"{row} {cell} |" for row, cell in zip(rows, cells, strict=True)]
-    return "\n".join(
-        [*head, *rows, "", f"Failed requests during the switchovers: {failed:.0f}.", environment, ""]
-    )
+    return "\n".join([*lines, "", f"Failed requests during the switchovers: {failed:.0f}.", environment, ""])
+
+
+def for_readme(measured: Mapping[str, Section], environment: str) -> str:
+    """Like `markdown`, with only `README_LABELS` and without the goals."""
+    rows = [_row(figure, measured) for figure in FIGURES if figure.label in README_LABELS]
+    return "\n".join([_HEAD, "|---" * 4 + "|", *rows, "", environment, ""])
 
 
 def with_table(page: str, table: str) -> str:

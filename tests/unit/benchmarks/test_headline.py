@@ -7,7 +7,7 @@ from importlib import import_module
 import pytest
 
 from benchmarks import __main__ as command
-from benchmarks.headline import FAILED_REQUESTS, FIGURES, RUNS, markdown, with_table
+from benchmarks.headline import FAILED_REQUESTS, FIGURES, README_LABELS, RUNS, markdown, with_table
 from benchmarks.measure import Section, Series
 from tests.unit import ROOT
 
@@ -108,4 +108,4 @@ def test_each_run_contributes_a_figure_and_passes_valid_arguments(name):
 def test_the_published_tables_list_the_headline_figures(page):
     table = (ROOT / page).read_text().partition("<!-- measured -->")[2].partition("<!-- end -->")[0]
     labels = re.findall(r"^\| (.+?) \|", table, re.MULTILINE)[1:]
-    assert labels == [figure.label for figure in FIGURES]
+    assert labels == (list(README_LABELS) if page == "README.md" else [figure.label for figure in FIGURES])
