@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from pyspark import SparkContext
@@ -23,6 +24,14 @@ def gateway(context: Any) -> Any:
 def thread_connection(context: Any) -> Any:
     """The calling thread's Py4J connection, or None if it has none."""
     return context._gateway._gateway_client.get_thread_connection()
+
+
+def release_unused(context: Any) -> None:
+    """Releases the Java objects whose Python handles are gone. Py4J's own thread would take up to a second."""
+    with suppress(IndexError):  # the queue is empty
+        while True:
+            client, target = context._gateway._gateway_client.finalizer_deque.pop()
+            client.garbage_collect_object(target, False)
 
 
 def object_id(java: Any) -> str:

@@ -27,6 +27,7 @@ from jobserver.driver.jobs.environment import JobNamedObjects
 from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.held import LiveVersion
 from jobserver.driver.objects.named_objects import Registry
+from jobserver.driver.objects.pins import LookupThread
 from jobserver.driver.objects.versions import is_computed
 from jobserver.driver.orders import JobFailed
 from jobserver.driver.queries.inputs import ActiveInputs, confined_definition, confined_versions
@@ -91,7 +92,7 @@ class Names:
         self.java = java_classes.new(spark.context, "NamedTables", self._global)
         self.java.install(spark.java.scala_context, handles.java_session(spark.root).extensions())
         self._requests = self.java.requests()
-        threading.Thread(target=self._listen, name="names", daemon=True).start()
+        LookupThread(target=self._listen, name="names", daemon=True).start()
 
     def serve(self, registry: Registry, inputs: ActiveInputs, catalog: Catalog, writes: NamedWrites) -> None:
         """Start serving lookups from `registry` and `catalog`. Before this call, only a replica's queries find anything."""

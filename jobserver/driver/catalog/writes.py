@@ -108,6 +108,7 @@ class NamedWrites:
                 self._prepare_stream(name, sink, job)
             else:
                 self._store_batch(name, sink, rows, replace=request.replace())
+                self._registry.release_stream_lookups(lambda old: old.name == name)
             return
         replace = request.replace()
         once_for = None if job is None or replace else self._once_for(job, name)

@@ -42,6 +42,7 @@ class JvmHeap:
         return {_identifier(location) for location in self._references().locations().splitlines()}
 
     def collect(self) -> None:
+        handles.release_unused(self.spark.context)
         handles.jvm(self.spark.context).System.gc()
 
     def detach(self, held: LiveVersion) -> None:

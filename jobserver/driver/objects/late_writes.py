@@ -163,13 +163,17 @@ class AsyncWriter:
 
     def _run(self) -> None:
         while True:
-            ends = set[_WriteOutcome]()
-            for late in self._due():
-                ends.add(self._try(late))
-                if _WriteOutcome.STORE in ends:
-                    break  # the remaining writes would fail too
-            if ends - {_WriteOutcome.DONE}:
+            if self._write_due() - {_WriteOutcome.DONE}:
                 time.sleep(RETRY)
+
+    def _write_due(self) -> set[_WriteOutcome]:
+        """A variable in `_run` would keep the last version and its files while the thread is idle."""
+        ends = set[_WriteOutcome]()
+        for late in self._due():
+            ends.add(self._try(late))
+            if _WriteOutcome.STORE in ends:
+                break  # the remaining writes would fail too
+        return ends
 
     def _due(self) -> list[_PendingWrite]:
         """Blocks until a write is due. Returns the queued objects (oldest first), then any failed objects that need a retry."""

@@ -46,7 +46,7 @@ from jobserver.driver.objects.stalled_commits import StalledCommits
 from jobserver.driver.objects.tables import Tables
 from jobserver.driver.objects.turns import Turns
 from jobserver.driver.objects.versions import BuildLock, Versions, has_outgrown_record
-from jobserver.driver.threads.jobthreads import RunningAttempt, attempt_of, current
+from jobserver.driver.threads.jobthreads import RunningAttempt, attempt_of, current, running_attempts
 from jobserver.driver.threads.unkillable import UnkillableThreads
 from jobserver.model import AttemptRef
 
@@ -353,8 +353,17 @@ class Registry:
         finally:
             self._versions.unlock_build(name)
 
-    def erase(self, folders: Iterable[str]) -> list[str]:
-        """Frees the replaced versions that only the calling job pins, and then calls `Cleanup.erase`."""
+    def release_stream_lookups(self, wanted: Callable[[NamedObject], bool]) -> None:
+        """Unpins the `wanted` replaced versions that Spark has looked up for streaming jobs, which may never end."""
+        refs = {one.ref for one in running_attempts() if one.streams.checkpointed or one.streams.has_queries}
+        with self._versions.lock:
+            free = self._versions.unpin_lookups(refs, wanted)
+        for held in free:
+            self._storage.discard(held)
+
+    def erase(self, folders: set[str]) -> list[str]:
+        """Frees the replaced versions that only the calling job or a stream pins, and then calls `Cleanup.erase`."""
+        self.release_stream_lookups(lambda old: any(path.rpartition("/")[0] in folders for path in old.paths))
         if attempt := current():
             with self._versions.lock:
                 free = self._versions.unpin_replaced(attempt.ref)

@@ -15,6 +15,10 @@ from jobserver.driver.objects.origins import origin_of
 from jobserver.model import AttemptRef
 
 
+class LookupThread(Thread):
+    """Answers Spark's lookups for any job. It counts as ended, because the plan in its response keeps the version's files."""
+
+
 class Pins:
     """Maintains `LiveVersion.users`, the attempts that pin a version. Not thread-safe."""
 
@@ -59,7 +63,7 @@ class Pins:
 
 
 def _alive(threads: set[Thread]) -> set[Thread]:
-    return {thread for thread in threads if thread.is_alive()}
+    return {thread for thread in threads if thread.is_alive() and not isinstance(thread, LookupThread)}
 
 
 def _is_recomputed(held: LiveVersion) -> bool:

@@ -305,6 +305,16 @@ class Versions:
                 self._pins.unpin(old, ref, None)
         return self._take_unused()
 
+    def unpin_lookups(
+        self, refs: set[AttemptRef], wanted: Callable[[NamedObject], bool]
+    ) -> list[LiveVersion]:
+        """Like `unpin_replaced` for the `wanted` versions, but the attempts' other running threads keep their pins."""
+        for old in self._retired:
+            if old.segments and old.record and wanted(old.record):
+                for ref in refs & old.users:
+                    self._pins.unpin(old, ref, threading.current_thread())
+        return self._take_unused()
+
     def unreferenced(self, versions: set[str]) -> None:
         """Free the watched versions that have these IDs. Call this once no job holds a reference to them."""
         for held in self._watched:

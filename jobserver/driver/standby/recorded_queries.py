@@ -156,6 +156,7 @@ class QueryNotes:
             while not pause.wait(seconds):
                 for plan, times in repeats.take():
                     heard.reused(plan, times)
+                    del plan  # or this thread would keep the files that the plan reads
                 known = {*heard.ids(MAX_RECORDED).split(), *self._last_code()} <= self._noted
                 loaded = loaded_names()
                 good = (known and loaded == self._noted_names) or self._note(
