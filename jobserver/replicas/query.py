@@ -36,6 +36,9 @@ from jobserver.store.metadata import Metadata
 
 AGE_SHARE = 0.1
 """`CHECK_INTERVAL` and `PATIENCE` grow to this share of the attempt's age, because more work would be lost."""
+PATIENCE_OF_ATTEMPT = (PATIENCE, 0.5, 2.0, 8.0)
+"""The least patience for a job's first attempts, and for all later ones. Overloaded drivers would otherwise pass a query back and
+forth for as long as its client retries, and each discarded attempt adds to their load."""
 RENEW_INTERVAL = 0.5
 """Seconds between renewals of the lease. A renewal also finds out whether another server has killed the query."""
 FOLLOW_TIMEOUT = 30.0
@@ -81,7 +84,7 @@ class Query:
         self._until, self._deadline = until, deadline
         self._attempts_left = MAX_REPLICA_ATTEMPTS
         self._with_owner: asyncio.Task[None] | None = None
-        self._owner_since = 0.0
+        self._owner_since = self._owner_patience = 0.0
         self.job: JobRecord | None = None
         loop = asyncio.get_running_loop()
         self.recorded: asyncio.Future[None] = loop.create_future()
@@ -126,7 +129,9 @@ class Query:
         task, turn = self._with_owner, self._drivers.backlog.turn_of(self._new.record.id)
         with _assigned(self._drivers.active):
             if self._attempts_left:
-                await _watch(task, self._owner_since, self._drivers.owner_responds, *([turn] if turn else []))
+                self._owner_patience = patience = _patience(self.job or self._new.record)
+                responds = self._drivers.owner_responds
+                await _watch(task, self._owner_since, patience, responds, *([turn] if turn else []))
             else:
                 await asyncio.wait([task])
         if task.done():
@@ -210,7 +215,9 @@ class Query:
             return None
         check_same_request(job, new.record)
         self.note(job)
-        if job.state is JobState.RUNNING and not job.on_replica and avoid_owner:
+        # A repeated request learns only here that its job has had earlier attempts.
+        is_overdue = avoid_owner and self._owner_patience >= _patience(job)
+        if job.state is JobState.RUNNING and not job.on_replica and is_overdue:
             job = await rows.pass_on(job, "The owner or its driver did not respond") or job
         is_waiting = job.state in (JobState.QUEUED, JobState.RESTARTING)
         return (
@@ -242,7 +249,7 @@ class Query:
         lease = _Lease(self._store, job, attempt)
         try:
             responds = partial(self._drivers.replica_responds, route.replica, began)
-            await _watch(attempt, began, responds, self.reached[Until.ENDED])
+            await _watch(attempt, began, _patience(job), responds, self.reached[Until.ENDED])
             if lease.timed_out:
                 text = f"Job {job.id} exceeded its time limit of {job.spec.time_limit:g} s"
                 error = ErrorInfo(text, "jobserver.TimeLimitExceeded")
@@ -287,9 +294,16 @@ class _Lease:
         attempt.cancel()
 
 
+def _patience(job: JobRecord) -> float:
+    """The patience for the job's running attempt, or else for its next one."""
+    earlier = job.attempt - (job.state is JobState.RUNNING)
+    return PATIENCE_OF_ATTEMPT[min(earlier, len(PATIENCE_OF_ATTEMPT) - 1)]
+
+
 async def _watch(
     work: asyncio.Future[AttemptOutcome] | asyncio.Future[None],
     began: float,
+    patience: float,
     responds: Callable[[float], Awaitable[bool]],
     *others: asyncio.Future[None],
 ) -> None:
@@ -298,7 +312,7 @@ async def _watch(
     async def check() -> None:
         while True:
             await asyncio.sleep(min(max(CHECK_INTERVAL, (now() - began) * AGE_SHARE), 1.0))
-            if not await responds(max(PATIENCE, (now() - began) * AGE_SHARE)):
+            if not await responds(max(patience, (now() - began) * AGE_SHARE)):
                 return
 
     checking = asyncio.create_task(check(), name="query-watch")
