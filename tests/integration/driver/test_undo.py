@@ -59,6 +59,33 @@ def test_vacuum_spares_and_reports_the_files_that_a_job_still_reads(context):
     """) == [False, [0, 1]]
 
 
+def test_vacuum_spares_only_the_files_that_a_stream_of_another_job_reads(context, tmp_path):
+    context.sql(
+        "create table joined as select 0L id, 'joined-0' name",
+        "create table target as select 0L id, 'target-0' name",
+        "create table source (id long)",
+    )
+    code = """
+def run(spark, env, config):
+    rows = spark.readStream.table("source").join(spark.table("joined"), "id")
+    query = rows.writeStream.option("checkpointLocation", config["folder"] + "/offsets").toTable("target")
+    query.processAllAvailable()
+    open(config["folder"] + "/started", "w").close()
+    while not any(batch["numInputRows"] for batch in query.recentProgress):
+        query.awaitTermination(0.1)
+    query.stop()
+"""
+    context.driver.start(code, "job:run", folder=str(tmp_path))
+    assert eventually((tmp_path / "started").exists, LIMIT)
+    context.sql("update joined set name = 'joined-1'", "delete from target")
+    assert context.sql("vacuum target") == [["target", True, None]]
+    assert not files_with(context.checkpoint, "target-0")
+    assert context.sql("vacuum joined")[0][:2] == ["joined", False]
+    assert files_with(context.checkpoint, "joined-0")
+    context.sql("insert into source values (0)")
+    assert eventually(lambda: context.sql("select id from target") == [[0]], LIMIT)
+
+
 def test_changes_are_undone_across_a_rename_a_dropped_schema_and_a_failover(context):
     context.sql(
         "create schema shop",

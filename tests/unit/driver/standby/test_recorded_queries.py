@@ -2,10 +2,12 @@
 
 import contextlib
 import json
+import weakref
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
 import pytest
+from py4j.protocol import Py4JError
 
 from checkpoint import queries
 from checkpoint.errors import StoreUnavailable
@@ -303,3 +305,21 @@ def test_the_frozen_note_is_read(folder, monkeypatch):
     assert noted(folder) == (shape("one"),)
     assert recorded_queries.code_of(note) == {"jobs": Source("d1g3st", BinaryType.PYTHON, "jobs")}
     assert names == [["orders"]]
+
+
+def test_the_recording_thread_keeps_no_plan_that_it_has_counted(folder, monkeypatch):
+    class Plan:
+        pass
+
+    plans, kept = [Plan()], []
+    plan = weakref.ref(plans[0])
+
+    def loaded_names():
+        kept.append(plan())
+        raise Py4JError("the JVM has exited")
+
+    monkeypatch.setattr(recorded_queries, "RECORDING_INTERVAL", 0)
+    monkeypatch.setattr(recorded_queries, "java_side", lambda *_: MagicMock(reused=lambda *_: None))
+    repeats = MagicMock(take=lambda: [(plans.pop(), 1)])
+    QueryNotes(MagicMock(), folder, lambda: 1, SECRET, {})._run(repeats, loaded_names)
+    assert kept == [None]
