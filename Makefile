@@ -11,6 +11,7 @@ PROCESSES ?= 2
 PARALLEL_PYTEST = $(PYTEST) --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder
 # Precompiles the code. Otherwise, if PYTHONDONTWRITEBYTECODE is set, each of the hundreds of test processes would compile it.
 COMPILE := $(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
+INSTALL_KERBEROS := $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.txt 'hdfs[kerberos]'
 # In these folders, markers assign tests to suites. pyproject.toml describes the markers.
 MARKED := tests/integration tests/accelerator
 OTHER_SUITES := spark or scala or parity or smoke
@@ -195,9 +196,13 @@ QUERIES ?= 100
 reuse: setup
 	REUSE_QUERIES=$(QUERIES) REUSE_SEED=$(FIRST) $(LONG_PYTEST) tests/integration/job_kinds/test_reuse*.py
 
-# Runs a mixed load with random faults on three servers, and fails on resource growth or on a lost or duplicated row.
+# Runs two teams' work with random faults, and fails on resource growth or on a lost, duplicated or wrong row. It needs what
+# `isolation` and `hadoop` need. The first run downloads dbt, nginx and logrotate.
 MINUTES ?= 60
 soak: setup
+	@$(BIN)/python -m tests.isolation.users
+	@$(INSTALL_KERBEROS)
+	@$(COMPILE)
 	$(BIN)/python -m tests.soak --minutes $(MINUTES) --seed $(SEED)
 
 # Tests installations and deploy/ with real archives: the quick start, upgrades, rollbacks and terminated scheduler tasks. FROM is
@@ -248,7 +253,7 @@ kubernetes: setup-jre
 # and the Debian packages krb5-kdc, krb5-admin-server, krb5-user and libkrb5-dev. One part: PART="-k webhdfs"
 # Each file has its own Hadoop cluster and mostly waits for credentials to expire, so the files run in parallel.
 hadoop: setup
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.txt 'hdfs[kerberos]'
+	@$(INSTALL_KERBEROS)
 	$(PARALLEL_PYTEST) --timeout=3600 tests/hadoop $(PART)
 
 # Airflow, notebooks, dbt, SQLMesh, Ibis, JDBC and Spark Connect clients on one cluster. Each is installed on first use, which

@@ -99,7 +99,7 @@ def create_events(spark: Any, env: Any, config: Any) -> None:
 def feed_events(spark: Any, env: Any, config: Any) -> None:
     """Streams consecutive numbers into a named DataFrame. Increments `drill_repeated` if a restart reruns a stored batch."""
     stored = spark.table("drill_events").count() // BATCH_ROWS
-    spark.sparkContext.setLocalProperty("jobserver.drill.commitPause", str(COMMIT_PAUSE))
+    spark.sparkContext.setLocalProperty("jobserver.drill.commitPause", str(config.get("pause", COMMIT_PAUSE)))
     source = spark.readStream.format("rate-micro-batch").options(rowsPerBatch=BATCH_ROWS, numPartitions=2)
     query = source.load().selectExpr("value as id").writeStream.toTable("drill_events")
     while not query.recentProgress:

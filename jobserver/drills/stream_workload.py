@@ -29,12 +29,12 @@ class Stream:
         self._rows = 0
         self._view_reads: list[ViewSeen] = []
 
-    def start(self) -> None:
+    def start(self, pause: int = jobs.COMMIT_PAUSE) -> None:
         """Submits the stream's job with default options, and waits for its first batch. Raises ContextInitFailed."""
         created = self._context.run("create_events")
         if created.status != "FINISHED":
             raise ContextInitFailed(f"the stream's DataFrame and view could not be created: {created.result}")
-        self.job_id = self._context.start("feed_events", maxAttempts=None)
+        self.job_id = self._context.start("feed_events", {"pause": pause}, maxAttempts=None)
         self._context.cluster.until("the stream's first batch", lambda: self._ended() or self._read()[0].rows)
         if self._ended():
             raise ContextInitFailed(f"the stream could not be started: {self._job().result}")

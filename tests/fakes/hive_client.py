@@ -12,8 +12,8 @@ class HiveError(Exception):
 class HiveClient:
     """`url` and `headers` may be changed between calls. `step` is 0 for a client that does not count."""
 
-    def __init__(self, url, headers=None, step=1):
-        self.url, self.headers, self.step = url, headers, step
+    def __init__(self, url, headers=None, step=1, tls=True):
+        self.url, self.headers, self.step, self.tls = url, headers, step, tls
         self.sequence = 0
 
     async def call(self, name, fields):
@@ -29,7 +29,7 @@ class HiveClient:
 
     async def exchange(self, body):
         async with aiohttp.request(
-            "POST", self.url, data=body, headers=self.headers, raise_for_status=True
+            "POST", self.url, data=body, headers=self.headers, ssl=self.tls, raise_for_status=True
         ) as reply:
             return await reply.read()
 

@@ -181,6 +181,8 @@ class ConnectDriver(FakeDriver):
 class Client:
     """One session. `port` may be changed between calls. `answers`: all that it has been sent."""
 
+    timeout = 60
+
     def __init__(self, port, tls=None, host="127.0.0.1", **headers):
         self.host, self.port, self.tls = host, port, tls
         self.headers = {"context": "shop", **headers}
@@ -196,7 +198,7 @@ class Client:
             call = channel.request(
                 method.path, Cardinality.STREAM_STREAM, bytes, bytes, metadata=self.headers
             )
-            async with asyncio.timeout(60), call:
+            async with asyncio.timeout(self.timeout), call:
                 for number, request in enumerate(requests, 1):
                     await call.send_message(head + request, end=number == len(requests))
                 async for data in call:

@@ -41,7 +41,6 @@ _LOG = """appender.out.type = Console
 appender.out.name = out
 appender.out.layout.type = PatternLayout
 appender.out.layout.pattern = %d{HH:mm:ss} %p %c{1}: %m%n
-rootLogger.level = info
 rootLogger.appenderRef.out.ref = out
 """
 _YARN_ADDRESSES = (
@@ -65,6 +64,8 @@ class Lifetimes:
 class SecureHadoop:
     """A context manager that starts and stops the KDC and the daemons. Each daemon has a log in `folder`."""
 
+    scheme, log_level = "https", "info"
+
     def __init__(self, folder: Path, lifetimes: Lifetimes | None = None, *, yarn: bool = False) -> None:
         self.folder, self.lifetimes, self.yarn = folder, lifetimes or Lifetimes(), yarn
         self.conf, self.keytab, self.ca = folder / "conf", folder / "jobs.keytab", folder / "tls.pem"
@@ -74,7 +75,10 @@ class SecureHadoop:
         self._ports = HdfsPorts(*ports[:5])
         self._yarn_ports = dict(zip(_YARN_ADDRESSES, ports[5:], strict=True))
         self._service_keytab, self._service_cache = folder / "hadoop.keytab", folder / "hadoop.cache"
-        self.url, self.web_url = f"hdfs://localhost:{self._ports.rpc}", f"https://localhost:{self._ports.web}"
+        self.url, self.web_url = (
+            f"hdfs://localhost:{self._ports.rpc}",
+            f"{self.scheme}://localhost:{self._ports.web}",
+        )
         self.yarn_url = f"http://localhost:{self._yarn_ports['resourcemanager.webapp.']}"
 
     def __enter__(self) -> SecureHadoop:
@@ -225,7 +229,7 @@ class SecureHadoop:
 
     def _configure(self) -> None:
         self.conf.mkdir(parents=True, exist_ok=True)
-        (self.folder / "log4j2.properties").write_text(_LOG)
+        (self.folder / "log4j2.properties").write_text(f"{_LOG}rootLogger.level = {self.log_level}\n")
         queues = {"root.queues": "default", "root.default.capacity": 100, "maximum-am-resource-percent": 1}
         sites: dict[str, dict[str, Any]] = {
             "core-site": self._core_site(),

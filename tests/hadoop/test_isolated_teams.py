@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
-import shutil
 from pathlib import Path
 from typing import Any
 
@@ -17,13 +15,13 @@ from jobserver.jars.locations import spark_jars
 from jobserver.local.hdfs import site_xml
 from jobserver.local.processes import end_all, session_of
 from jobserver.yarn.resource_manager import ResourceManager, YarnError
+from tests.hadoop import domains
 from tests.hadoop.cluster import PRINCIPAL, USER, SecureHadoop
-from tests.hadoop.kdc import REALM
+from tests.hadoop.domains import keytab_of
 from tests.isolation import cluster as clusters
 from tests.isolation import users as unix_users
 from tests.isolation.stores import PATIENT, TIMEOUT, Team, check_no_gaps, client_of
 
-MANUAL = Path(__file__).parents[2] / "docs" / "kerberos.md"
 STORE = f"/user/{USER}/isolated/default"
 DENIED = ("Permission denied",)
 
@@ -57,32 +55,12 @@ def users():
         yield made
 
 
-def keytab_of(users, domain: str) -> Keytab:
-    return Keytab(f"js-{domain}@{REALM}", users.home(domain) / "keytab")
-
-
 @pytest.fixture(scope="module")
 def hadoop(users):
     """Has the principals and the ACLs of docs/kerberos.md, and the file `data/known` in each store."""
-
-    def make(path: str, owner: str, acl: str = "") -> None:
-        for query in (
-            "op=MKDIRS",
-            f"op=SETOWNER&owner={owner}",
-            *([f"op=SETACL&aclspec={acl}"] if acl else []),
-        ):
-            running.webhdfs("PUT", path, query)
-
-    of_cluster, of_domain = re.findall(r"-setfacl --set (\S+)", MANUAL.read_text())
     with HadoopWithAcls(users.folder / "hadoop", yarn=True) as running:
-        shutil.chown(running.keytab, users.name(unix_users.SERVICE))
-        make(STORE, USER, of_cluster)
-        for domain in users.domains:
-            keytab = keytab_of(users, domain)
-            running.kdc.add(keytab.principal, keytab.file)
-            shutil.chown(keytab.file, users.name(domain))
-            make(f"/user/js-{domain}", f"js-{domain}")
-            make(f"{STORE}/domain.{domain}", USER, of_domain.replace("sales", domain))
+        domains.add_principals(running, users)
+        domains.make_store(running, users, "isolated")
         for store in ("", "/domain.sales", "/domain.risk"):
             running.webhdfs("PUT", f"{STORE}{store}/data/known", "op=CREATE")
         yield running
@@ -90,15 +68,11 @@ def hadoop(users):
 
 @pytest.fixture(scope="module")
 def cluster(users, hadoop):
-    base = clusters.settings(users, users.folder)
-    for name, domain in base["isolation"]["domains"].items():
-        keytab = keytab_of(users, name)
-        domain |= {"principal": keytab.principal, "keytab": str(keytab.file)}
-    sections = {"isolation": base["isolation"], **PATIENT}
+    sections = {**domains.settings(hadoop, users, "isolated"), **PATIENT}
     with pytest.MonkeyPatch.context() as patch:
         for name, value in hadoop.environment.items():
             patch.setenv(name, value)
-        with clusters.running(users, servers=1, **sections, **hadoop.settings("isolated")) as started:
+        with clusters.running(users, servers=1, **sections) as started:
             yield started
 
 

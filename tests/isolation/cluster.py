@@ -23,7 +23,7 @@ from jobserver.local.java import find_java
 from jobserver.local.layout import write_settings
 from jobserver.local.ports import free_row
 from jobserver.local.processes import end_children
-from jobserver.local.up import SERVER_GRACE, LocalCluster, Plan, child_environment
+from jobserver.local.up import SERVER_GRACE, LocalCluster, Plan, Prepare, child_environment
 from jobserver.model.access.users import PasswordHash
 from tests.integration.harness.live_cluster import Live, Reply
 from tests.integration.harness.settings import MEMORY, REHEARSAL_ROUNDS, SHORT_LIVED
@@ -58,7 +58,13 @@ class ClusterOfUsers(LocalCluster):
     """
 
     def __init__(
-        self, users: Users, name: str, servers: int, sections: Mapping[str, Any], **plan: Any
+        self,
+        users: Users,
+        name: str,
+        servers: int,
+        sections: Mapping[str, Any],
+        prepare_database: Prepare = upgrade_url,
+        **plan: Any,
     ) -> None:
         folder = users.folder / name
         folder.mkdir()
@@ -77,8 +83,8 @@ class ClusterOfUsers(LocalCluster):
             *users.prefix(),
             f"{SERVER_VARIABLE}=1",
         ]
-        plan = {"tls": True, "prefix": prefix, **plan}
-        super().__init__(Plan(folder, servers, free_row(servers), base, **plan), prepare_database=upgrade_url)
+        plan = {"tls": True, "prefix": prefix, "port": free_row(servers), **plan}
+        super().__init__(Plan(folder, servers, base=base, **plan), prepare_database=prepare_database)
 
     def restart(self, server_id: str, **sections: Mapping[str, Any]) -> None:
         """Stops a server, changes these sections of its settings key by key, and starts it. Its drivers keep running."""
@@ -106,6 +112,7 @@ class ClusterOfUsers(LocalCluster):
             cwd="/",
             capture_output=True,
             text=True,
+            timeout=900,  # a backup has a low CPU priority, so it is slow on a busy machine
             check=False,
         )
 
@@ -146,19 +153,23 @@ def running(
     users: Users, name: str = "cluster", servers: int = 2, **sections: Any
 ) -> Iterator[ClusterOfUsers]:
     """Starts a cluster in the folder `name`. The keyword arguments are sections of its settings."""
-    java = find_java().command
-    driver_jar(java)
-    class_archive.prepare(java, archive_cache(os.environ), child_environment(os.environ), print)
-    users.fill_caches()
+    fill_caches(users)
     with ClusterOfUsers(users, name, servers, sections) as cluster:
         try:
             yield cluster
         finally:
             if kept := os.environ.get("KEEP_LOGS"):
-                _keep_logs(users, Path(kept))
+                keep_logs(users, Path(kept))
 
 
-def _keep_logs(users: Users, target: Path) -> None:
+def fill_caches(users: Users) -> None:
+    java = find_java().command
+    driver_jar(java)
+    class_archive.prepare(java, archive_cache(os.environ), child_environment(os.environ), print)
+    users.fill_caches()
+
+
+def keep_logs(users: Users, target: Path) -> None:
     for log in (one for name in ("server.log", "stderr", "jvm.log") for one in users.folder.rglob(name)):
         copy = target / log.relative_to(users.folder)
         copy.parent.mkdir(parents=True, exist_ok=True)

@@ -1,11 +1,11 @@
-"""Runs a steady workload with random faults on three servers with MariaDB, and fails on growth or on a lost or duplicated row.
+"""Runs two teams' work with random faults on one cluster (`site.py`), and fails on growth or on a lost, duplicated or wrong row.
 
-Two contexts get the same workload (`clients.py`, `sessions.py`). One has a hot standby and takes the faults (`faults.py`), which
-coincide with backups and a rotation of the secret. The other, `steady`, has a replica and gets a short session every second. Its
-owner, driver and replica stay alive throughout, so that no restart can hide a leak, and their growth is judged (`growth.py`).
-At the end, the last backup is restored to an empty site (`second_site.py`).
+Each team has a context with a replica and the same basic workload (`clients.py`, `sessions.py`). One team also builds its tables
+on a web server's logs (`story`), and its context takes the faults (`faults.py`). The other context, `steady`, gets a short
+session every second. Its owner, driver and replica stay alive throughout, so that no restart can hide a leak, and their growth is
+judged (`growth.py`). At the end, the last backup is restored to an empty site (`second_site.py`).
 
-The output directory gets the samples, the plots and the report. It keeps the clusters and the backups unless the test passes.
+The output directory gets the samples, the plots, the logs and the report.
 The exit code is 0 if the test passes, 1 if it fails, and 5 if it is inconclusive, as a run that is too short is.
 """
 
@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import copy
+import itertools
 import secrets
 import shutil
 import signal
@@ -29,53 +30,43 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-from jobserver.cli.db import upgrade_url
-from jobserver.cli.drill import EXIT_CODES, reached
-from jobserver.client.core import TYPES
+import psutil
+
+from jobserver.cli.drill import EXIT_CODES
+from jobserver.client.core import TYPES, Refused
 from jobserver.drills import context as drill_context
 from jobserver.drills import jobs as drill_jobs
-from jobserver.drills.checker import NO_ERROR, Place, judged
-from jobserver.local.ports import free_row
-from jobserver.local.up import LocalCluster, Plan
-from jobserver.model.drills import CONTEXT, Check, Verdict, worst
+from jobserver.drills.checker import NO_ERROR, Operation, Place, judged
+from jobserver.drills.workload import Workload
+from jobserver.local.up import LocalCluster
+from jobserver.model.drills import CONTEXT, Check, worst
 from tests import mariadb
-from tests.soak import growth, jobs, report, rows, samples, second_site, sessions
+from tests.isolation.cluster import MEMBERS
+from tests.isolation.users import SERVICE
+from tests.soak import jobs, report, rows, samples, second_site, sessions
 from tests.soak.backups import Backups
 from tests.soak.clients import BINARY, INTERRUPTED, Clients, Standby
 from tests.soak.faults import Faults
 from tests.soak.rotation import Rotation
+from tests.soak.samples import STEADY_TEAM
 from tests.soak.sessions import Sessions
+from tests.soak.site import PATIENCE, Site, machine
+from tests.soak.story import oracle, readers
+from tests.soak.story.team import Team
+from tests.soak.story.visitors import Visitors
+from tests.sources.nginx import Nginx, nginx
 
-PATIENCE = 300.0
 OUTPUT = Path("build/soak").absolute()
-SETTINGS = {
-    # The timeouts are long, so that a busy machine does not cause a failover of the steady context.
-    "zookeeper": {"session_timeout": "10s", "call_timeout": "8s"},
-    "ha": {"standby": "cold", "watchdog_timeout": "60s", "takeover_timeout": "5m", "incumbent_grace": "5s"},
-    "driver": {
-        **{"warm_drivers": 0, "rehearsal_rounds": 1, "start_timeout": "4m"},
-        **{"adopt_timeout": "10s", "driver_timeout": "60s", "orphan_timeout": "3m"},
-    },
-    "contexts": {"creation_timeout": "4m"},
-    "retention": {
-        "interval": "1m",
-        "jobs_age": f"{growth.RETENTION}s",
-        "drivers_age": f"{growth.RETENTION}s",
-    },
-    "memory": {"budget": "64GiB"},  # other clusters on the machine must not displace a standby
-    "drills": {"enabled": True},
-}
 STEADY = {
     "replicas": "1",
     "reuse-memory": "256KiB",  # full within the warm-up
     "spark.cleaner.periodicGC.interval": "1min",
-    # With the whole heap resident from the start, any growth of the JVM's resident memory is outside the heap.
-    # By default, a full collection may leave dead objects in 5% of the old generation, which would count as live heap.
-    "spark.driver.extraJavaOptions": "-Xms1g -XX:+AlwaysPreTouch -XX:MarkSweepDeadRatio=0"
-    f" -Xlog:gc:file={OUTPUT / samples.GC_LOG.format(pid='%p')}",
 }
+STEADY_JVM = "-Xms1g -XX:+AlwaysPreTouch -XX:MarkSweepDeadRatio=0"
+"""With the whole heap resident from the start, any growth of the JVM's resident memory is outside the heap. By default, a full
+collection may leave dead objects in 5% of the old generation, which would count as live heap."""
 FAULTY = {
-    "standby": "hot",
+    "replicas": "1",
     "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m",
 }
 """These drivers live for minutes, so Java's optimizing compiler would only add load."""
@@ -84,48 +75,59 @@ FAULTY = {
 class Soak:
     """Creates the two contexts on a running cluster, and chooses the server that faults may kill."""
 
-    def __init__(self, local: LocalCluster, seed: int) -> None:
+    def __init__(self, local: Site, web_server: Nginx, seed: int) -> None:
         self._local, self._database = local, mariadb.of_server(local.database)
-        cluster = reached([local.url("s1")], PATIENCE)
+        cluster = local.client()
         for name, module in ((drill_context.BINARY, drill_jobs), (BINARY, jobs)):
             code = Path(module.__file__).read_bytes()
             cluster.ask("POST", f"/binaries/{name}", code, {"Content-Type": TYPES[".py"]})
-        self._steady = Clients(cluster, "steady", STEADY, NO_ERROR)
-        faulty = Clients(cluster, CONTEXT, FAULTY, INTERRUPTED)
+        log = local.users.home(STEADY_TEAM) / samples.GC_LOG.format(pid="%p")
+        jvm = {"spark.driver.extraJavaOptions": f"{STEADY_JVM} -Xlog:gc:file={log}"}
+        self._steady = Clients(local, STEADY_TEAM, "steady", STEADY | jvm, NO_ERROR)
+        faulty = Clients(local, readers.TEAM, CONTEXT, FAULTY, INTERRUPTED, slower=3)
         self._contexts = self._steady, faulty
         self._place, self._replica = self._steady.context.place(), self._steady.standby()
         self._survivor = survivor = self._place.owner
         self._server = local.servers[survivor]
         [victim] = local.servers.keys() - {survivor, self._replica.server}
         print(f"Servers {survivor} (owner) and {self._replica.server} (replica) stay alive.", flush=True)
-        where, only_survivor = (local.url(survivor), local.connect_ports[survivor]), copy.copy(cluster)
+        other = local.client(MEMBERS[STEADY_TEAM])
+        member, only_survivor = local.client(readers.USER), copy.copy(other)
         only_survivor.away = local.servers.keys() - {survivor}
+        for client in (cluster, other, member, self._steady.cluster):
+            client.away = faulty.cluster.away  # the faults update this set
         self._sessions = {
-            "steady": Sessions(cluster, "steady", *where),
-            CONTEXT: Sessions(cluster, CONTEXT, *where),
-            "steady, short": Sessions(only_survivor, "steady", *where),
+            "steady": Sessions(other, "steady", local, survivor, MEMBERS[STEADY_TEAM]),
+            CONTEXT: Sessions(member, CONTEXT, local, survivor, readers.USER),
+            "steady, short": Sessions(only_survivor, "steady", local, survivor, MEMBERS[STEADY_TEAM]),
         }
-        self.backups = Backups(
-            local.layout.settings_file(survivor), OUTPUT / "backups", self._database, self._contexts
-        )
+        self._visitors = Visitors(web_server, Random(seed))
+        self.team = Team(local, survivor, self._visitors, Random(seed))
+        urls, options = list(member.urls.values()), {"patience": PATIENCE, "exchange": member.exchange}
+        self._over_rest = Workload(lambda: urls, [readers.OVER_REST], pause=readers.REFRESH, **options)
+        self._over_jdbc: list[Operation] = []
+        self.backups = Backups(local, local.users.home(SERVICE) / "backups", self._database, self._contexts)
         rotation = Rotation(local, cluster, local.url(survivor))
-        self._faults = Faults(faulty, victim, survivor, Random(seed), self.backups, rotation)
+        self._faults = Faults(faulty, victim, survivor, Random(seed), self.backups, rotation, self.team)
 
     def run(self, seconds: float) -> Check:
         """Runs the workload and the faults, and writes the samples."""
         stop, (steady, faulty, short) = threading.Event(), self._sessions.values()
+        self.team.create_tables()
+        for clients in self._contexts:
+            clients.start()
+        print(f"{time.strftime('%X')} the workload starts", flush=True)
         with contextlib.ExitStack() as running:
-            for clients in self._contexts:
-                clients.start()
-                for workload in clients.workloads:
-                    running.enter_context(workload)
+            for workload in (self._over_rest, *(one for each in self._contexts for one in each.workloads)):
+                running.enter_context(workload)
             sampler = samples.Sampler(
                 self._local, self._database, self._contexts, self._replica, (steady.history, short.history)
             )
             tasks = [
                 partial(sampler.record, OUTPUT / "samples.jsonl"),
                 partial(self._faults.inject, seconds),
-                *(steady.repeat, faulty.repeat),
+                *(steady.repeat, faulty.repeat, self._visitors.browse, self.team.work),
+                partial(readers.over_jdbc, self._local, self._survivor, self._over_jdbc),
                 *(partial(short.repeat_short, client) for client in range(sessions.SHORT_CLIENTS)),
             ]
             return _supervise(self._local, [partial(task, stop.wait) for task in tasks], seconds, stop)
@@ -146,6 +148,26 @@ class Soak:
         for clients in self._contexts:
             print(f"Jobs of {clients.context.name}: {dict(Counter(one.kind for one in clients.history))}")
             yield from clients.check(self._database)
+        yield self._isolation()
+        yield oracle.dashboard("dashboard over REST", self._over_rest.history, self._visitors.visits)
+        yield oracle.dashboard("dashboard over JDBC", self._over_jdbc, self._visitors.visits)
+        yield self.team.check_events()
+        yield from self.team.check_tables()
+
+    def _isolation(self) -> Check:
+        failed = []
+        for own, other in itertools.permutations(self._contexts):
+            user = psutil.Process(own.context.place().driver).username()
+            failed += [f"the driver of {own.team} runs as {user}"] * (
+                user != self._local.users.name(own.team)
+            )
+            with contextlib.suppress(Refused):
+                client = self._local.client(MEMBERS[other.team])
+                client.ask("POST", f"/jobs?context={own.context.name}", b'sql = "select 1"')
+                failed.append(f"{other.team} can query the context of {own.team}")
+        return judged(
+            "isolation", "each team's driver runs as its user, and the other team is refused", failed
+        )
 
     def _survivors(self, place: Place, replica: Standby) -> Check:
         kept = self._server.running and (place.owner, place.driver) == (self._survivor, self._place.driver)
@@ -156,13 +178,12 @@ class Soak:
 
 def soak(seconds: float, seed: int) -> Iterator[Check]:
     """Runs the test at the first site, restores its last backup at the second, and yields all checks."""
-    port = free_row(6)
-    plan = Plan(OUTPUT / "cluster", 3, port, {**SETTINGS, "server": {"connect_port": port + 3}}, mysql=True)
-    with LocalCluster(plan, prepare_database=upgrade_url) as local:
-        test = Soak(local, seed)
-        yield test.run(seconds)
-        yield from test.checks(seconds)
-    yield from second_site.restore(test.backups, local.layout, OUTPUT / "restored", SETTINGS)
+    with machine(OUTPUT / "logs") as (users, hadoop), nginx(users.folder / "nginx") as web_server:
+        with Site(users, hadoop, "first", {}) as site:
+            test = Soak(site, web_server, seed)
+            yield test.run(seconds)
+            yield from test.checks(seconds)
+        yield from second_site.restore(test.backups, test.team)
 
 
 def _supervise(
@@ -196,6 +217,7 @@ def main() -> int:
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     shutil.rmtree(OUTPUT, ignore_errors=True)
+    OUTPUT.mkdir(parents=True)
     print(f"Soak test of {options.minutes:g} minutes with seed {options.seed}, in {OUTPUT}", flush=True)
     checks: list[Check] = []
     try:
@@ -208,9 +230,6 @@ def main() -> int:
     text = "\n".join([*lines, f"Verdict: {verdict} (seed {options.seed})\n"])
     (OUTPUT / "report.txt").write_text(text)
     print(text, end="")
-    if verdict is Verdict.OK:
-        for folder in ("cluster", "backups", "restored"):
-            shutil.rmtree(OUTPUT / folder)
     return EXIT_CODES[verdict]
 
 

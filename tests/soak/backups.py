@@ -16,8 +16,8 @@ from jobserver.drills.checker import judged
 from jobserver.model.drills import Check
 from jobserver.settings import load
 from tests.mariadb import Databases
-from tests.soak import commands
 from tests.soak.clients import Clients
+from tests.soak.site import Site
 
 KEEP = 2
 
@@ -34,9 +34,9 @@ class Backup:
 
 @dataclass(slots=True)
 class Backups:
-    """`config` is a server's settings file. `created` holds the complete backups, and `errors` describes the others."""
+    """`created` holds the complete backups, and `errors` describes the others."""
 
-    config: Path
+    site: Site
     target: Path
     database: Databases
     contexts: Sequence[Clients]
@@ -56,7 +56,7 @@ class Backups:
         finished = {run.job_id for run in runs if run.state == "FINISHED"}
         launched, launched_at = time.monotonic(), time.time()
         try:
-            created = commands.backup(self.config, "create", self.target, "--keep", str(KEEP))
+            created = self.site.backup("create", self.target, "--keep", str(KEEP))
         except RuntimeError as error:
             self.errors.append(str(error))
             outcome = str(error)
@@ -70,14 +70,14 @@ class Backups:
         """No backup may have failed. The target must hold the newest ones intact, and no other file."""
         if self.errors or not self.created:
             return judged("backups", "", self.errors or ["no backup was created"])
-        repository = Repository(open_target(load(self.config), str(self.target)))
+        repository = Repository(open_target(load(self.site.layout.settings_file("s1")), str(self.target)))
         found, newest = sorted(repository.ids()), [one.id for one in self.created[-KEEP:]]
         failed = [f"the target holds {found} instead of {newest}"] * (found != newest)
         used = {entry.blob for one in found for entry in repository.index(one).files.values()}
         failed += [f"no backup needs {blob}" for blob in sorted(repository.blobs().keys() - used)]
         for one in found:
             try:
-                commands.backup(self.config, "verify", self.target, "--backup", one)
+                self.site.backup("verify", self.target, "--backup", one)
             except RuntimeError as error:
                 failed.append(str(error))
         good = f"{len(self.created)} were created; the newest {len(found)} are intact, and nothing remains of the others"

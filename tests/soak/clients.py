@@ -11,7 +11,7 @@ from typing import Any
 from jobserver.client.core import FINAL
 from jobserver.drills import checker, evidence
 from jobserver.drills.checker import Operation
-from jobserver.drills.cluster import Cluster, with_query
+from jobserver.drills.cluster import with_query
 from jobserver.drills.context import ATTEMPTS, Context
 from jobserver.drills.runner import NEEDED
 from jobserver.drills.stream_workload import READER, VIEW_READER, Stream
@@ -19,10 +19,13 @@ from jobserver.drills.workload import Task, Workload, sql_task
 from jobserver.model.drills import Check
 from tests.mariadb import Databases
 from tests.soak import rows
+from tests.soak.site import Site
 
 BINARY = "soak_jobs"
 QUERY_PAUSE, READ_PAUSE, JOB_PAUSE = 0.5, 2.0, 8.0
 """Seconds between two accelerated queries, two queries of the appended rows or of their view, and two jobs of each other kind."""
+BATCH_PAUSE = 3000
+"""Milliseconds between two batches of the stream."""
 INTERRUPTED = "interrupted after it had appended or changed rows"
 """The error of a Python job whose driver failed after its append. A SQL job must survive that."""
 
@@ -43,10 +46,16 @@ def run(context: Context, function: str) -> Any:
 
 
 class Clients:
-    """Creates a context and its clients. `excused` matches the errors that its jobs may fail with."""
+    """Creates a team's context and its clients. `excused` matches the errors that its jobs may fail with.
 
-    def __init__(self, cluster: Cluster, name: str, settings: Mapping[str, str], excused: str) -> None:
-        self.cluster, self.excused = cluster, excused
+    All pauses are multiplied by `slower`.
+    """
+
+    def __init__(
+        self, site: Site, team: str, name: str, settings: Mapping[str, str], excused: str, slower: int = 1
+    ) -> None:
+        self.cluster = cluster = site.client(team=team)
+        self.team, self.excused, self._slower = team, excused, slower
         self.context = context = Context(cluster, name)
         context.create({**NEEDED, **settings})
         run(context, "create_tables")
@@ -66,11 +75,18 @@ class Clients:
 
     def _workload(self, tasks: list[Task], pause: float) -> Workload:
         urls, patience = list(self.cluster.urls.values()), self.cluster.patience
-        return Workload(lambda: urls, tasks, pause=pause, patience=patience, numbers=self.context.numbers)
+        return Workload(
+            lambda: urls,
+            tasks,
+            pause=pause * self._slower,
+            patience=patience,
+            exchange=self.cluster.exchange,
+            numbers=self.context.numbers,
+        )
 
     def start(self) -> None:
         """Starts the stream and the schedule."""
-        self.stream.start()
+        self.stream.start(BATCH_PAUSE * self._slower)
         job = {"cp": BINARY, "mainClass": f"{BINARY}:record_run", "context": self.context.name}
         self.cluster.ask("PUT", with_query(f"/schedules/{self.context.name}", every=f"{rows.EVERY}s", **job))
 

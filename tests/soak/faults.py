@@ -1,4 +1,4 @@
-"""Injects the drills' faults in random order, each during a backup, and rotates the secret between them.
+"""Injects the drills' faults in random order, each during a backup and an event of the team. Rotates the secret between them.
 
 Only one server is ever killed or frozen, and no driver of the steady context.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from random import Random
 
@@ -17,19 +17,32 @@ from jobserver.drills.checker import judged
 from jobserver.drills.cluster import with_query
 from jobserver.drills.nemesis import Nemesis
 from jobserver.drills.play import unknown_on_error
-from jobserver.model.drills import Check, Fault, Verdict
+from jobserver.faults.outage import frozen
+from jobserver.local.processes import Child
+from jobserver.model.drills import Check, Verdict
 from tests.soak.backups import Backups
 from tests.soak.clients import Clients
 from tests.soak.rotation import Rotation
+from tests.soak.story.team import Team
 
 OF_OWNER = ("kill-server", "kill-both", "freeze-server", "freeze-both")
-OTHERS = ("kill-driver", "kill-standby", "switchover", "cut-servers", "kill-zookeeper", "freeze-database")
+OTHERS = (
+    "kill-driver",
+    "kill-standby",
+    "switchover",
+    "cut-servers",
+    "kill-zookeeper",
+    "freeze-database",
+    "freeze-store",
+)
 FIRST = "kill-driver"
 """Even the shortest run has a failover to a hot standby."""
 PAUSE = 100.0
 """The mean time between a recovery and the next fault, in seconds. A short run uses a twelfth of its duration."""
 MAX_DELAY = 4.0
 """A fault follows the start of its backup by up to this many seconds, so that it can hit any stage of the backup."""
+MAX_EVENT_DELAY = 1.0
+"""Likewise for the statements of an event."""
 SHORT_OUTAGE = 8.0
 """The duration of a fault that does not need to cause a takeover, in seconds."""
 GRACE = "60s"
@@ -50,13 +63,17 @@ class Faults:
     random: Random
     backups: Backups
     rotation: Rotation
+    team: Team
     periods: list[tuple[float, float]] = field(default_factory=list)
     failed: list[Check] = field(default_factory=list)
     _injected: int = 0
     _hot_takeovers: int = 0
 
     def inject(self, seconds: float, stopped: Callable[[float], bool]) -> None:
-        """Injects faults until `stopped` returns true, but at least one after the rotation. The run lasts `seconds`."""
+        """Injects faults until `stopped` returns true, and then one more. The run lasts `seconds`.
+
+        The last one follows the rotation and all of the team's statements, so its backup must contain them.
+        """
         begun, pause = time.monotonic(), min(PAUSE, seconds / 12)
         shuffled = catalog.schedule(catalog.named([*OF_OWNER, *OTHERS]), None, self.random)
         for drill in itertools.chain(catalog.named([FIRST]), (drill for _, drill in shuffled)):
@@ -65,9 +82,12 @@ class Faults:
             if self.rotation.is_due(progress):
                 with self.backups.running():
                     self.rotation.advance(progress)
-            elif is_over:
+            if is_over:
+                self.team.has_finished.wait()
+            with nullcontext(lambda: None) if is_over else self.team.next_event() as start_event:
+                self._inject(drill, start_event)
+            if is_over:
                 return
-            self._inject(drill)
 
     def checks(self) -> list[Check]:
         """The checks of all recoveries, and of the use of hot standbys."""
@@ -78,7 +98,7 @@ class Faults:
             judged("hot standbys", hot, [hot] * (not self._hot_takeovers)),
         ]
 
-    def _inject(self, drill: catalog.Drill) -> None:
+    def _inject(self, drill: catalog.Drill, start_event: Callable[[], None]) -> None:
         target = self.target
         outage = target.cluster.faults(self.victim)["seconds"] if drill.name in OF_OWNER else SHORT_OUTAGE
         nemesis = Nemesis(target.cluster, target.context, target.jobs, self.random, outage)
@@ -87,6 +107,8 @@ class Faults:
             self._prepare(drill, nemesis)
             with self.backups.running():
                 time.sleep(self.random.uniform(0.0, MAX_DELAY))
+                start_event()
+                time.sleep(self.random.uniform(0.0, MAX_EVENT_DELAY))
                 with self._period():
                     self._strike(drill, nemesis)
                     checks += target.stream.check([])
@@ -119,14 +141,20 @@ class Faults:
         with self._period():
             self.target.cluster.send(self.victim, "POST", path)
 
+    def _dependencies(self) -> dict[str, list[Child]]:
+        site = self.backups.site
+        return {"freeze-database": [site.database.child], "freeze-store": list(site.hadoop.daemons.values())}
+
     def _strike(self, drill: catalog.Drill, nemesis: Nemesis) -> None:
         before, begun = nemesis.poll(), time.monotonic()
         assert drill.name not in OF_OWNER or before.owner == self.victim, before
         self._injected += 1
         if drill.name == "switchover":
             self.target.context.switchover(GRACE)
-        elif drill.needs is Fault.FREEZE_DATABASE:  # the drill's own check needs more frequent queries
-            nemesis.take_away(drill.needs, "database frozen for {seconds}")
+        elif processes := self._dependencies().get(drill.name):  # the servers' user may not signal these
+            with frozen(one.id for one in processes):
+                time.sleep(SHORT_OUTAGE)
+            nemesis.went_on(before)
         else:
             drill.strike(nemesis)
         after = nemesis.heal()

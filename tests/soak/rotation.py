@@ -8,12 +8,10 @@ import time
 from jobserver.client.core import Send
 from jobserver.drills.checker import judged
 from jobserver.drills.cluster import Cluster
-from jobserver.local.layout import write_atomically
-from jobserver.local.up import LocalCluster
 from jobserver.model.drills import Check
 from jobserver.model.errors import Unavailable
 from jobserver.peers.http import SECRET_HEADER
-from tests.soak import commands
+from tests.soak.site import Site
 
 DUE = (0.2, 0.3, 0.4)
 """The share of the run after which each step is due. Faults and backups happen between the steps."""
@@ -22,8 +20,8 @@ DUE = (0.2, 0.3, 0.4)
 class Rotation:
     """One rotation. Its commands are sent to the server at `url`."""
 
-    def __init__(self, local: LocalCluster, cluster: Cluster, url: str) -> None:
-        self._file, self._cluster, self._url = local.layout.secret, cluster, url
+    def __init__(self, site: Site, cluster: Cluster, url: str) -> None:
+        self._site, self._file, self._cluster, self._url = site, site.layout.secret, cluster, url
         self._old, self._new = old, new = self._file.read_text().strip(), secrets.token_hex(32)
         steps = [
             (f"{old}\nalso-accept: {new}\n", "status"),
@@ -44,13 +42,13 @@ class Rotation:
 
     def _perform(self, text: str, command: str) -> None:
         def ready() -> bool:
-            done = commands.jobserver("secret", command, self._file, "--url", self._url)
+            done = self._site.command("secret", command, self._file, "--url", self._url)
             print(f"{time.strftime('%X')} secret {command}: {done.stdout.strip()}", flush=True)
             if done.returncode:
                 raise Unavailable(done.stdout + done.stderr)
             return True
 
-        write_atomically(self._file, text)
+        self._site.write_secret(text)
         self._cluster.until(f"`jobserver secret {command}` to print Ready", ready)
 
     def check(self) -> Check:

@@ -18,10 +18,11 @@ import psutil
 from jobserver.drills.checker import Operation
 from jobserver.local.layout import read_driver
 from jobserver.local.processes import alive
-from jobserver.local.up import LocalCluster, healthy
+from jobserver.local.up import healthy
 from tests.mariadb import Databases
 from tests.soak import growth
 from tests.soak.clients import Clients, Standby, run
+from tests.soak.site import Site
 
 MEMORY, HEAP, THREADS, FILES = "resident memory (MB)", "live heap (MB)", "threads", "open files"
 DISK, LATENCY, PROCESSES, EXPIRED = "disk use (MB)", "latency (ms)", "child processes", "expired records"
@@ -34,8 +35,8 @@ LONG_LIVED = 120.0
 OVERDUE = growth.RETENTION + 180
 """The age in seconds at which three cleanups have missed a record or a directory."""
 MEGABYTE = 1e6
-GC_LOG = "gc-{pid}.log"
-"""The name of the log of a steady JVM's garbage collector, in the output directory."""
+STEADY_TEAM, GC_LOG = "risk", "gc-{pid}.log"
+"""The team of the steady context, and the log of a JVM's garbage collector in the home of that team's user."""
 SPARK_POOLS = ("block-manager-", "QueryStageCreat", "ResultQueryStag", "shuffle-exchang", "broadcast-excha")
 """Spark's bounded thread pools whose size follows the last minute's throughput. Linux truncates names to 15 characters."""
 
@@ -50,7 +51,7 @@ class Sampler:
 
     def __init__(
         self,
-        local: LocalCluster,
+        local: Site,
         database: Databases,
         contexts: Sequence[Clients],
         replica: Standby,
@@ -58,9 +59,12 @@ class Sampler:
     ) -> None:
         self._local, self._database = local, database
         self._steady, self._contexts, self._sessions = contexts[0], contexts, sessions
-        found = json.loads(
-            (local.layout.drivers(replica.server) / replica.driver / "driver.json").read_text()
+        [file] = (
+            one
+            for top in local.driver_folders(replica.server)
+            for one in top.glob(f"{replica.driver}/driver.json")
         )
+        found = json.loads(file.read_text())
         self._replica_jvm = found["jvm_pid"]
         self._drivers = {"steady": self._steady.context.place().driver, "steady replica": found["pid"]}
         self._last = self._begun = time.monotonic()
@@ -72,16 +76,16 @@ class Sampler:
             while not stopped(INTERVAL):
                 readings = [*self._of_processes(), *self._of_disks(), *self._of_clients()]
                 if count % HEAP_EVERY == 0:
-                    readings += self._of_heaps(file.parent)
+                    readings += self._of_heaps()
                 print(
                     json.dumps({"seconds": time.monotonic() - self._begun, "readings": readings}), file=output
                 )
                 count += 1
 
-    def _of_heaps(self, output: Path) -> Iterator[Reading]:
+    def _of_heaps(self) -> Iterator[Reading]:
         yield HEAP, "steady JVM", run(self._steady.context, "live_heap") / MEGABYTE
         # A replica runs no job code, so the log of Spark's periodic full collections has to show its heap.
-        log = (output / GC_LOG.format(pid=self._replica_jvm)).read_text()
+        log = (self._local.users.home(STEADY_TEAM) / GC_LOG.format(pid=self._replica_jvm)).read_text()
         for size in re.findall(r"Pause Full \(System\.gc\(\)\) \d+M->(\d+)M", log)[-1:]:
             yield HEAP, "steady replica JVM", int(size) * 2**20 / MEGABYTE
 
@@ -91,6 +95,7 @@ class Sampler:
         assert local.database
         pids = {name: child.id.pid for name, child in local.servers.items()}
         pids |= {"ZooKeeper": local.zookeeper.child.id.pid, "MariaDB": local.database.child.id.pid}
+        pids |= {name: child.id.pid for name, child in local.hadoop.daemons.items()}
         for context in self._steady.cluster.read("/cluster")["contexts"]:
             if driver := context["driver"]:
                 name = "steady" if context["id"] == self._steady.context.id else "faulty"
@@ -114,18 +119,21 @@ class Sampler:
 
     def _of_disks(self) -> Iterator[Reading]:
         layout = self._local.layout
-        drivers = {file.parent: read_driver(file) for file in layout.driver_files()}
+        folders = {name: self._local.driver_folders(name) for name in self._local.servers}
+        files = (file for top in itertools.chain(*folders.values()) for file in top.glob("*/driver.json"))
+        drivers = {file.parent: read_driver(file) for file in files}
         running = {folder: driver.pid for folder, driver in drivers.items() if driver and alive(driver)}
         for name, child in self._local.servers.items():
             # The server's log is its standard output, which whoever starts a server must rotate.
-            retained = recent_folders(layout.drivers(name), time.time())
-            yield DISK, name, _size(layout.server(name), but=[*running, *retained, child.log])
+            retained = [one for top in folders[name] for one in recent_folders(top, time.time())]
+            tops = (layout.server(name), *folders[name])
+            yield DISK, name, sum(_size(top, but=[*running, *retained, child.log]) for top in tops)
             yield DISK, f"log of {name}", child.log.stat().st_size / MEGABYTE
         for name, pid in self._drivers.items():
             yield from (
                 (DISK, f"{name} driver", _size(folder)) for folder in running if running[folder] == pid
             )
-        yield DISK, "checkpoint store", _size(Path(self._local.picture.checkpoint_root))
+        yield DISK, "checkpoint store", self._local.stored_bytes() / MEGABYTE
         yield DISK, "MariaDB", _size(layout.mariadb)
         yield DISK, "ZooKeeper", _size(layout.zookeeper)
 
@@ -137,7 +145,7 @@ class Sampler:
                 times[f"steady {one.kind}"].append(1000 * (one.ended - one.begun))
         for name in self._local.servers:
             begun = time.monotonic()
-            if healthy(self._local.url(name)):
+            if healthy(self._local.url(name), ca=self._local.ca):
                 times[name].append(1000 * (time.monotonic() - begun))
         yield from ((LATENCY, name, statistics.median(values)) for name, values in times.items())
         yield LOAD, "machine", os.getloadavg()[0] / len(os.sched_getaffinity(0))

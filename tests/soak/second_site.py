@@ -2,63 +2,61 @@
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
-from typing import Any
 
 from checkpoint.base import newest_good
+from checkpoint.domains import domain_secret
 from checkpoint.epoch import list_manifests
-from jobserver.cli.drill import reached
 from jobserver.daemon import from_settings
 from jobserver.drills import evidence
 from jobserver.drills.context import Context
 from jobserver.drills.stream_workload import Stream
-from jobserver.local.layout import Layout
-from jobserver.local.ports import free_row
-from jobserver.local.up import LocalCluster, Plan
 from jobserver.model.drills import Check
 from jobserver.settings import load
 from jobserver.settings.cluster_secret import cluster_keys
 from tests import mariadb
-from tests.soak import commands, rows
+from tests.soak import rows
 from tests.soak.backups import Backup, Backups
 from tests.soak.clients import Clients, run
+from tests.soak.site import SETTINGS, Site
+from tests.soak.story.team import Team
 
 
-def restore(backups: Backups, first: Layout, directory: Path, settings: Mapping[str, Any]) -> list[Check]:
-    """Restores the newest backup. The site `first` must be stopped, and only its current secret is used."""
-    site, backup, contexts = Layout(directory), backups.created[-1], backups.contexts
-    store = first.root / "checkpoints"
-    store.rename(store.with_suffix(".lost"))  # a path that still leads there must fail
-    directory.mkdir()
-    shutil.copy(first.secret, site.secret)
+def restore(backups: Backups, team: Team) -> Iterator[Check]:
+    """Restores the newest backup. The first site must be stopped, and only its current secret is used."""
+    first, backup = backups.site, backups.created[-1]
+    # A path that still leads to the first store must fail.
+    first.hadoop.webhdfs("PUT", first.hdfs_store, f"op=RENAME&destination={first.hdfs_store}.lost")
     streamed: dict[str, int] = {}
 
     def fill(_database_url: str) -> None:
-        config = site.settings_file("s1")
-        ids = commands.backup(config, "restore", backups.target, "--backup", backup.id)["contexts"]
-        streamed.update({name: _streamed_rows(config, one) for name, one in ids.items()})
+        site.hand_over()
+        ids = site.backup("restore", backups.target, "--backup", backup.id)["contexts"]
+        for one in backups.contexts:
+            streamed[one.context.name] = _streamed_rows(site, one.team, ids[one.context.name])
 
-    without_standbys = {**settings, "ha": {**settings["ha"], "hot_limit": 0}, "retention": {}}
-    plan = Plan(directory, 2, free_row(2), without_standbys, mysql=True)
-    with LocalCluster(plan, prepare_database=fill) as local:
-        cluster = reached([local.url("s1")], contexts[0].cluster.patience)
-        states = dict(mariadb.of_server(local.database).run("SELECT id, state FROM jobserver.jobs"))
-        return [
-            replace(check, name=f"restored {name}: {check.name}")
-            for clients in contexts
-            for name in [clients.context.name]
-            for check in _compare(clients, Context(cluster, name), backup, states, streamed[name])
-        ]
+    without_standbys = {"ha": {**SETTINGS["ha"], "hot_limit": 0}, "retention": {}}
+    site = Site(first.users, first.hadoop, "restored", without_standbys, prepare_database=fill)
+    site.write_secret(first.layout.secret.read_text())
+    with site:
+        states = dict(mariadb.of_server(site.database).run("SELECT id, state FROM jobserver.jobs"))
+        for clients in backups.contexts:
+            context = Context(site.client(team=clients.team), clients.context.name)
+            for check in _compare(clients, context, backup, states, streamed[context.name]):
+                yield replace(check, name=f"restored {context.name}: {check.name}")
+        team.connect(site, "s1")
+        yield from (replace(check, name=f"restored {check.name}") for check in team.check_tables())
 
 
-def _streamed_rows(config: Path, context_id: str) -> int:
+def _streamed_rows(site: Site, domain: str, context_id: str) -> int:
     """Reads the manifest before any server starts, because the restarted stream would generate lost rows again."""
-    settings = load(config)
-    files = from_settings.checkpoint_files(settings)
-    base = newest_good(files, context_id, list_manifests(files, context_id), cluster_keys(settings))
+    settings = load(site.layout.settings_file("s1"))
+    files, keys = (
+        from_settings.checkpoint_files(settings, domain),
+        domain_secret(cluster_keys(settings), domain),
+    )
+    base = newest_good(files, context_id, list_manifests(files, context_id), keys)
     return base.objects["drill_events"].rows or 0
 
 

@@ -15,6 +15,7 @@ from typing import Any
 import pyarrow
 
 from jobserver.client.core import JSON
+from jobserver.client.sync import trusting
 from jobserver.drills import checker, jobs
 from jobserver.drills.checker import Operation, judged
 from jobserver.drills.cluster import Cluster
@@ -22,7 +23,9 @@ from jobserver.model.drills import Check
 from jobserver.protocols.connect import messages
 from tests.fakes.hive_client import HiveClient
 from tests.fakes.spark_connect import ROWS, Client, plan_of
+from tests.isolation.cluster import As
 from tests.soak import growth
+from tests.soak.site import Site
 
 PAUSE = 5.0
 """Seconds between two sessions that read a named DataFrame."""
@@ -41,12 +44,13 @@ Stopped = Callable[[float], bool]
 
 @dataclass(slots=True)
 class Sessions:
-    """The sessions of one context. Livy's requests go to any server of `cluster`, and the others to `url` and `connect_port`."""
+    """The sessions of one user. Livy's requests go to any server of `cluster`, and the others to `server`."""
 
     cluster: Cluster
     context: str
-    url: str
-    connect_port: int
+    site: Site
+    server: str
+    user: str
     history: list[Operation] = field(default_factory=list)
 
     def repeat(self, stopped: Stopped) -> None:
@@ -105,14 +109,18 @@ class Sessions:
             self.cluster.ask("DELETE", session)
 
     async def _jdbc(self, query: str) -> Any:
-        client = await HiveClient(f"{self.url}/jdbc/{self.context}").open()
+        url = f"{self.site.url(self.server)}/jdbc/{self.context}"
+        client = await HiveClient(url, As(self.site, self.user).login, tls=trusting(self.site.ca)).open()
         try:
             return (await client.rows(query))[0][0]
         finally:
             await client.call("CloseSession", {1: client.session})
 
     async def _connect(self, query: str) -> Any:
-        client = Client(self.connect_port, context=self.context)
+        tls, login = trusting(self.site.ca), As(self.site, self.user).login["Authorization"]
+        tls.set_alpn_protocols(["h2"])
+        client = Client(self.site.connect_ports[self.server], tls, context=self.context, authorization=login)
+        client.timeout = self.cluster.patience
         try:
             responses = await client.call(messages.EXECUTE, plan_of(query))
         finally:

@@ -11,7 +11,7 @@ import pwd
 import re
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from jobserver.local.ports import LOOPBACK, busy_ports, free_ports
@@ -39,16 +39,19 @@ def _program(name: str) -> list[str]:
 
 
 class Nginx:
-    """Logs the requests for `/SITE` in `SITE/access.log` below `folder`."""
+    """Logs the requests for `/SITE` and its pages in `SITE/access.log` below `folder`."""
 
     def __init__(self, folder: Path, port: int) -> None:
         self.folder, self._port, self._rotated_at = folder, port, 0
 
     def request(self, site: str, number: int) -> None:
+        self.get(f"/{site}?n={number}", {})
+
+    def get(self, target: str, headers: Mapping[str, bytes]) -> None:
         """Returns once the request is logged: the only worker does that before it handles the next one."""
         with contextlib.closing(http.client.HTTPConnection(LOOPBACK, self._port, timeout=60)) as connection:
-            for path in f"/{site}?n={number}", "/":
-                connection.request("GET", path)
+            for path in target, "/":
+                connection.request("GET", path, headers=headers)
                 assert connection.getresponse().read() == b"ok"
 
     def rotate(self) -> None:
@@ -73,7 +76,7 @@ def nginx(folder: Path) -> Iterator[Nginx]:
         (folder / site / "old").mkdir(parents=True)
         (folder / site).chmod(0o755)  # logrotate refuses a folder that others can write
         log = folder / site / "access.log"
-        locations += f"location = /{site} {{ access_log {log}; return 200 ok; }}\n"
+        locations += f"location /{site} {{ access_log {log}; return 200 ok; }}\n"
         reopen = ("create", "postrotate", f"kill -USR1 $(cat {folder}/nginx.pid)", "endscript")
         lines = ("rotate 100", *directives, *(() if "copytruncate" in directives else reopen))
         stanzas += "\n".join([f"{log} {{", *lines, "}\n"])

@@ -1,0 +1,60 @@
+"""Computes the expected tables in DuckDB from the client's record, and compares them. It gets nothing from the cluster."""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from collections.abc import Sequence
+from datetime import date
+from typing import Any
+
+import duckdb
+import pyarrow
+
+from jobserver.drills.checker import Operation, judged
+from jobserver.model.drills import Check
+from tests.soak.story.visitors import PROBE, Visit
+
+Rows = Sequence[Sequence[Any]]
+TABLES = {
+    "requests": "from recent",
+    "pages": "from pages",
+    "refunds": "from refunds",
+    "daily": "select day, path, count(*), sum(n), sum(amount), count(distinct visitor) from requests group by all",
+    "by_team": "select team, day, count(*), sum(amount) from recent join pages using (path) group by all",
+    "marts.revenue": "select team, sum(amount) from recent join pages using (path) group by all",
+    "marts.days": "select day, count(*), sum(amount) from requests group by all",
+}
+"""DuckDB's query for each table. No row expires from DuckDB's `requests`."""
+
+
+def expected(visits: Sequence[Visit], changes: Sequence[str], oldest: date) -> dict[str, Rows]:
+    """The rows of `TABLES` after the statements `changes`. The days before `oldest` have expired."""
+    with duckdb.connect(config={"autoinstall_known_extensions": False}) as database:
+        database.from_arrow(pyarrow.Table.from_pylist([one._asdict() for one in visits])).create("requests")
+        for statement in changes:
+            database.execute(statement)
+        database.execute(f"create view recent as from requests where day >= '{oldest}'")
+        return {name: database.execute(query).fetchall() for name, query in TABLES.items()}
+
+
+def compare(name: str, found: Rows, wanted: Rows) -> Check:
+    """`found` holds the rows of a JSON response, in which dates are text."""
+    ours = Counter(map(tuple, found))
+    theirs = Counter(tuple(str(one) if isinstance(one, date) else one for one in row) for row in wanted)
+    failed = [f"the row {row} is missing" for row in theirs - ours]
+    failed += [f"the row {row} is unexpected" for row in ours - theirs]
+    return judged(name, f"its {len(found)} rows equal DuckDB's", failed, ["it is empty"] * (not wanted))
+
+
+def dashboard(name: str, reads: Sequence[Operation], visits: Sequence[Visit]) -> Check:
+    """One client's `reads` count and sum the probes. Each must see the first ones once, and no fewer than before."""
+    sums = dict(enumerate(itertools.accumulate(one.n for one in visits if one.path == PROBE), 1))
+    failed, counts = [f"{one} failed with {one.error}" for one in reads if not one.acknowledged], [0]
+    for one in (one for one in reads if one.acknowledged):
+        [[count, total]] = one.result["rows"]
+        failed += [f"{one} saw {count} probes with the sum {total}"] * (sums.get(count, -1) != total)
+        failed += [f"{one} saw {count} probes after {counts[-1]}"] * ((count or 0) < counts[-1])
+        counts.append(count or 0)
+    good = f"{len(reads)} queries were correct, and saw {len(set(counts)) - 1} versions of the view"
+    return judged(name, good, failed, ["it saw no change"] * (len(set(counts)) < 3))

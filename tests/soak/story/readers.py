@@ -1,0 +1,73 @@
+"""The programs that read the team's tables: a dbt project, and a dashboard that uses REST and Hive's JDBC driver."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import time
+from collections.abc import Callable
+from importlib.resources import files
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from jobserver.drills.checker import Operation
+from jobserver.drills.workload import Task
+from jobserver.model.drills import CONTEXT
+from tests.clients import environments
+from tests.clients.test_dbt import PROJECT, thrift_target, write_files
+from tests.clients.test_jdbc import talking
+from tests.isolation.cluster import MEMBERS, PASSWORD
+from tests.soak.site import PATIENCE, Site
+from tests.soak.story.visitors import PROBE
+
+TEAM = "sales"
+USER = MEMBERS[TEAM]
+MODELS = {
+    "dbt_project.yml": PROJECT["dbt_project.yml"],
+    "macros/jobserver.sql": (files("jobserver.client") / "dbt_macros.sql").read_text(),
+    "models/revenue.sql": "{{ config(materialized='table') }} "
+    "select team, sum(amount) as amount from default.by_team group by team",
+    "models/days.sql": "{{ config(materialized='incremental', incremental_strategy='merge', unique_key='day') }} "
+    "select day, sum(hits) as hits, sum(amount) as amount from default.daily group by day",
+    "tests/unique_days.sql": "select day from {{ ref('days') }} group by day having count(*) > 1",
+}
+QUERY = f"select sum(hits), sum(numbers) from daily where path = '{PROBE}'"
+OVER_REST = Task("dashboard", {"context": CONTEXT}, lambda _: {"sql": QUERY}, lambda _: {})
+REFRESH = 10.0
+"""Seconds between a dashboard's queries."""
+
+
+def dbt_build(site: Site, server: str) -> None:
+    """Runs `dbt build` over the binary JDBC port. Raises RuntimeError."""
+    (folder := site.users.folder / "dbt").mkdir(exist_ok=True)
+    target = thrift_target(site.thrift_ports[server], CONTEXT, "marts")
+    write_files(folder, target | {"user": USER, "password": PASSWORD, "use_ssl": True}, MODELS)
+    done = subprocess.run(
+        [environments.program("dbt", "dbt"), "build", "--no-use-colors"],
+        cwd=folder,
+        env={**os.environ, "DO_NOT_TRACK": "1"},
+        capture_output=True,
+        text=True,
+        timeout=2 * PATIENCE,
+        check=False,
+    )
+    if done.returncode:
+        raise RuntimeError(f"`dbt build` failed: {done.stdout[-3000:]} {done.stderr[-1000:]}")
+
+
+def over_jdbc(site: Site, server: str, history: list[Operation], stopped: Callable[[float], bool]) -> None:
+    """Repeats the dashboard's query on one connection, without retries, until `stopped` returns true."""
+    trusted, address = site.users.folder / "trusted.p12", urlsplit(site.url(server)).netloc
+    keytool = ["keytool", "-importcert", "-noprompt", "-keystore", trusted, "-storepass", PASSWORD]
+    subprocess.run([*keytool, "-file", site.ca], check=True, capture_output=True)
+    url = f"jdbc:hive2://{address}/default;transportMode=http;httpPath=jdbc/{CONTEXT}"
+    url += f";ssl=true;sslTrustStore={trusted};trustStorePassword={PASSWORD}"
+    program = Path(environments.__file__).with_name("HiveJdbc.java")
+    with talking([program, url, USER, PASSWORD], site.users.folder) as ask:
+        while not stopped(REFRESH):
+            begun, text = time.monotonic(), ask(QUERY)
+            outcome = ({"rows": json.loads(text)}, None) if text.startswith("[[") else (None, text)
+            history.append(
+                Operation(len(history), "JDBC", True, {}, begun, time.monotonic(), "JDBC", *outcome)
+            )

@@ -1,0 +1,201 @@
+"""The team's tables and its changes to them. Every statement has the default options, and must succeed whatever fails."""
+
+from __future__ import annotations
+
+import itertools
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from datetime import timedelta
+from functools import partial
+from random import Random
+from typing import Any
+
+from jobserver.client import Credentials, JobClient, Work
+from jobserver.drills.checker import judged
+from jobserver.model.drills import CONTEXT, Check
+from jobserver.model.errors import Unavailable
+from tests.isolation.cluster import PASSWORD
+from tests.soak.site import PATIENCE, Site
+from tests.soak.story import oracle, readers
+from tests.soak.story.visitors import DAYS, PATHS, RETAINED_DAYS, SITE, Visitors
+
+REQUESTS = """create or refresh streaming table requests tblproperties ('retention' = '{days}d') as
+    select bigint(q['n']) as n, remote_user as visitor, path, user_agent as agent, date(q['day']) as day,
+      bigint(q['amount']) as amount {more}
+    from (select *, str_to_map(query, '&', '=') as q from stream read_files('file://{logs}', format => 'access_log'))"""
+VIEWS = (
+    """create materialized view daily tblproperties ('retention' = 'forever') as
+    select day, path, count(*) as hits, sum(n) as numbers, sum(amount) as amount, count(distinct visitor) as visitors
+    from requests group by all""",
+    """create materialized view by_team as
+    select team, day, count(*) as hits, sum(amount) as amount from requests join pages using (path) group by all""",
+)
+MERGE = """merge into pages using (select replace('{path}', '~', chr(39)) as path, 'team{team}' as team) as new
+    on pages.path = new.path
+    when matched then update set team = new.team, revision = pages.revision + 1
+    when not matched then insert (path, team, revision) values (new.path, new.team, 1)"""
+"""A repeated statement would show in `revision`. DuckDB and Spark escape an apostrophe differently, so `~` stands for it."""
+HISTORY_REMAINS = "the table daily__history keeps the contribution of expired rows"
+"""The only reason that `VACUUM requests` may give. The history is erased by its own statements."""
+ROUTINE, DBT_EVERY = 40.0, 3
+"""Seconds between two rounds of routine work, and the number of rounds between two runs of dbt."""
+
+
+class Team:
+    """Works through `server`, which stays alive. `changes` holds the acknowledged statements, which DuckDB repeats.
+
+    A change of `requests` names only rows that have arrived, so its effect does not depend on the stream's progress.
+    """
+
+    def __init__(self, site: Site, server: str, visitors: Visitors, random: Random) -> None:
+        self._visitors, self._random = visitors, random
+        self.changes: list[str] = []
+        self._events = itertools.chain(
+            [self._add_columns], itertools.cycle([self._erase_user, self._correct_day, self._drop_table])
+        )
+        self._happened: list[str] = []
+        self._working, self._builds = threading.Lock(), 0
+        self.has_finished = threading.Event()
+        self.connect(site, server)
+
+    def connect(self, site: Site, server: str) -> None:
+        self._site, self._server, self._until = site, server, partial(site.client().until, pause=2.0)
+        login = Credentials(readers.USER, PASSWORD)
+        self._client = JobClient(
+            list(map(site.url, site.servers)), patience=PATIENCE, credentials=login, ca=site.ca
+        )
+
+    def create_tables(self) -> None:
+        self._define_requests()
+        self._change("create table pages (path string, team string, revision int)")
+        self._change("insert into pages values " + ", ".join(f"('{path}', 'team0', 1)" for path in PATHS[:3]))
+        self._change("create table refunds (id int, amount int)")
+        for view in VIEWS:
+            self._sql(view)
+        self._maintain()
+        self._catch_up()
+
+    def work(self, stopped: Callable[[float], bool]) -> None:
+        """Rotates the log, changes the small tables and runs dbt, until `stopped` returns true."""
+        try:
+            for turn in itertools.takewhile(lambda _: not stopped(ROUTINE), itertools.count()):
+                with ThreadPoolExecutor(1) as pool:
+                    traffic = pool.submit(self._visitors.burst)
+                    self._visitors.server.rotate()
+                    traffic.result()
+                self._maintain()
+                if turn % DBT_EVERY == 0:
+                    readers.dbt_build(self._site, self._server)
+                    self._builds += 1
+        finally:
+            self.has_finished.set()
+
+    def _maintain(self) -> None:
+        path, team = self._random.choice(PATHS).replace("'", "~"), self._random.randrange(3)
+        with self._working:
+            self._change(MERGE.format(path=path, team=team))
+            self._change(f"insert into refunds values ({len(self.changes)}, {self._random.randrange(100)})")
+
+    # Events
+
+    @contextmanager
+    def next_event(self) -> Iterator[Callable[[], None]]:
+        """Prepares an event, and yields a function that starts its statements. Waits for them after the block."""
+        event, started = next(self._events), []
+        statements = event()
+        with ThreadPoolExecutor(1) as pool:
+            yield lambda: started.append(pool.submit(statements))
+            started[0].result()
+        self._happened.append(event.__name__.strip("_").replace("_", " "))
+        print(f"{time.strftime('%X')} {self._happened[-1]}", flush=True)
+
+    def _add_columns(self) -> Callable[[], None]:
+        def add() -> None:
+            self._define_requests(", q['campaign'] as campaign")
+            self._visitors.campaigns += ["spring", "newsletter"]
+            with self._working:
+                self._change("alter table pages add column public boolean default true")
+
+        return add
+
+    def _erase_user(self) -> Callable[[], None]:
+        user = self._visitors.close_account()
+        self._catch_up()
+
+        def erase() -> None:
+            self._change(f"delete from requests where visitor = '{user}'")
+            self._sql(f"delete from daily__history where visitor = '{user}'")
+            for table in (
+                "requests",
+                "daily__history",
+            ):  # as the manual says, repeat it until a backup has ended
+                self._until(f"the erasure of {table}", partial(self._vacuum, table))
+
+        return erase
+
+    def _vacuum(self, table: str) -> bool:
+        [[_, erased, reason]] = self._sql(f"vacuum {table}")
+        if not erased and reason != HISTORY_REMAINS:
+            raise Unavailable(reason)
+        return True
+
+    def _correct_day(self) -> Callable[[], None]:
+        day, arrived = self._visitors.today - timedelta(self._random.randrange(DAYS)), self._catch_up()
+        return partial(
+            self._change, f"update requests set amount = amount + 7 where day = '{day}' and n < {arrived}"
+        )
+
+    def _drop_table(self) -> Callable[[], None]:
+        def drop() -> None:
+            with self._working:
+                self._sql("drop table refunds")
+                assert not self._sql("show tables like 'refunds'")
+                self._sql("undrop table refunds")
+
+        return drop
+
+    # Checks
+
+    def check_events(self) -> Check:
+        counts = {event: self._happened.count(event) for event in self._happened}
+        seen = f"{len(self._visitors.visits)} requests, {len(self.changes)} changes, {self._builds} dbt builds, {counts}"
+        return judged("story", seen, unknown=[f"not every event has happened: {seen}"] * (len(counts) < 4))
+
+    def check_tables(self) -> Iterator[Check]:
+        """Waits for the stream and the expiry of rows, runs dbt, and compares every table. The visitors must have stopped."""
+        self._catch_up()
+        oldest = self._visitors.today - timedelta(RETAINED_DAYS)
+        self._until(
+            "rows to expire", lambda: not self._sql(f"select n from requests where day < '{oldest}' limit 1")
+        )
+        readers.dbt_build(self._site, self._server)
+        for name, rows in oracle.expected(self._visitors.visits, self.changes, oldest).items():
+            yield oracle.compare(f"table {name}", self._sql(f"select * from {name}", limit="all"), rows)
+        shown = self._result("show streaming tables")
+        stream = dict(zip((one["name"] for one in shown["schema"]), *shown["rows"], strict=True))
+        problems = [str(stream)] * any(stream[key] for key in ("error", "lost", "ambiguous", "malformed"))
+        yield judged("log files", "the stream has reported no problem", problems)
+
+    def _catch_up(self) -> int:
+        """Sends a burst, and waits until the table has its last request. Returns the number of that request."""
+        last = self._visitors.burst()
+        self._until("the stream", lambda: self._sql(f"select n from requests where n = {last}"))
+        return last
+
+    def _define_requests(self, more: str = "") -> None:
+        self._sql(REQUESTS.format(days=RETAINED_DAYS, more=more, logs=self._visitors.server.folder / SITE))
+
+    def _change(self, statement: str) -> None:
+        self._sql(statement)
+        self.changes.append(statement)
+
+    def _sql(self, statement: str, **parameters: str) -> oracle.Rows:
+        return self._result(statement, **parameters)["rows"]
+
+    def _result(self, statement: str, **parameters: str) -> Any:
+        job = self._client.run(Work(sql=statement, context=CONTEXT, parameters=parameters), seconds=PATIENCE)
+        assert job.status == "FINISHED", f"{statement}: {job.error}"
+        return job.value

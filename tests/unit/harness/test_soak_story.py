@@ -1,0 +1,58 @@
+"""The soak test's expected tables, and its verdicts on the team's tables and dashboard."""
+
+from datetime import date
+
+import pytest
+
+from jobserver.drills.checker import Operation
+from jobserver.model.drills import Verdict
+from tests.soak.story import oracle
+from tests.soak.story.team import MERGE
+from tests.soak.story.visitors import PROBE, Visit
+
+EXPIRED, TODAY = date(2026, 12, 1), date(2027, 1, 3)
+
+
+def test_expired_rows_count_only_in_the_history_and_erased_ones_nowhere():
+    visits = [
+        Visit(n, user, "/it's", None, day, 10, None)
+        for n, (user, day) in enumerate([("a", EXPIRED), ("b", EXPIRED), ("a", TODAY), ("b", TODAY)])
+    ]
+    changes = [
+        "create table refunds (id int)",
+        "create table pages (path string, team string, revision int)",
+        *(MERGE.format(path="/it~s", team=team) for team in (1, 2)),
+        "alter table pages add column public boolean default true",
+        "delete from requests where visitor = 'a'",
+    ]
+    tables = oracle.expected(visits, changes, date(2027, 1, 1))
+    assert tables["requests"] == [visits[3]]
+    assert tables["pages"] == [("/it's", "team2", 2, True)]
+    assert tables["marts.revenue"] == [("team2", 10)]
+    assert sorted(tables["marts.days"]) == [(EXPIRED, 1, 10), (TODAY, 1, 10)]
+
+
+@pytest.mark.parametrize(
+    ("amounts", "verdict"),
+    [([2, 1], Verdict.OK), ([1], Verdict.FAILED), ([1, 2, 2], Verdict.FAILED), ([1, 3], Verdict.FAILED)],
+)
+def test_a_lost_repeated_or_changed_row_fails(amounts, verdict):
+    found = [["2027-01-03", amount] for amount in amounts]
+    assert oracle.compare("table", found, [(TODAY, 1), (TODAY, 2)]).verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("second", "verdict"),
+    [
+        ([3, 70], Verdict.OK),
+        ([2, 30], Verdict.UNKNOWN),
+        ([1, 10], Verdict.FAILED),
+        ([2, 50], Verdict.FAILED),
+        ([3, 50], Verdict.FAILED),
+        ([None, None], Verdict.FAILED),
+    ],
+)
+def test_a_dashboard_must_advance_without_gaps_or_repeats(second, verdict):
+    visits = [Visit(n, None, PROBE, None, TODAY, 0, None) for n in (10, 20, 40)]
+    reads = [Operation(0, "JDBC", True, {}, 0, 1, "job", {"rows": [row]}) for row in ([2, 30], second)]
+    assert oracle.dashboard("dashboard", reads, visits).verdict is verdict
