@@ -154,7 +154,7 @@ async function read({ context, session }, wake) {
 function askDrop({ context, session }, { catalog, schema, name, type, object }, dropped) {
   confirm({
     title: `Drop ${name}?`,
-    body: h("p", `${name} is permanently deleted ${schema === "" ? "from this tab's session" : `for all users of ${context}`}.`),
+    body: h("p", `${name} is deleted ${schema === "" ? "from this tab's session" : `for all users of ${context}`}.`),
     verb: "Drop",
     danger: true,
     async act() {
