@@ -12,6 +12,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
@@ -19,6 +20,7 @@ from typing import IO, Any
 import jobserver
 from jobserver.client.sync import connection_to, trusting
 from jobserver.jars.locations import archive_cache
+from jobserver.jvm.build import driver_jar
 from jobserver.local import certificates, class_archive
 from jobserver.local import layout as files
 from jobserver.local.hdfs import LocalHdfs, fetch_jar
@@ -146,7 +148,8 @@ class LocalCluster:
         """Returns when every server responds. On failure, stops everything and raises LocalPartFailed or SettingsRefused."""
         self._take_directory()
         try:
-            self._start_parts()
+            with ThreadPoolExecutor(1, "compiler") as background:
+                self._start_parts(background)
         except BaseException:
             self.stop()
             raise
@@ -235,7 +238,7 @@ class LocalCluster:
             end_all(left, grace=1.0)
             self._say("Stopped the processes that an earlier `jobserver up` left running in this directory.")
 
-    def _start_parts(self) -> None:
+    def _start_parts(self, background: Executor) -> None:
         java = find_java(_java_of(self.plan.base)).command
         ports = {f"s{n + 1}": self.plan.port + n for n in range(self.plan.servers)}
         _refuse_busy(list(ports.values()))
@@ -265,6 +268,9 @@ class LocalCluster:
             )
             for server_id, port in ports.items()
         ]
+        if not self.plan.waits_for_archive:
+            # A warm driver would build the jar at low priority while the first context waits. Drivers report a failed build.
+            background.submit(driver_jar, java, settings[0].driver.archive_dir)
         self._zookeeper.launch(java)
         self._note_leftovers()
         if self.database is not None:
