@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -14,13 +15,16 @@ import pytest
 
 from tests.deployment.agents import APP, HOSTS, Agents
 from tests.deployment.releases import Release
+from tests.deployment.rollout import CONTEXT, Rollout
+from tests.integration.conftest import java, zookeeper  # noqa: F401 - fixtures
 from tests.integration.harness.live_cluster import Live
 from tests.integration.harness.load import Load
+from tests.integration.installation.test_push import Machines, machines  # noqa: F401 - fixtures
 
 ROOT = Path(__file__).parents[2]
 PREVIOUS = ROOT / "build" / os.environ.get("FROM", "")
 """The sources and the archive of the release from which the tests upgrade. `make deployment` builds it."""
-CONTEXT, BINARY = "shop", "work"
+BINARY = "work"
 PATIENCE = 60.0
 """Seconds for which a client waits for an answer; its server says by then that the job goes on."""
 PAUSE = 1.0
@@ -46,11 +50,15 @@ def slow(spark, env, config):
     return config["n"]
 """
 
-# 0.1.0 has no Scala API, so it gets a simpler upgrade test.
+UPGRADE_TESTS = {
+    "test_rolling_from_0_1_0.py": "0.1.0",
+    "test_rolling_from_0_3_0.py": "0.[23].0",
+    "test_rolling_upgrade.py": "0.[!123].0",
+    "test_rolling_back_unprepared.py": "0.[!1].0",
+}
+"""The versions from which each file upgrades, as a glob. Releases differ in their features and their rollback steps."""
 collect_ignore = [
-    "test_rolling_upgrade.py"
-    if any(PREVIOUS.glob("dist/jobserver-0.1.0-*"))
-    else "test_rolling_from_0_1_0.py"
+    file for file, versions in UPGRADE_TESTS.items() if not any(PREVIOUS.glob(f"dist/jobserver-{versions}-*"))
 ]
 
 
@@ -81,6 +89,14 @@ def before(tmp_path_factory: pytest.TempPathFactory) -> Release:
     [archive] = (PREVIOUS / "dist").iterdir()
     knows_tasks = (PREVIOUS / "jobserver" / "daemon" / "task.py").exists()
     return Release(archive, tmp_path_factory.mktemp("before"), knows_tasks)
+
+
+@pytest.fixture
+async def rollout(machines: Machines, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Rollout]:  # noqa: F811 - a fixture
+    monkeypatch.setenv("HOME", str(machines.folder))  # push.sh reads ~/.netrc
+    running = Rollout(machines, asyncio.get_running_loop())
+    yield running
+    running.end()
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -13,13 +14,13 @@ import yaml
 
 from jobserver.client import Credentials, EndedJob, JobClient, Work
 from jobserver.local.processes import end_all, identify, naming, wait_until
-from tests.deployment.conftest import CONTEXT
 from tests.deployment.releases import READY, SLOW, Release, driver_settings
 from tests.integration.harness.settings import MEMORY
 from tests.integration.installation.test_push import Machines
 
+CONTEXT = "shop"
 USER = Credentials("ann", "her-password")
-SECRET = "the-first-secret"
+SECRET, NEW_SECRET = "the-first-secret", "the-second-secret"
 
 
 class Rollout:
@@ -57,6 +58,30 @@ class Rollout:
         release.run("db", "upgrade", "--config", self.settings[0])
         self.link(release, release.home, *self.urls)
         self.push(release, release.version)
+
+    @contextmanager
+    def upgrade(self, release: Release) -> Iterator[JobClient]:
+        """Replaces the servers. The block gets a client of the first new one, which has already upgraded the schema."""
+        database, (first, *others) = ("--config", self.settings[0]), self.urls
+        for file in self.settings:
+            release.run("config", "check", file)
+        assert "has the older schema" in release.attempt("db", "check", *database)[2]
+        self.push(release, release.archive, first)
+        yield self.client_of(first)
+        self.link(release, (self.folder / first / "current").resolve(), *others)
+        self.push(release, release.version, *others)
+        release.run("db", "check", *database)
+
+    def replace_driver(self, release: Release) -> None:
+        """Servers adopt the driver of another release, so only a switchover makes their own release read the checkpoint."""
+        assert wait_until(self._has_hot_standby, READY, 1.0)
+        self.run(release, "switchover", CONTEXT)
+        assert self.job("release") == release.version
+        self.note(f"Switched to a driver of {release.version}.")
+
+    def _has_hot_standby(self) -> bool:
+        standbys = self.client.read(f"/contexts/{CONTEXT}")["standbys"]
+        return any(each["mode"] == "hot" and each.get("manifest") for each in standbys)
 
     def link(self, release: Release, unpacked: Path, *hosts: str) -> None:
         """Installs a release without unpacking it again. The hosts then also share its JVM class archive."""

@@ -15,16 +15,15 @@ from jobserver.store import schema
 from tests.deployment.conftest import CONTEXT, create_context, under_load
 from tests.deployment.releases import SLOW, Release
 from tests.deployment.test_mesos import judge, own
-from tests.integration.conftest import java, zookeeper  # noqa: F401
 from tests.integration.harness.live_cluster import Live
-from tests.integration.installation.test_push import Machines, machines  # noqa: F401
+from tests.integration.installation.test_push import Machines
 from tests.mariadb import Databases
 
 pytestmark = pytest.mark.usefixtures("python")
 
 
 @pytest.fixture
-def on_mariadb(machines: Machines, databases: Databases, before: Release) -> Iterator[Machines]:  # noqa: F811
+def on_mariadb(machines: Machines, databases: Databases, before: Release) -> Iterator[Machines]:
     """The machines, configured for a MariaDB whose tables the previous release has created."""
     url = databases.new()
     for name in machines.urls:

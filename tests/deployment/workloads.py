@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+import threading
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -87,7 +89,7 @@ class LiveData:
         self.folder, self.last, self.tables = rollout.folder / "clicks", 0, ["visits", "receipts", "clicks"]
         self._rollout = rollout
         self.folder.mkdir()
-        self._write_file()
+        _write_id(self.folder, self.last)
         rollout.job("grow")
         rollout.client.submit(
             Work("shop:ingest", ["shop"], context=CONTEXT, config={"folder": str(self.folder)})
@@ -102,7 +104,7 @@ class LiveData:
         """Adds a row to each table, checks that each has every row once, and waits for another run of the schedule."""
         earlier_run = self._last_run().get("jobId")
         self.last += 1
-        self._write_file()
+        _write_id(self.folder, self.last)
         self._rollout.sql(f"insert into visits values ({self.last}, current_timestamp())")
         self._rollout.sql(f"insert into receipts values ({self.last})")
         expected = dict.fromkeys(self.tables, self.expected)
@@ -115,12 +117,43 @@ class LiveData:
 
         assert wait_until(has_run, READY, 1.0), self._last_run()
 
-    def _write_file(self) -> None:
-        (draft := self.folder / ".draft").write_text(f'{{"id": {self.last}}}\n')
-        draft.rename(self.folder / f"{self.last}.json")
-
     def _last_run(self) -> dict[str, Any]:
         return self._rollout.client.schedule("totals")["lastRun"] or {}
+
+
+class Deliveries:
+    """The input of a streaming table: files with one ID each, from 0 to `count` - 1. Holding `pause` stops them."""
+
+    def __init__(self, folder: Path) -> None:
+        folder.mkdir()
+        self.folder, self.count, self.pause = folder, 0, threading.Lock()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Delivers a file every two seconds."""
+        stop = threading.Event()
+
+        def repeat() -> None:
+            while not stop.wait(2.0):
+                with self.pause:
+                    self.deliver()
+
+        with ThreadPoolExecutor(1) as pool:
+            delivering = pool.submit(repeat)
+            try:
+                yield
+            finally:
+                stop.set()
+            delivering.result()
+
+    def deliver(self) -> None:
+        _write_id(self.folder, self.count)
+        self.count += 1
+
+
+def _write_id(folder: Path, number: int) -> None:
+    (draft := folder / ".draft").write_text(f'{{"id": {number}}}\n')
+    draft.rename(folder / f"{number}.json")
 
 
 def ids_in(rollout: Rollout, tables: Iterable[str]) -> dict[str, list[int]]:

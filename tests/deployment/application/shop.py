@@ -81,9 +81,9 @@ def ingest(spark, env, config):
 
 
 def rewrite(spark, env, config):
-    """Stores a DataFrame again in the format of 0.2.0, as the manual's rollback steps describe."""
+    """Stores a DataFrame again in the format of an earlier release, as the manual's rollback steps describe."""
     objects, name = env.named_objects, config["name"]
-    if config["streams"]:
+    if config["via_copy"]:
         copy = objects.update("copy", lambda: objects.get(name))
         objects.destroy(name)
         objects.update(name, lambda: copy)
