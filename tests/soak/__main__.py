@@ -33,7 +33,7 @@ from random import Random
 import psutil
 
 from jobserver.cli.drill import EXIT_CODES
-from jobserver.client.core import TYPES, Refused
+from jobserver.client.core import TYPES, Send
 from jobserver.drills import context as drill_context
 from jobserver.drills import jobs as drill_jobs
 from jobserver.drills.checker import NO_ERROR, Operation, Place, judged
@@ -84,7 +84,7 @@ class Soak:
         log = local.users.home(STEADY_TEAM) / samples.GC_LOG.format(pid="%p")
         jvm = {"spark.driver.extraJavaOptions": f"{STEADY_JVM} -Xlog:gc:file={log}"}
         self._steady = Clients(local, STEADY_TEAM, "steady", STEADY | jvm, NO_ERROR)
-        faulty = Clients(local, readers.TEAM, CONTEXT, FAULTY, INTERRUPTED, slower=3)
+        faulty = Clients(local, readers.TEAM, CONTEXT, FAULTY, INTERRUPTED, slower=6)
         self._contexts = self._steady, faulty
         self._place, self._replica = self._steady.context.place(), self._steady.standby()
         self._survivor = survivor = self._place.owner
@@ -149,8 +149,12 @@ class Soak:
             print(f"Jobs of {clients.context.name}: {dict(Counter(one.kind for one in clients.history))}")
             yield from clients.check(self._database)
         yield self._isolation()
-        yield oracle.dashboard("dashboard over REST", self._over_rest.history, self._visitors.visits)
-        yield oracle.dashboard("dashboard over JDBC", self._over_jdbc, self._visitors.visits)
+        yield oracle.dashboard(
+            "dashboard over REST", self._over_rest.history, self._visitors.visits, self.team.arrivals
+        )
+        yield oracle.dashboard(
+            "dashboard over JDBC", self._over_jdbc, self._visitors.visits, self.team.arrivals
+        )
         yield self.team.check_events()
         yield from self.team.check_tables()
 
@@ -161,10 +165,11 @@ class Soak:
             failed += [f"the driver of {own.team} runs as {user}"] * (
                 user != self._local.users.name(own.team)
             )
-            with contextlib.suppress(Refused):
-                client = self._local.client(MEMBERS[other.team])
-                client.ask("POST", f"/jobs?context={own.context.name}", b'sql = "select 1"')
-                failed.append(f"{other.team} can query the context of {own.team}")
+            path = f"/jobs?context={own.context.name}"
+            query = Send(self._local.url(self._survivor), "POST", path, b'sql = "select 1"', {}, PATIENCE)
+            for team, expected in ((own.team, 202), (other.team, 403)):
+                status = self._local.client(MEMBERS[team]).exchange(query).status
+                failed += [f"{team} got {status} in the context of {own.team}"] * (status != expected)
         return judged(
             "isolation", "each team's driver runs as its user, and the other team is refused", failed
         )

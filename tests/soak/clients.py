@@ -13,6 +13,7 @@ from jobserver.drills import checker, evidence
 from jobserver.drills.checker import Operation
 from jobserver.drills.cluster import with_query
 from jobserver.drills.context import ATTEMPTS, Context
+from jobserver.drills.jobs import COMMIT_PAUSE
 from jobserver.drills.runner import NEEDED
 from jobserver.drills.stream_workload import READER, VIEW_READER, Stream
 from jobserver.drills.workload import Task, Workload, sql_task
@@ -24,8 +25,6 @@ from tests.soak.site import Site
 BINARY = "soak_jobs"
 QUERY_PAUSE, READ_PAUSE, JOB_PAUSE = 0.5, 2.0, 8.0
 """Seconds between two accelerated queries, two queries of the appended rows or of their view, and two jobs of each other kind."""
-BATCH_PAUSE = 3000
-"""Milliseconds between two batches of the stream."""
 INTERRUPTED = "interrupted after it had appended or changed rows"
 """The error of a Python job whose driver failed after its append. A SQL job must survive that."""
 
@@ -86,7 +85,7 @@ class Clients:
 
     def start(self) -> None:
         """Starts the stream and the schedule."""
-        self.stream.start(BATCH_PAUSE * self._slower)
+        self.stream.start(COMMIT_PAUSE * self._slower)
         job = {"cp": BINARY, "mainClass": f"{BINARY}:record_run", "context": self.context.name}
         self.cluster.ask("PUT", with_query(f"/schedules/{self.context.name}", every=f"{rows.EVERY}s", **job))
 

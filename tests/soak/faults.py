@@ -83,7 +83,7 @@ class Faults:
                 with self.backups.running():
                     self.rotation.advance(progress)
             if is_over:
-                self.team.has_finished.wait()
+                self.team.finish()
             with nullcontext(lambda: None) if is_over else self.team.next_event() as start_event:
                 self._inject(drill, start_event)
             if is_over:

@@ -12,7 +12,7 @@ from jobserver.daemon import from_settings
 from jobserver.drills import evidence
 from jobserver.drills.context import Context
 from jobserver.drills.stream_workload import Stream
-from jobserver.model.drills import Check
+from jobserver.model.drills import CONTEXT, Check
 from jobserver.settings import load
 from jobserver.settings.cluster_secret import cluster_keys
 from tests import mariadb
@@ -28,13 +28,13 @@ def restore(backups: Backups, team: Team) -> Iterator[Check]:
     first, backup = backups.site, backups.created[-1]
     # A path that still leads to the first store must fail.
     first.hadoop.webhdfs("PUT", first.hdfs_store, f"op=RENAME&destination={first.hdfs_store}.lost")
-    streamed: dict[str, int] = {}
+    streamed: dict[str, dict[str, int]] = {}
 
     def fill(_database_url: str) -> None:
         site.hand_over()
         ids = site.backup("restore", backups.target, "--backup", backup.id)["contexts"]
         for one in backups.contexts:
-            streamed[one.context.name] = _streamed_rows(site, one.team, ids[one.context.name])
+            streamed[one.context.name] = _stored_rows(site, one.team, ids[one.context.name])
 
     without_standbys = {"ha": {**SETTINGS["ha"], "hot_limit": 0}, "retention": {}}
     site = Site(first.users, first.hadoop, "restored", without_standbys, prepare_database=fill)
@@ -43,13 +43,16 @@ def restore(backups: Backups, team: Team) -> Iterator[Check]:
         states = dict(mariadb.of_server(site.database).run("SELECT id, state FROM jobserver.jobs"))
         for clients in backups.contexts:
             context = Context(site.client(team=clients.team), clients.context.name)
-            for check in _compare(clients, context, backup, states, streamed[context.name]):
+            for check in _compare(clients, context, backup, states, streamed[context.name]["drill_events"]):
                 yield replace(check, name=f"restored {context.name}: {check.name}")
         team.connect(site, "s1")
-        yield from (replace(check, name=f"restored {check.name}") for check in team.check_tables())
+        yield from (
+            replace(check, name=f"restored {check.name}")
+            for check in team.check_restored(streamed[CONTEXT]["requests"])
+        )
 
 
-def _streamed_rows(site: Site, domain: str, context_id: str) -> int:
+def _stored_rows(site: Site, domain: str, context_id: str) -> dict[str, int]:
     """Reads the manifest before any server starts, because the restarted stream would generate lost rows again."""
     settings = load(site.layout.settings_file("s1"))
     files, keys = (
@@ -57,7 +60,7 @@ def _streamed_rows(site: Site, domain: str, context_id: str) -> int:
         domain_secret(cluster_keys(settings), domain),
     )
     base = newest_good(files, context_id, list_manifests(files, context_id), keys)
-    return base.objects["drill_events"].rows or 0
+    return {name: one.rows or 0 for name, one in base.objects.items()}
 
 
 def _compare(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import date
 from typing import Any
 
@@ -47,14 +47,21 @@ def compare(name: str, found: Rows, wanted: Rows) -> Check:
     return judged(name, f"its {len(found)} rows equal DuckDB's", failed, ["it is empty"] * (not wanted))
 
 
-def dashboard(name: str, reads: Sequence[Operation], visits: Sequence[Visit]) -> Check:
-    """One client's `reads` count and sum the probes. Each must see the first ones once, and no fewer than before."""
-    sums = dict(enumerate(itertools.accumulate(one.n for one in visits if one.path == PROBE), 1))
+def dashboard(
+    name: str, reads: Sequence[Operation], visits: Sequence[Visit], arrivals: Mapping[int, float]
+) -> Check:
+    """One client's `reads` count and sum the probes. Each must see the first ones once, and no fewer than before.
+
+    `arrivals` has the times at which another client saw some of the probes, which later reads must include.
+    """
+    probes = [one.n for one in visits if one.path == PROBE]
+    sums = dict(enumerate(itertools.accumulate(probes), 1))
     failed, counts = [f"{one} failed with {one.error}" for one in reads if not one.acknowledged], [0]
     for one in (one for one in reads if one.acknowledged):
         [[count, total]] = one.result["rows"]
         failed += [f"{one} saw {count} probes with the sum {total}"] * (sums.get(count, -1) != total)
-        failed += [f"{one} saw {count} probes after {counts[-1]}"] * ((count or 0) < counts[-1])
+        least = max([counts[-1], *(probes.index(n) + 1 for n, at in arrivals.items() if at < one.begun)])
+        failed += [f"{one} saw {count} probes after {least}"] * ((count or 0) < least)
         counts.append(count or 0)
     good = f"{len(reads)} queries were correct, and saw {len(set(counts)) - 1} versions of the view"
     return judged(name, good, failed, ["it saw no change"] * (len(set(counts)) < 3))

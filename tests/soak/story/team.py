@@ -16,7 +16,7 @@ from typing import Any
 from jobserver.client import Credentials, JobClient, Work
 from jobserver.drills.checker import judged
 from jobserver.model.drills import CONTEXT, Check
-from jobserver.model.errors import Unavailable
+from jobserver.model.errors import TimedOut, Unavailable
 from tests.isolation.cluster import PASSWORD
 from tests.soak.site import PATIENCE, Site
 from tests.soak.story import oracle, readers
@@ -58,7 +58,11 @@ class Team:
         )
         self._happened: list[str] = []
         self._working, self._builds = threading.Lock(), 0
-        self.has_finished = threading.Event()
+        self._errors: list[str] = []
+        self._has_stopped, self._oldest = threading.Event(), visitors.today - timedelta(RETAINED_DAYS)
+        self._stored, self._marts = 0, {}
+        self.arrivals: dict[int, float] = {}
+        """The monotonic times at which the team has seen probes in the table, by request number."""
         self.connect(site, server)
 
     def connect(self, site: Site, server: str) -> None:
@@ -75,8 +79,8 @@ class Team:
         self._change("create table refunds (id int, amount int)")
         for view in VIEWS:
             self._sql(view)
-        self._maintain()
         self._catch_up()
+        readers.dbt_build(self._site, self._server)  # its CREATE SCHEMA would not survive a driver failure
 
     def work(self, stopped: Callable[[float], bool]) -> None:
         """Rotates the log, changes the small tables and runs dbt, until `stopped` returns true."""
@@ -88,10 +92,29 @@ class Team:
                     traffic.result()
                 self._maintain()
                 if turn % DBT_EVERY == 0:
-                    readers.dbt_build(self._site, self._server)
-                    self._builds += 1
+                    with self._reporting(RuntimeError):
+                        readers.dbt_build(self._site, self._server)
+                        self._builds += 1
         finally:
-            self.has_finished.set()
+            self._has_stopped.set()
+
+    def finish(self) -> None:
+        """Waits for the last statement, and notes what a later backup must contain."""
+        self._has_stopped.wait()
+        self._catch_up()
+        [[self._stored]] = self._sql(f"select count(*) from requests where day >= '{self._oldest}'")
+        self._marts = {
+            name: self._sql(f"table {name}") for name in oracle.TABLES if name.startswith("marts.")
+        }
+
+    @contextmanager
+    def _reporting(self, kind: type[Exception]) -> Iterator[None]:
+        """The error fails the test at its end. It does not affect the expected tables, so the run continues."""
+        try:
+            yield
+        except kind as error:
+            print(f"{time.strftime('%X')} {error}", flush=True)
+            self._errors.append(str(error))
 
     def _maintain(self) -> None:
         path, team = self._random.choice(PATHS).replace("'", "~"), self._random.randrange(3)
@@ -108,7 +131,7 @@ class Team:
         statements = event()
         with ThreadPoolExecutor(1) as pool:
             yield lambda: started.append(pool.submit(statements))
-            started[0].result()
+            (started or [pool.submit(statements)])[0].result()
         self._happened.append(event.__name__.strip("_").replace("_", " "))
         print(f"{time.strftime('%X')} {self._happened[-1]}", flush=True)
 
@@ -132,7 +155,8 @@ class Team:
                 "requests",
                 "daily__history",
             ):  # as the manual says, repeat it until a backup has ended
-                self._until(f"the erasure of {table}", partial(self._vacuum, table))
+                with self._reporting(TimedOut):
+                    self._until(f"the erasure of {table}", partial(self._vacuum, table))
 
         return erase
 
@@ -162,17 +186,31 @@ class Team:
     def check_events(self) -> Check:
         counts = {event: self._happened.count(event) for event in self._happened}
         seen = f"{len(self._visitors.visits)} requests, {len(self.changes)} changes, {self._builds} dbt builds, {counts}"
-        return judged("story", seen, unknown=[f"not every event has happened: {seen}"] * (len(counts) < 4))
+        return judged(
+            "story", seen, self._errors, unknown=[f"not every event has happened: {seen}"] * (len(counts) < 4)
+        )
+
+    def check_restored(self, stored: int) -> Iterator[Check]:
+        """Checks what the stream and dbt would otherwise repair. The backup's manifest has `stored` rows of `requests`."""
+        seen = f"the backup has {stored} requests, and the team had seen {self._stored}"
+        failed = [seen] * (stored < self._stored)
+        failed += [
+            f"{name} differs"
+            for name, rows in self._marts.items()
+            if sorted(self._sql(f"table {name}")) != sorted(rows)
+        ]
+        yield judged("contents", f"{seen}; dbt's tables are unchanged", failed)
+        yield from self.check_tables()
 
     def check_tables(self) -> Iterator[Check]:
         """Waits for the stream and the expiry of rows, runs dbt, and compares every table. The visitors must have stopped."""
         self._catch_up()
-        oldest = self._visitors.today - timedelta(RETAINED_DAYS)
         self._until(
-            "rows to expire", lambda: not self._sql(f"select n from requests where day < '{oldest}' limit 1")
+            "rows to expire",
+            lambda: not self._sql(f"select n from requests where day < '{self._oldest}' limit 1"),
         )
         readers.dbt_build(self._site, self._server)
-        for name, rows in oracle.expected(self._visitors.visits, self.changes, oldest).items():
+        for name, rows in oracle.expected(self._visitors.visits, self.changes, self._oldest).items():
             yield oracle.compare(f"table {name}", self._sql(f"select * from {name}", limit="all"), rows)
         shown = self._result("show streaming tables")
         stream = dict(zip((one["name"] for one in shown["schema"]), *shown["rows"], strict=True))
@@ -183,6 +221,7 @@ class Team:
         """Sends a burst, and waits until the table has its last request. Returns the number of that request."""
         last = self._visitors.burst()
         self._until("the stream", lambda: self._sql(f"select n from requests where n = {last}"))
+        self.arrivals[last] = time.monotonic()
         return last
 
     def _define_requests(self, more: str = "") -> None:

@@ -55,4 +55,5 @@ def test_a_lost_repeated_or_changed_row_fails(amounts, verdict):
 def test_a_dashboard_must_advance_without_gaps_or_repeats(second, verdict):
     visits = [Visit(n, None, PROBE, None, TODAY, 0, None) for n in (10, 20, 40)]
     reads = [Operation(0, "JDBC", True, {}, 0, 1, "job", {"rows": [row]}) for row in ([2, 30], second)]
-    assert oracle.dashboard("dashboard", reads, visits).verdict is verdict
+    assert oracle.dashboard("dashboard", reads, visits, {20: -1, 40: 0.5}).verdict is verdict
+    assert oracle.dashboard("dashboard", reads, visits, {40: -1}).verdict is Verdict.FAILED
