@@ -215,7 +215,7 @@ class Query:
             return None
         check_same_request(job, new.record)
         self.note(job)
-        # A repeated request learns only here that its job has had earlier attempts.
+        # This server may learn only here which attempt the owner is running.
         is_overdue = avoid_owner and self._owner_patience >= _patience(job)
         if job.state is JobState.RUNNING and not job.on_replica and is_overdue:
             job = await rows.pass_on(job, "The owner or its driver did not respond") or job
@@ -295,8 +295,8 @@ class _Lease:
 
 
 def _patience(job: JobRecord) -> float:
-    """The patience for the job's running attempt, or else for its next one."""
-    earlier = job.attempt - (job.state is JobState.RUNNING)
+    """Only a running attempt has work to lose."""
+    earlier = job.attempt - 1 if job.state is JobState.RUNNING else 0
     return PATIENCE_OF_ATTEMPT[min(earlier, len(PATIENCE_OF_ATTEMPT) - 1)]
 
 
