@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import sys
 import tempfile
 import threading
 import time
@@ -87,7 +86,7 @@ def _load_classes(jvm: Jvm, config: DriverConfig) -> None:
 
 def _end_with_parent() -> None:
     """Exit when the driver closes this process's stdin. Exiting closes the stdin of the child JVM, so the JVM exits too."""
-    sys.stdin.buffer.read()
+    os.read(0, 1)  # Python aborts at its exit if a thread holds the lock of `sys.stdin`
     os._exit(1)
 
 
