@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import gc
 import io
 import logging
 import os
@@ -51,6 +52,8 @@ if TYPE_CHECKING:
 
 _C = ctypes.CDLL(None)
 _LINE_BUFFERED = 1
+_COLLECT_AFTER = 0.5
+"""Idle seconds before a garbage collection. A DataFrame in a reference cycle would keep VACUUM from erasing its files."""
 _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD, signal.SIGALRM)
 _handler_of = sys.modules["_signal"].getsignal
 """The C version of `signal.getsignal`. It is faster than the public version, which raises and catches an error internally."""
@@ -106,6 +109,8 @@ class JobProcess:
                 self._exchange.drop_old()
                 _renew_streams()
                 self._control.send({"t": "ready"})
+                if not self._control.has_news(_COLLECT_AFTER):
+                    gc.collect()
             self._control.receive()
         run_exit_handlers()
 

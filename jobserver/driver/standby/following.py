@@ -55,6 +55,7 @@ class Standby:
         self._accelerated = accelerated
         self._preloaded: set[int] = set()
         self._ended = threading.Event()
+        self._handed_over = threading.Event()
         self._first_poll_over = threading.Event()
         self._looking = threading.Lock()
         self._advancing = threading.Lock()
@@ -209,7 +210,9 @@ class Standby:
         """Stop polling for manifests. Returns the objects that were restored in advance, by name."""
         self._ended.set()
         self._first_poll_over.set()
-        return self.prepared
+        prepared = self.prepared
+        self._handed_over.set()
+        return prepared
 
     def fill(self) -> None:
         """Cache each restored object that the active driver has cached, most used first. Stops when `end` is called."""
@@ -317,6 +320,10 @@ class Standby:
             self.poll()
             if fills():
                 self.fill()
+        # These versions would otherwise keep their files from being deleted or erased for as long as the driver runs.
+        self._handed_over.wait()
+        with self._changing:
+            self._prepared = {}
 
 
 def wanted_of(objects: Mapping[str, NamedObject]) -> dict[str, NamedObject]:

@@ -449,3 +449,6 @@ def test_the_replica_takes_over_and_the_query_of_a_dead_server_runs_again(live, 
     assert rows(sql(live, "select count(*) from sales")) == [[1001]]
     expected = views("append")
     assert {name: unordered(sql(live, f"select * from {name}")) for name in VIEWS} == expected
+    for table in ("sales", "plays"):  # what the driver read as a replica must not keep old files
+        sql(live, f"truncate table {table}")
+        assert rows(sql(live, f"vacuum {table}")) == [[table, True, None]]
