@@ -9,7 +9,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from benchmarks.cluster import cluster
+from benchmarks.cluster import Refused, cluster
 from benchmarks.dashboard_sides import OverRest
 from benchmarks.dashboard_workload import QUERIES, Requests
 from benchmarks.database_outage import prepare_dashboard
@@ -18,7 +18,9 @@ from benchmarks.measure import Effort, Goal, GoalBasis, Section, Series
 
 def run(effort: Effort) -> Section:
     """The environment variable RELEASED, which `make bench` sets, names the commit. Raises Refused if a query fails."""
-    rows, commit = effort.times(1_000_000, 100_000), os.environ["RELEASED"]
+    rows, commit = effort.times(1_000_000, 100_000), os.environ.get("RELEASED")
+    if not commit:
+        raise Refused("set RELEASED to a commit, or use `make bench BENCH=previous_release`")
     requests, before = Requests(rows), Series(f"commit {commit}")
     now = Series("this release", goals=(Goal(0.5, 1.0, GoalBasis.RATIO),), baseline=before)
     with (
