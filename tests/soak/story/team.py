@@ -1,4 +1,4 @@
-"""The team's tables and its changes to them. Every statement has the default options, and must succeed whatever fails."""
+"""The team's tables and its changes to them. Statements have the default options, and only VACUUM is ever repeated."""
 
 from __future__ import annotations
 
@@ -151,17 +151,19 @@ class Team:
         def erase() -> None:
             self._change(f"delete from requests where visitor = '{user}'")
             self._sql(f"delete from daily__history where visitor = '{user}'")
-            for table in (
-                "requests",
-                "daily__history",
-            ):  # as the manual says, repeat it until a backup has ended
+            for table in ("requests", "daily__history"):
                 with self._reporting(TimedOut):
                     self._until(f"the erasure of {table}", partial(self._vacuum, table))
 
         return erase
 
     def _vacuum(self, table: str) -> bool:
-        [[_, erased, reason]] = self._sql(f"vacuum {table}")
+        """As the manual says, the caller repeats it until a backup or a reader has ended, and after a failover."""
+        job = self._client.run(Work(sql=f"vacuum {table}", context=CONTEXT), seconds=PATIENCE)
+        if job.status != "FINISHED":
+            assert job.error["errorClass"] == "jobserver.DriverDied", job.error
+            raise Unavailable(job.error["message"])
+        [[_, erased, reason]] = job.value["rows"]
         if not erased and reason != HISTORY_REMAINS:
             raise Unavailable(reason)
         return True
