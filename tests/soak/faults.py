@@ -45,8 +45,8 @@ MAX_EVENT_DELAY = 1.0
 """Likewise for the statements of an event."""
 SHORT_OUTAGE = 8.0
 """The duration of a fault that does not need to cause a takeover, in seconds."""
-GRACE = "60s"
-"""How long a switchover waits. It would be rejected if it had to interrupt an append."""
+GRACE = "120s"
+"""How long a switchover waits. It would be rejected if it had to interrupt an append or a VACUUM."""
 
 
 @dataclass(slots=True)
