@@ -157,7 +157,7 @@ _TEAM_ROOM: Final = {
 _STARTED = [*_INSERTED, "started_at"]
 _ENDED = [*_INSERTED, *(name for name in _UNSET_AT_FIRST if name != "replica")]
 _WAITING = partial(_insertions, _INSERTED, ACCEPTING_CONTEXT_STATES)
-# If this refuses a job, `Metadata.insert_started_job` tries to queue it, which counts exactly.
+# If this refuses a job, `Metadata.insert_started_job` repeats it with an exact count.
 _BEGUN = partial(_insertions, _STARTED, {ContextState.RUNNING}, fenced(contexts.c.id), recounts=False)
 _ON_REPLICA = partial(_insertions, [*_STARTED, "replica"], ACCEPTING_CONTEXT_STATES, confirmed(contexts.c.id))
 

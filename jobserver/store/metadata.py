@@ -409,14 +409,14 @@ class Metadata:
 
         If `cached_result` holds a cached result as JSON, the same write also finishes the job.
 
-        If the owner has been superseded, the context is not running or the queue may be full, this falls back to `insert_job`,
+        If the owner has been superseded, the context is not running or the queue is full, this falls back to `insert_job`,
         which only queues the job. The returned job's state shows whether it was started. On a retry, it may be in any state.
         """
         check_insertable(record)
         acceptance = jobs.accept_started(
             fence, record, queue_limit, at, self._server, latest, cached_result, self.limits
         )
-        if await self._accept(acceptance, record, callback_url):
+        if await self._accept(acceptance, record, callback_url, estimates_queue=True):
             begun = record.moved(JobState.RUNNING, attempt=1, started_at=at)
             if cached_result is None:
                 return begun
@@ -431,16 +431,24 @@ class Metadata:
             record, queue_limit=queue_limit, callback_url=callback_url, latest=latest
         )
 
-    async def _accept(self, acceptance: Change[bool], record: JobRecord, callback_url: str | None) -> bool:
+    async def _accept(
+        self,
+        acceptance: Change[bool],
+        record: JobRecord,
+        callback_url: str | None,
+        *,
+        estimates_queue: bool = False,
+    ) -> bool:
         """Inserts a job, its callback and its `context_binaries` rows in one transaction.
 
-        Team limits are checked with a cheap overestimate (`quotas.conservative_room`). If that fails, an exact check follows.
+        Team limits are checked with a cheap overestimate (`quotas.conservative_room`), and so is the user's queue with
+        `estimates_queue`. If that fails, an exact check follows.
         """
         told = () if callback_url is None else (callbacks.add(record.id, callback_url, record.submitted_at),)
         needs = [binaries.need(record.id, digest) for digest in sorted(self._needed.unknown(record))]
         change = acceptance.then(*told, *needs)
         accepted = await self._database.write_repeated(change)
-        if not accepted and change.lock is not None:
+        if not accepted and (estimates_queue or change.lock is not None):
             accepted = await self._database.write_repeated(change.exact())
         if accepted:
             self._needed.learn(record)

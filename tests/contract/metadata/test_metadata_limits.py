@@ -69,7 +69,7 @@ async def test_a_full_queue_rejects_only_its_own_user(servers, store, fences):
     assert Counter(one.principal for one in await store.unfinished_jobs("c0")) == dict.fromkeys(users, 4)
 
 
-async def test_the_owner_accepts_a_job_although_another_users_queue_is_full(store, fences):
+async def test_the_owner_starts_a_job_although_another_users_queue_is_full(store, fences):
     def submit(name, user):
         return store.insert_started_job(
             fences[0], job(name, team=None, principal=user), queue_limit=1, at=after(1)
@@ -78,7 +78,7 @@ async def test_the_owner_accepts_a_job_although_another_users_queue_is_full(stor
     await submit("first", "ann")
     with pytest.raises(QueueFull):
         await submit("second", "ann")
-    await submit("other", "bob")
+    assert (await submit("other", "bob")).state is JobState.RUNNING
     assert {one.id for one in await store.unfinished_jobs("c0")} == {"first", "other"}
 
 
