@@ -147,10 +147,12 @@ class LocalCluster:
     def start(self) -> None:
         """Returns when every server responds. On failure, stops everything and raises LocalPartFailed or SettingsRefused."""
         self._take_directory()
+        background = ThreadPoolExecutor(1, "compiler")
         try:
-            with ThreadPoolExecutor(1, "compiler") as background:
-                self._start_parts(background)
+            self._start_parts(background)
+            background.shutdown()
         except BaseException:
+            background.shutdown(wait=False)
             self.stop()
             raise
 
