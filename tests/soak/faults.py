@@ -26,17 +26,10 @@ from tests.soak.rotation import Rotation
 from tests.soak.story.team import Team
 
 OF_OWNER = ("kill-server", "kill-both", "freeze-server", "freeze-both")
-OTHERS = (
-    "kill-driver",
-    "kill-standby",
-    "switchover",
-    "cut-servers",
-    "kill-zookeeper",
-    "freeze-database",
-    "freeze-store",
-)
-FIRST = "kill-driver"
-"""Even the shortest run has a failover to a hot standby."""
+OTHERS = ("kill-standby", "switchover", "cut-servers", "kill-zookeeper")
+OF_DRIVER = "kill-driver"
+FIRST = (OF_DRIVER, "freeze-database", "freeze-store")
+"""A run begins with these, so that even a short one has a failover to a hot standby and failures of dependencies."""
 PAUSE = 100.0
 """The mean time between a recovery and the next fault, in seconds. A short run uses a twelfth of its duration."""
 MAX_DELAY = 4.0
@@ -75,8 +68,8 @@ class Faults:
         The last one follows the rotation and all of the team's statements, so its backup must contain them.
         """
         begun, pause = time.monotonic(), min(PAUSE, seconds / 12)
-        shuffled = catalog.schedule(catalog.named([*OF_OWNER, *OTHERS]), None, self.random)
-        for drill in itertools.chain(catalog.named([FIRST]), (drill for _, drill in shuffled)):
+        shuffled = catalog.schedule(catalog.named([*OF_OWNER, *OTHERS, *FIRST]), None, self.random)
+        for drill in itertools.chain(catalog.named(FIRST), (drill for _, drill in shuffled)):
             is_over = stopped(pause * self.random.uniform(0.5, 1.5))
             progress = 1.0 if is_over else (time.monotonic() - begun) / seconds
             if self.rotation.is_due(progress):
@@ -130,7 +123,7 @@ class Faults:
             self.periods.append((begun, time.monotonic()))
 
     def _prepare(self, drill: catalog.Drill, nemesis: Nemesis) -> None:
-        if drill.name == FIRST:
+        if drill.name == OF_DRIVER:
             self.target.standby()
         if drill.name in OF_OWNER and nemesis.poll().owner != self.victim:
             self._move_to_victim()
