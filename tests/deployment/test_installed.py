@@ -84,7 +84,8 @@ def test_the_quick_start_works_after_an_installation(user, source, tmp_path, tmp
     folder, installation = install(user, source, tmp_path)
     assert missing_files(user) == []
     port, variables = _row_of_ports(3), {**user.variables, "XDG_CACHE_HOME": str(user.cache)}
-    reader = Reader(tmp_path_factory.mktemp("reader"), port)
+    # With an empty cache, a command may wait for a driver that starts without the class archive.
+    reader = Reader(tmp_path_factory.mktemp("reader"), port, timeout=READY)
     reader.folder = folder
     reader.variables = variables | {name: reader.variables[name] for name in ("CURL_HOME", "JOBSERVER_URL")}
     words, began = [*readme_command("jobserver up").split(), "--port", str(port)], time.monotonic()

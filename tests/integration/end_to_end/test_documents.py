@@ -72,7 +72,8 @@ def examples(page: str) -> Iterator[Example]:
 class Reader:
     """Does what a page says, in a folder of its own."""
 
-    def __init__(self, folder: Path, port: int) -> None:
+    def __init__(self, folder: Path, port: int, timeout: float = PATIENCE) -> None:
+        self.timeout = timeout
         self.folder = folder
         self.port = port
         (folder / "examples").symlink_to(ROOT / "examples")
@@ -95,7 +96,7 @@ class Reader:
             assert code == 0, f"{example.place}: exit code {code}\n{output}"
         elif example.language == "console":
             for command, expected in conversation(text):
-                deadline = time.monotonic() + PATIENCE
+                deadline = time.monotonic() + self.timeout
                 code, output = self.run(command)
                 while (
                     example.waits and code == 0 and not says(expected, output) and time.monotonic() < deadline
@@ -120,7 +121,7 @@ class Reader:
             start_new_session=True,
         )
         try:
-            output, _ = shell.communicate(timeout=PATIENCE)
+            output, _ = shell.communicate(timeout=self.timeout)
         except subprocess.TimeoutExpired:
             os.killpg(shell.pid, signal.SIGKILL)
             output, _ = shell.communicate()
