@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from kazoo.client import KazooClient
-from kazoo.exceptions import NoNodeError
+from kazoo.exceptions import ConnectionClosedError, NoNodeError
 from kazoo.recipe.watchers import ChildrenWatch, DataWatch
 from kazoo.retry import KazooRetry
 
@@ -55,7 +56,8 @@ class Watches:
     def _on_folder(self, changed: Callable[[list[str]], None], names: list[str]) -> bool:
         if self._ended:
             return False
-        changed(names)
+        with suppress(ConnectionClosedError):  # kazoo would log a traceback when the server stops
+            changed(names)
         return True
 
     def _on_servers(self, names: list[str]) -> None:
