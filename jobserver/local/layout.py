@@ -205,11 +205,27 @@ def server_values(
     return values
 
 
-def _unless_named(values: dict[str, Any], section: str, key: str, ours: str) -> None:
-    """Sets `key` to the local cluster's value `ours`, unless the user has configured a value other than the default."""
+def with_slow_starts(base: Mapping[str, Any]) -> dict[str, Any]:
+    """`base` with the timeouts for drivers that have no class archive yet, and that may wait for their jar to be compiled.
+
+    These timeouts constrain each other, so none is changed if the user has configured one.
+    """
+    keys = {"driver": "start_timeout", "ha": "takeover_timeout", "contexts": "creation_timeout"}
+    if any(_is_named(base, section, key) for section, key in keys.items()):
+        return dict(base)
+    longer = {section: {**(base.get(section) or {}), key: "3m"} for section, key in keys.items()}
+    return {**base, **longer}
+
+
+def _is_named(values: Mapping[str, Any], section: str, key: str) -> bool:
+    """Whether the user has configured a value other than the default."""
     default = Settings().model_dump(mode="json")[section][key]
-    if values.setdefault(section, {}).get(key, default) == default:
-        values[section][key] = ours
+    return bool((values.get(section) or {}).get(key, default) != default)
+
+
+def _unless_named(values: dict[str, Any], section: str, key: str, ours: str) -> None:
+    if not _is_named(values, section, key):
+        values.setdefault(section, {})[key] = ours
 
 
 def write_settings(layout: Layout, server_id: str, values: Mapping[str, Any]) -> Settings:

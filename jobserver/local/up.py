@@ -253,6 +253,8 @@ class LocalCluster:
         self._zookeeper.tls = self._tls = certificates.make(self.layout.tls) if self.plan.tls else None
         base = self._with_database(java) if self.plan.mysql or self.plan.postgres else self.plan.base
         base = files.with_tls(base, self.layout, self._tls.settings if self._tls else None)
+        if not self.plan.waits_for_archive:
+            base = files.with_slow_starts(base)
         if self.plan.hdfs:
             base = self._with_hdfs(java, base)
         settings = [

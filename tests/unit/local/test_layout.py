@@ -36,6 +36,24 @@ def test_a_server_gets_its_own_name_port_and_directory(layout):
     assert settings.server.dir == layout.root / "s2"
 
 
+@pytest.mark.parametrize(
+    ("base", "expected"),
+    [
+        ({}, (180, 180, 180)),
+        ({"ha": None}, (180, 180, 180)),
+        (yaml.safe_load(default_file()), (180, 180, 180)),
+        ({"ha": {"takeover_timeout": "90s"}}, (60, 90, 60)),
+    ],
+)
+def test_drivers_without_a_class_archive_get_more_time_unless_the_user_set_a_timeout(layout, base, expected):
+    found = settings_of(values_of(layout, files.with_slow_starts(base)))
+    assert (
+        found.driver.start_timeout,
+        found.ha.takeover_timeout,
+        found.contexts.creation_timeout,
+    ) == expected
+
+
 def test_all_servers_share_database_checkpoints_secret_and_zookeeper(layout):
     one, two = (settings_of(values_of(layout, {}, name)) for name in ("s1", "s2"))
     assert one.database.url == two.database.url == f"sqlite:///{layout.root}/jobserver.db"
