@@ -9,8 +9,6 @@ LONG_PYTEST := $(PYTEST) --timeout=3600
 # Test files are distributed among the processes, in the order that tests/conftest.py defines.
 PROCESSES ?= 2
 PARALLEL_PYTEST = $(PYTEST) --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder
-# Precompiles the code. Otherwise, if PYTHONDONTWRITEBYTECODE is set, each of the hundreds of test processes would compile it.
-COMPILE := $(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
 INSTALL_KERBEROS := $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.txt 'hdfs[kerberos]'
 # In these folders, markers assign tests to suites. pyproject.toml describes the markers.
 MARKED := tests/integration tests/accelerator
@@ -18,7 +16,9 @@ OTHER_SUITES := spark or scala or parity or smoke
 
 .PHONY: help setup setup-debian setup-jre setup-spark35 demo drill fences recovery gate smoke sample quick test spark extended release-check scala parity differential accelerator views spark35 matrix lake bench-lake sources sim reuse soak deployment hosts isolation hadoop s3 postgres login spark-ui monitoring clients check docs format bench wheel package image chart kubernetes lock settings pictures clean
 
+# Also precompiles the code. If PYTHONDONTWRITEBYTECODE is set, each of the hundreds of test processes would otherwise compile it.
 setup: $(STAMP)
+	@$(BIN)/python -m compileall -q jobserver ha checkpoint sparkjobserver tests/fakes
 
 $(STAMP): requirements.txt pyproject.toml setup.py scripts/setup.sh
 	@scripts/setup.sh $(VENV) $(SPARK)
@@ -72,18 +72,15 @@ drill: setup
 gate: PROCESSES = 3
 gate: check
 	@$(MAKE) --no-print-directory sim SEEDS=100
-	@$(COMPILE)
 	$(PARALLEL_PYTEST) -m 'smoke or not ($(OTHER_SUITES) or busy or external or extended)' $(MARKED) tests/unit tests/contract $(PART)
 
 # The part of the gate that uses real Spark: one cluster with a failover, and the accelerator's fixed cases.
 SMOKE := smoke
 smoke: setup
-	@$(COMPILE)
 	$(PARALLEL_PYTEST) -m '$(SMOKE)' $(MARKED) $(PART)
 
 # The fixed samples that CI runs of spark, parity, scala, clients, recovery and isolation, and the smoke test on Spark 3.5.
 sample: setup
-	@$(COMPILE)
 	$(PARALLEL_PYTEST) -m 'sample and not extended' $(MARKED) tests/clients tests/recovery tests/isolation
 	@$(MAKE) --no-print-directory smoke $(SPARK35)
 
@@ -126,7 +123,6 @@ views: setup
 # Jobs, drivers, HDFS, the web UI, the release archive and `jobserver up` on real Spark. CI runs a sample.
 spark: TESTS ?= -m 'spark and not extended' $(MARKED)
 spark: setup
-	@$(COMPILE)
 	$(PARALLEL_PYTEST) $(TESTS) $(PART)
 
 # All other tests, including failovers and the manual's examples on real Spark. Many mostly wait, so three processes fit two cores.
@@ -134,17 +130,14 @@ test: UNIT ?= tests/unit
 test: TESTS ?= -m 'not ($(OTHER_SUITES)) and not extended' $(UNIT) tests/contract tests/sim $(MARKED)
 test: PROCESSES = 3
 test: setup
-	@$(COMPILE)
 	$(PARALLEL_PYTEST) $(TESTS)
 
 # Slow tests whose behavior a faster test also covers. The argument of each marker names that test.
 extended: setup
-	@$(COMPILE)
 	$(PARALLEL_PYTEST) -m extended $(MARKED) $(PART)
 
 # The unit tests in random order, without a JVM. To repeat an order: PART=--random-order-seed=N
 quick: setup
-	@$(COMPILE)
 	$(PYTEST) --verbosity=0 --numprocesses $(PROCESSES) --dist loadfile --random-order tests/unit $(PART)
 
 # Runs every suite with a new seed, or resumes an earlier run; see scripts/release_check.py. Some suites need root.
@@ -202,7 +195,6 @@ MINUTES ?= 60
 soak: setup
 	@$(BIN)/python -m tests.isolation.users
 	@$(INSTALL_KERBEROS)
-	@$(COMPILE)
 	$(BIN)/python -m tests.soak --minutes $(MINUTES) --seed $(SEED)
 
 # Tests installations and deploy/ with real archives: the quick start, upgrades, rollbacks and terminated scheduler tasks. FROM is
@@ -241,7 +233,6 @@ hosts: setup
 # To leave out the drills: PART="-k 'not drill'"
 isolation: setup
 	@$(BIN)/python -m tests.isolation.users
-	@$(COMPILE)
 	$(LONG_PYTEST) tests/isolation $(PART)
 
 # Builds the image, installs the Helm chart on a new single-node cluster, and runs jobs and faults there. It needs root, Debian,
