@@ -60,7 +60,7 @@ class Operator(documents.Reader):
     def __init__(self, cluster):
         users = cluster.users
         (folder := users.folder / "release").mkdir()
-        super().__init__(folder, cluster.plan.port)
+        super().__init__(folder, cluster.plan.port, timeout=LONG)
         self.cluster, self.sudoers = cluster, Path("/etc/sudoers.d", f"jobserver-test-{users.tag}")
         self.names = {
             "/var/lib/js-": f"{users.folder}/home/",
@@ -125,10 +125,9 @@ class Operator(documents.Reader):
 
 
 @pytest.fixture
-def operator(monkeypatch):
+def operator():
     if why := unix_users.obstacle():
         pytest.skip(why)
-    monkeypatch.setattr(documents, "PATIENCE", LONG)
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="jobserver-isolation-")))
         folder.chmod(0o755)

@@ -13,7 +13,6 @@ from jobserver.local.ports import LOOPBACK, busy_ports, free_ports, free_row
 from jobserver.local.processes import end_children, start, wait_until
 from jobserver.local.up import LocalCluster, Plan
 from tests import minio
-from tests.integration.end_to_end import test_documents
 from tests.integration.harness.leftovers import no_process_left
 from tests.integration.harness.settings import SHORT_LIVED
 from tests.lake.recipes import PATIENCE, Lake
@@ -40,9 +39,8 @@ def shared(tmp_path_factory):
 
 
 @pytest.fixture
-def lake(shared, monkeypatch):
+def lake(shared):
     """The cluster. The test's contexts are deleted after it."""
-    monkeypatch.setattr(test_documents, "PATIENCE", PATIENCE)
     yield shared
     for name in shared.get("/contexts"):
         shared.ask("DELETE", f"/contexts/{name}")

@@ -22,10 +22,14 @@ def recipe(title, folder, replacements=()):
 class Lake(Live):
     """A cluster of one server."""
 
+    def reader(self, folder):
+        """Follows examples whose commands may download packages."""
+        return Reader(folder, self.cluster.plan.port, timeout=PATIENCE)
+
     def follow(self, title, context, folder, replacements=()):
         """Runs a recipe, kills its driver, and expects the same result from its last command."""
         settings, commands = recipe(title, folder, replacements)
-        reader = Reader(folder, self.cluster.plan.port)
+        reader = self.reader(folder)
         reader.follow(settings)
         reader.follow(commands)
         self.fail_over(context)

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from jobserver.local.ports import LOOPBACK, free_ports
-from tests.integration.end_to_end.test_documents import Reader
 from tests.lake.recipes import PATIENCE, recipe
 from tests.sources import servers
 
@@ -36,7 +35,7 @@ def error_of(lake, query):
 def test_tables_are_written_and_read_and_views_of_them_survive_a_failover(lake, cassandra, tmp_path):
     schema, *steps = blocks(tmp_path, cassandra.port)
     cassandra.execute(schema.text)
-    reader = Reader(tmp_path, lake.cluster.plan.port)
+    reader = lake.reader(tmp_path)
     for step in steps:
         reader.follow(step)
     stored = cassandra.execute("select customer, hour, plays from video.plays where customer = 7")

@@ -9,7 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from jobserver.local.ports import LOOPBACK, free_ports
-from tests.integration.end_to_end.test_documents import Reader
 from tests.integration.job_kinds.test_streaming_tables import EXAMPLES
 from tests.lake.recipes import PATIENCE, recipe
 from tests.sources import servers
@@ -82,7 +81,7 @@ def test_each_message_is_stored_once_through_driver_kills_and_a_resubmission(lak
     settings, code, start, query = blocks(tmp_path, kafka)
     kafka.create_topic("orders")
     kafka.send("orders", [{"id": 1, "amount": 20}, {"id": 2, "amount": 22}])
-    reader = Reader(tmp_path, lake.cluster.plan.port)
+    reader = lake.reader(tmp_path)
     for step in settings, code, start:
         reader.follow(step)
     [job] = (one["jobId"] for one in lake.get(f"/jobs?context={CONTEXT}"))
