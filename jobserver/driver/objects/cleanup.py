@@ -130,20 +130,23 @@ class Cleanup:
                 self._schedule()
 
     def erase(self, folders: Iterable[str]) -> list[str]:
-        """Deletes all obsolete files now. Returns why some remain below `folders`, for the timer. Raises CheckpointError."""
-        store = self._journal.folder
+        """Deletes all obsolete files now. Returns why some remain below `folders`, for the timer. Raises CheckpointError.
+
+        Only files that are obsolete at the call are reported. A table that is in use may replace others at any moment.
+        """
+        given, spared = set(folders), self._needed()
+        ids = self._ids_in(given)
         with self._running:
             # Once a renamed table has lost its history, only the earlier erasure knows its former folders.
-            given = set(folders)
             below = given.union(*(each for each in self._unerased if each & given))
-            ids = {name for folder in below for name in store.files.names(store.path(folder))}
+            ids |= self._ids_in(below - given)
             self._forget_plans()
             for pause in ERASE_PAUSES:  # one collection may only release the owner of a cache
-                if not (unpinned := self._still_read(ids) - self._pinned()):
+                if not (unpinned := self._still_read(ids) - spared - self._pinned()):
                     break
                 time.sleep(pause)
                 self._references.collect_if_referenced(unpinned, urgent=True)
-            left = self._still_read(ids)
+            left = self._still_read(ids) - spared
             self._unerased = [each for each in self._unerased if not each & given] + ([below] if left else [])
             reasons = ["a running job or a session still refers to an older version"] if left else []
             if may_revert := self._may_need_revert():
@@ -156,6 +159,10 @@ class Cleanup:
                 self._erasing |= keys
                 self._schedule()
             return reasons
+
+    def _ids_in(self, folders: set[str]) -> set[str]:
+        store = self._journal.folder
+        return {name for folder in folders for name in store.files.names(store.path(folder))}
 
     def _still_read(self, ids: set[str]) -> set[str]:
         return {key for key in self._in_use() if key.partition("#")[0] in ids} - self._needed()

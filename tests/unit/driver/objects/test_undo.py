@@ -1,6 +1,7 @@
 """The history of tables: what enters it, what comes back from it, and when its files are deleted."""
 
 import time
+from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
@@ -223,6 +224,31 @@ def test_a_repeated_vacuum_still_reports_a_reader_of_files_under_a_former_name(t
         assert (len(table.undo.vacuum("other")), table.folders()) == (1, 1)
     table.registry.released_by(reader)
     assert (table.undo.vacuum("other"), table.folders()) == ([], 0)
+
+
+@pytest.mark.parametrize("reads_deleted_rows", [False, True])
+def test_a_vacuum_ignores_readers_of_versions_that_are_replaced_while_it_waits(
+    table, monkeypatch, reads_deleted_rows
+):
+    reader, erasure = AttemptRef("reader", 1), table.registry.cleanup
+    table.journal.undo_period = 0
+    if reads_deleted_rows:
+        table.registry.hold(table.record.version, reader)
+    table.append([2], replace=True)
+    writes, lock = [[3], [4]], erasure._running
+
+    @contextmanager
+    def wait_for_another_cleanup():
+        monkeypatch.setattr(erasure, "_running", lock)
+        for rows in writes:
+            table.registry.hold(table.record.version, reader)
+            table.append(rows, replace=True)
+        with lock:
+            yield
+
+    monkeypatch.setattr(erasure, "_running", wait_for_another_cleanup())
+    assert bool(table.undo.vacuum("events")) == reads_deleted_rows
+    assert (table.rows(), table.folders()) == ([4], 3 + reads_deleted_rows)
 
 
 class BackupThatEndsOnceSeen(MemoryFiles):
