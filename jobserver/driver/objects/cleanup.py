@@ -132,9 +132,10 @@ class Cleanup:
     def erase(self, folders: Iterable[str]) -> list[str]:
         """Deletes all obsolete files now. Returns why some remain below `folders`, for the timer. Raises CheckpointError.
 
-        Only files that are obsolete at the call are reported. A table that is in use may replace others at any moment.
+        A table that is in use may replace folders at any moment, so those that are wholly needed at the call are not reported.
         """
-        given, spared = set(folders), self._needed()
+        # A reader of a replaced part of a folder keeps the whole folder, including the files that were obsolete before.
+        given, spared = set(folders), {key for key in self._needed() if "#" not in key}
         ids = self._ids_in(given)
         with self._running:
             # Once a renamed table has lost its history, only the earlier erasure knows its former folders.
@@ -147,11 +148,15 @@ class Cleanup:
                 time.sleep(pause)
                 self._references.collect_if_referenced(unpinned, urgent=True)
             left = self._still_read(ids) - spared
-            self._unerased = [each for each in self._unerased if not each & given] + ([below] if left else [])
-            reasons = ["a running job or a session still refers to an older version"] if left else []
-            if may_revert := self._may_need_revert():
-                reasons.append("a damaged object may need its older versions")
+            self._unerased = [each for each in self._unerased if not each & given] + [below]
+            may_revert = self._may_need_revert()
             is_purged = not may_revert and self._journal.purge(self._in_use)
+            left |= self._still_read(ids) - spared  # such a part may have been replaced just before the purge
+            if not left:
+                self._unerased.pop()
+            reasons = ["a running job or a session still refers to an older version"] if left else []
+            if may_revert:
+                reasons.append("a damaged object may need its older versions")
             if self._backup_runs() or not (is_purged or may_revert):  # the backup may just have ended
                 reasons.append("a backup is running")
             if reasons:

@@ -251,6 +251,21 @@ def test_a_vacuum_ignores_readers_of_versions_that_are_replaced_while_it_waits(
     assert (table.rows(), table.folders()) == ([4], 3 + reads_deleted_rows)
 
 
+@pytest.mark.parametrize("step", ["_forget_plans", "_may_need_revert"])
+def test_a_vacuum_reports_deleted_rows_in_the_folder_of_a_version_that_is_replaced_meanwhile(
+    table, monkeypatch, step
+):
+    record, erasure = table.record, table.registry.cleanup
+    table.journal.undo_period, deleted = 0, f"{CONTEXT}/{record.path}/part-1"
+    table.files.write_new(deleted, b"deleted rows")
+    segment = replace(segment_of(record.version, record.files, 1), revision="new")
+    table.registry.commits.publish(record, [segment], (), extends=False)
+    table.registry.hold(segment.key, AttemptRef("reader", 1))
+    monkeypatch.setattr(erasure, step, lambda: table.append([2], replace=True) and None)
+    assert table.undo.vacuum("events") == ["a running job or a session still refers to an older version"]
+    assert deleted in table.files.content
+
+
 class BackupThatEndsOnceSeen(MemoryFiles):
     def names(self, folder):
         found = super().names(folder)
