@@ -416,7 +416,7 @@ class Metadata:
         acceptance = jobs.accept_started(
             fence, record, queue_limit, at, self._server, latest, cached_result, self.limits
         )
-        if await self._accept(acceptance, record, callback_url, estimates_queue=True):
+        if await self._accept(acceptance, record, callback_url, estimates_queue=cached_result is None):
             begun = record.moved(JobState.RUNNING, attempt=1, started_at=at)
             if cached_result is None:
                 return begun
