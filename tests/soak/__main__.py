@@ -34,12 +34,14 @@ import psutil
 
 from jobserver.cli.drill import EXIT_CODES
 from jobserver.client.core import TYPES, Send
+from jobserver.daemon.from_settings import checkpoint_files
 from jobserver.drills import context as drill_context
 from jobserver.drills import jobs as drill_jobs
 from jobserver.drills.checker import NO_ERROR, Operation, Place, judged
 from jobserver.drills.workload import Workload
 from jobserver.local.up import LocalCluster
 from jobserver.model.drills import CONTEXT, Check, worst
+from jobserver.settings import load
 from tests import mariadb
 from tests.isolation.cluster import MEMBERS
 from tests.isolation.users import SERVICE
@@ -51,7 +53,7 @@ from tests.soak.rotation import Rotation
 from tests.soak.samples import STEADY_TEAM
 from tests.soak.sessions import Sessions
 from tests.soak.site import PATIENCE, Site, machine
-from tests.soak.story import oracle, readers
+from tests.soak.story import erasure, oracle, readers
 from tests.soak.story.team import Team
 from tests.soak.story.visitors import Visitors
 from tests.sources.nginx import Nginx, nginx
@@ -160,6 +162,14 @@ class Soak:
         )
         yield self.team.check_events()
         yield from self.team.check_tables()
+        yield from self.team.check_replica()
+
+    def check_erasure(self) -> Check:
+        """Reads the first site's store. Call it after the site has stopped, so that no file is deleted meanwhile."""
+        files = checkpoint_files(load(self._local.layout.settings_file("s1")), readers.TEAM)
+        users = (one.visitor for one in reversed(self._visitors.visits))
+        remaining = next(user for user in users if user and user not in self.team.erased)
+        return erasure.check(files, self.team.erased, remaining)
 
     def _isolation(self) -> Check:
         failed = []
@@ -191,6 +201,7 @@ def soak(seconds: float, seed: int) -> Iterator[Check]:
             test = Soak(site, web_server, seed)
             yield test.run(seconds)
             yield from test.checks(seconds)
+        yield test.check_erasure()
         yield from second_site.restore(test.backups, test.team)
 
 

@@ -11,9 +11,8 @@ from contextlib import contextmanager
 from datetime import timedelta
 from functools import partial
 from random import Random
-from typing import Any
 
-from jobserver.client import Credentials, JobClient, Work
+from jobserver.client import Credentials, EndedJob, JobClient, Work
 from jobserver.drills.checker import judged
 from jobserver.model.drills import CONTEXT, Check
 from jobserver.model.errors import TimedOut, Unavailable
@@ -61,6 +60,7 @@ class Team:
         self._errors: list[str] = []
         self._has_stopped, self._oldest = threading.Event(), visitors.today - timedelta(RETAINED_DAYS)
         self._stored, self._marts = 0, {}
+        self.erased: list[str] = []
         self.arrivals: dict[int, float] = {}
         """The monotonic times at which the team has seen probes in the table, by request number."""
         self.connect(site, server)
@@ -93,8 +93,7 @@ class Team:
                 self._maintain()
                 if turn % DBT_EVERY == 0:
                     with self._reporting(RuntimeError):
-                        readers.dbt_build(self._site, self._server)
-                        self._builds += 1
+                        self._build()
         finally:
             self._has_stopped.set()
 
@@ -103,9 +102,23 @@ class Team:
         self._has_stopped.wait()
         self._catch_up()
         [[self._stored]] = self._sql(f"select count(*) from requests where day >= '{self._oldest}'")
+
+    def _build(self) -> None:
+        """A build would repair a lost write of the previous one, so the tables are compared first."""
+        self._errors += self._changed_marts()
+        self._marts = {}
+        readers.dbt_build(self._site, self._server)
+        self._builds += 1
         self._marts = {
             name: self._sql(f"table {name}") for name in oracle.TABLES if name.startswith("marts.")
         }
+
+    def _changed_marts(self) -> list[str]:
+        return [
+            f"{name} has changed since dbt built it"
+            for name, rows in self._marts.items()
+            if sorted(self._sql(f"table {name}")) != sorted(rows)
+        ]
 
     @contextmanager
     def _reporting(self, kind: type[Exception]) -> Iterator[None]:
@@ -126,12 +139,13 @@ class Team:
 
     @contextmanager
     def next_event(self) -> Iterator[Callable[[], None]]:
-        """Prepares an event, and yields a function that starts its statements. Waits for them after the block."""
+        """Prepares an event, and yields a function that starts its statements and a MERGE. Waits for them after the block."""
         event, started = next(self._events), []
-        statements = event()
-        with ThreadPoolExecutor(1) as pool:
-            yield lambda: started.append(pool.submit(statements))
-            (started or [pool.submit(statements)])[0].result()
+        tasks = event(), self._maintain
+        with ThreadPoolExecutor(len(tasks)) as pool:
+            yield lambda: started.extend(map(pool.submit, tasks))
+            for future in started or list(map(pool.submit, tasks)):
+                future.result()
         self._happened.append(event.__name__.strip("_").replace("_", " "))
         print(f"{time.strftime('%X')} {self._happened[-1]}", flush=True)
 
@@ -154,6 +168,7 @@ class Team:
             for table in ("requests", "daily__history"):
                 with self._reporting(TimedOut):
                     self._until(f"the erasure of {table}", partial(self._vacuum, table))
+            self.erased.append(user)
 
         return erase
 
@@ -195,14 +210,21 @@ class Team:
     def check_restored(self, stored: int) -> Iterator[Check]:
         """Checks what the stream and dbt would otherwise repair. The backup's manifest has `stored` rows of `requests`."""
         seen = f"the backup has {stored} requests, and the team had seen {self._stored}"
-        failed = [seen] * (stored < self._stored)
-        failed += [
-            f"{name} differs"
-            for name, rows in self._marts.items()
-            if sorted(self._sql(f"table {name}")) != sorted(rows)
-        ]
-        yield judged("contents", f"{seen}; dbt's tables are unchanged", failed)
+        yield judged("contents", seen, [seen] * (stored < self._stored))
         yield from self.check_tables()
+
+    def check_replica(self) -> Iterator[Check]:
+        """Compares the replica's copies, which have followed the changes one by one. Call it after `check_tables`."""
+        for name, rows in self._expected().items():
+            job = self._until(f"the replica to read {name}", partial(self._on_replica, name))
+            yield oracle.compare(f"replica's table {name}", job.value["rows"], rows)
+
+    def _on_replica(self, name: str) -> EndedJob | None:
+        job = self._job(f"select * from {name}", limit="all", reuse="false")
+        return job if job.replica else None
+
+    def _expected(self) -> dict[str, oracle.Rows]:
+        return oracle.expected(self._visitors.visits, self.changes, self._oldest)
 
     def check_tables(self) -> Iterator[Check]:
         """Waits for the stream and the expiry of rows, runs dbt, and compares every table. The visitors must have stopped."""
@@ -211,12 +233,15 @@ class Team:
             "rows to expire",
             lambda: not self._sql(f"select n from requests where day < '{self._oldest}' limit 1"),
         )
+        failed, unknown = self._changed_marts(), ["no build has succeeded"] * (not self._marts)
+        yield judged("dbt's tables", "they are as the last build left them", failed, unknown)
         readers.dbt_build(self._site, self._server)
-        for name, rows in oracle.expected(self._visitors.visits, self.changes, self._oldest).items():
+        for name, rows in self._expected().items():
             yield oracle.compare(f"table {name}", self._sql(f"select * from {name}", limit="all"), rows)
-        shown = self._result("show streaming tables")
+        shown = self._job("show streaming tables").value
         stream = dict(zip((one["name"] for one in shown["schema"]), *shown["rows"], strict=True))
-        problems = [str(stream)] * any(stream[key] for key in ("error", "lost", "ambiguous", "malformed"))
+        columns = ("error", "lost", "ambiguous", "malformed", "problems")
+        problems = [str(stream)] * any(stream[key] for key in columns)
         yield judged("log files", "the stream has reported no problem", problems)
 
     def _catch_up(self) -> int:
@@ -234,9 +259,9 @@ class Team:
         self.changes.append(statement)
 
     def _sql(self, statement: str, **parameters: str) -> oracle.Rows:
-        return self._result(statement, **parameters)["rows"]
+        return self._job(statement, **parameters).value["rows"]
 
-    def _result(self, statement: str, **parameters: str) -> Any:
+    def _job(self, statement: str, **parameters: str) -> EndedJob:
         job = self._client.run(Work(sql=statement, context=CONTEXT, parameters=parameters), seconds=PATIENCE)
         assert job.status == "FINISHED", f"{statement}: {job.error}"
-        return job.value
+        return job
