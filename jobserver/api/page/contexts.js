@@ -146,7 +146,7 @@ function askDelete({ name, id, asleep }) {
       h(
         "ul",
         h("li", "Unfinished jobs will be stopped", jobs),
-        h("li", h("strong", "Named objects will be permanently deleted"), data),
+        h("li", h("strong", "Named objects will be deleted"), data),
         h("li", "They can be restored until the context's undo period ends"),
       ),
       checkbox("keep", "Keep the named objects for a new context"),

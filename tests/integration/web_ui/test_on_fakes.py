@@ -41,7 +41,7 @@ async def test_deleting_a_context_says_what_goes_with_it_and_offers_to_keep_the_
     }
     await rest("POST", f"/jobs?cp={await rest.upload()}&mainClass=contract_jobs.Sleeping&context=trial")
     await tab.click("Delete")
-    await shows(tab.dialog, "jobs will be stopped: 1 job", "permanently deleted: <i>rows</i> (2.5 KB)")
+    await shows(tab.dialog, "jobs will be stopped: 1 job", "will be deleted: <i>rows</i> (2.5 KB)")
     await tab.picture("delete")
     await tab.page.get_by_label("Keep the named objects").check()
     await tab.click("Delete", tab.dialog)

@@ -2,11 +2,13 @@
 
 from datetime import date
 
+import pyarrow.parquet
 import pytest
 
+from checkpoint.stores.local import LocalFiles
 from jobserver.drills.checker import Operation
 from jobserver.model.drills import Verdict
-from tests.soak.story import oracle
+from tests.soak.story import erasure, oracle
 from tests.soak.story.team import MERGE
 from tests.soak.story.visitors import PROBE, Visit
 
@@ -57,3 +59,19 @@ def test_a_dashboard_must_advance_without_gaps_or_repeats(second, verdict):
     reads = [Operation(0, "JDBC", True, {}, 0, 1, "job", {"rows": [row]}) for row in ([2, 30], second)]
     assert oracle.dashboard("dashboard", reads, visits, {20: -1, 40: 0.5}).verdict is verdict
     assert oracle.dashboard("dashboard", reads, visits, {40: -1}).verdict is Verdict.FAILED
+
+
+@pytest.mark.parametrize(
+    ("erased", "remaining", "verdict"),
+    [
+        (["user1"], "user10", Verdict.OK),
+        (["user1", "user2"], "user10", Verdict.FAILED),
+        (["user1"], "user3", Verdict.UNKNOWN),
+        ([], "user10", Verdict.UNKNOWN),
+    ],
+)
+def test_an_erased_user_is_found_in_any_column_of_any_parquet_file(tmp_path, erased, remaining, verdict):
+    (folder := tmp_path / "context" / "_temporary").mkdir(parents=True)
+    pyarrow.parquet.write_table(pyarrow.table({"a": ["user10"], "b": [["user2"]]}), folder / "0.parquet")
+    (folder / "incomplete.parquet").write_bytes(b"")
+    assert erasure.check(LocalFiles(tmp_path), erased, remaining).verdict is verdict
