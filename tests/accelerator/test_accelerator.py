@@ -311,7 +311,8 @@ class TestAppends:
         # A real compaction keeps the rows. This one does not, which shows where the accelerator's rows come from.
         segments = [engines.segment(_numbers(500, 600)), engines.segment(_numbers(100, 110))]
         assert engines.load(engines.register("t", "v2", segments, "v1")) is None
-        assert engines.plan("select count(*), max(id) from v2")() == ("[[110,109]]", [None])
+        # A maximum would come from the statistics of the files.
+        assert engines.plan("select count(*), sum(id) from v2")() == (f"[[110,{sum(range(110))}]]", [None])
 
     def test_a_standby_that_skipped_versions_continues_inside_a_merged_segment(
         self, engines: Engines
