@@ -19,7 +19,7 @@ from jobserver.local.hdfs import DATANODE, NAMENODE, HdfsPorts, fetch_jar, site_
 from jobserver.local.java import find_java
 from jobserver.local.ports import LOOPBACK, free_ports
 from jobserver.local.processes import Child, end_all, end_children, naming, session_of, start, wait_until
-from tests.hadoop.kdc import REALM, Kdc, program
+from tests.hadoop.kdc import CLOCK_SKEW, REALM, Kdc, program
 
 USER = "jobs"
 PRINCIPAL = f"{USER}@{REALM}"
@@ -64,14 +64,14 @@ class Lifetimes:
 class SecureHadoop:
     """A context manager that starts and stops the KDC and the daemons. Each daemon has a log in `folder`."""
 
-    scheme, log_level = "https", "info"
+    scheme, log_level, clock_skew = "https", "info", CLOCK_SKEW
 
     def __init__(self, folder: Path, lifetimes: Lifetimes | None = None, *, yarn: bool = False) -> None:
         self.folder, self.lifetimes, self.yarn = folder, lifetimes or Lifetimes(), yarn
         self.conf, self.keytab, self.ca = folder / "conf", folder / "jobs.keytab", folder / "tls.pem"
         self.daemons: dict[str, Child] = {}
         kdc, *ports = free_ports(6 + len(_YARN_ADDRESSES))
-        self.kdc = Kdc(folder / "kdc", kdc)
+        self.kdc = Kdc(folder / "kdc", kdc, self.clock_skew)
         self._ports = HdfsPorts(*ports[:5])
         self._yarn_ports = dict(zip(_YARN_ADDRESSES, ports[5:], strict=True))
         self._service_keytab, self._service_cache = folder / "hadoop.keytab", folder / "hadoop.cache"

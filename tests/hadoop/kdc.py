@@ -49,6 +49,7 @@ class Kdc:
 
     folder: Path
     port: int = field(default_factory=lambda: free_ports(1)[0])
+    clock_skew: int = CLOCK_SKEW
     process: Child | None = None
 
     @property
@@ -61,7 +62,7 @@ class Kdc:
         self.folder.mkdir(parents=True, exist_ok=True)
         address = f"{LOOPBACK}:{self.port}"
         self.config.write_text(
-            _CONFIG.format(realm=REALM, skew=CLOCK_SKEW, address=address, folder=self.folder)
+            _CONFIG.format(realm=REALM, skew=self.clock_skew, address=address, folder=self.folder)
         )
         self._run("kdb5_util", "create", "-s", "-P", "loopback")
 

@@ -50,6 +50,8 @@ class BusyHadoop(SecureHadoop):
     """Serves WebHDFS without TLS, because a handshake for each transfer would take much of a two-core machine."""
 
     scheme, log_level = "http", "warn"
+    clock_skew = 300
+    """The default of Kerberos. A request that waits longer for a frozen NameNode is rejected."""
 
     def _hdfs_site(self) -> dict[str, Any]:
         return {
