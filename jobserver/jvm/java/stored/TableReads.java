@@ -20,6 +20,7 @@ import java.util.Arrays;
 import java.util.List;
 import org.apache.spark.sql.catalyst.analysis.ResolvedTable;
 import org.apache.spark.sql.catalyst.catalog.CatalogTable;
+import org.apache.spark.sql.catalyst.expressions.Alias;
 import org.apache.spark.sql.catalyst.expressions.Attribute;
 import org.apache.spark.sql.catalyst.expressions.Cast;
 import org.apache.spark.sql.catalyst.expressions.Expression;
@@ -35,6 +36,8 @@ import org.apache.spark.sql.catalyst.trees.TreeNode;
 import org.apache.spark.sql.connector.catalog.V1Table;
 import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
 import org.apache.spark.sql.types.DataType;
+import org.apache.spark.sql.types.Metadata;
+import scala.Option;
 
 public final class TableReads extends Rule {
     /** Properties of such a node. The first has the name of the object, and the second marks a table that SQL has created. */
@@ -136,13 +139,29 @@ public final class TableReads extends Rule {
                 return null;
             }
             Object value = column.dataType().sameType(type) ? (Object) column : Plans.cast(column, type);
-            columns.add(direct ? (Object) column.withExprId(wanted.exprId()) : ViewSources.alias(value, wanted));
+            columns.add(direct ? (Object) column.withExprId(wanted.exprId()) : analyzedAlias(value, wanted));
         }
         if (direct) {
             return new Filter(
                     Literal.TrueLiteral(), (LogicalPlan) CaseClasses.with(version, "output", NamedTables.seq(columns)));
         }
         return new Project(NamedTables.seq(columns), version);
+    }
+
+    /**
+     * An alias as the analyzer leaves it, with explicit metadata. Spark 4.0 compares plans by that too, so it would not find a
+     * cached table with a CHAR column again after a write.
+     */
+    private static Alias analyzedAlias(Object value, NamedExpression column) {
+        Alias alias = ViewSources.alias(value, column);
+        Option metadata = Option.apply(alias.metadata().equals(Metadata.empty()) ? null : alias.metadata());
+        return new Alias(
+                alias.child(),
+                alias.name(),
+                alias.exprId(),
+                alias.qualifier(),
+                metadata,
+                alias.nonInheritableMetadataKeys());
     }
 
     /** Gives DESCRIBE, SHOW, ANALYZE and the like the catalog's entry, so that their output is that of Spark's own tables. */
