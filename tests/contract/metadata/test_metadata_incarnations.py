@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import io
+import os
 import shutil
 
 import pytest
 
 from jobserver.model.errors import JobServerError, SettingsRefused, StoreUnavailable
 from jobserver.store import large_restores
+from tests.conftest import POSTGRES
 from tests.contract.metadata.store_records import a_context
 
 RESTORED = [("incarnations", {"number": 1, "id": "new", "backup": "b", "restored_at": 0})]
@@ -43,6 +45,7 @@ async def test_a_restore_to_the_same_database_server_stops_an_old_server(mariadb
     await restoring.create_context(a_context())
 
 
+@pytest.mark.skipif(os.environ.get(POSTGRES) == "1", reason="PostgreSQL always restores in one transaction")
 async def test_a_restore_in_several_transactions_is_refused_until_it_is_complete_and_can_be_repeated(
     mariadb_servers, monkeypatch
 ):
