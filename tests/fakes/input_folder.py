@@ -82,6 +82,23 @@ class Folder:
         return Syntax("", b"\n")
 
 
+class HdfsFolder(Folder):
+    """Logs stay open. As on HDFS, their status then has no length and the time of their creation or truncation."""
+
+    def write(self, file, data):
+        file.data, file.modified = data, file.modified if data else next(self.ticks)
+
+    def is_open(self, path):
+        return not path.endswith(".gz") and "part-" not in path
+
+    def stat(self, path):
+        stat = super().stat(path)
+        return stat and Stat(0 if self.is_open(path) else stat.size, stat.modified)
+
+    def heads(self, paths):
+        return {path: one._replace(is_open=self.is_open(path)) for path, one in super().heads(paths).items()}
+
+
 class Stream:
     """Does what the `Follower` and the executors do."""
 

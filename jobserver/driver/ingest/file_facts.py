@@ -51,7 +51,9 @@ class Head(NamedTuple):
     def is_start_of(self, scan: Scan) -> bool:
         """Whether a later scan saw the same file, with no growth that would have given it another key."""
         has_full_key = not self.is_packed and len(self.data) >= self.preamble + KEY_BYTES
-        return self.stat == scan.stat or (has_full_key and self.stat.tag == scan.stat.tag)
+        # The status of an open file on HDFS does not show growth.
+        has_grown = self.is_open and not self.is_packed and scan.length != len(self.data)
+        return (self.stat == scan.stat and not has_grown) or (has_full_key and self.stat.tag == scan.stat.tag)
 
     def may_copy(self, original: Head) -> bool:
         """In a mirror of a log folder, a copy can also be ahead of its original."""

@@ -90,7 +90,10 @@ def verdict(
             return Verdict.NEW
         # With copytruncate, the table can have lines that were written between the copy and the truncation.
         if is_prompt and is_derived and scan.length < track.offset:
-            return Verdict.SHORTER_COPY if scan.stat.modified <= track.stat.modified else Verdict.PROBABLY_NEW
+            # On HDFS, writes do not change the time of an open file, so equal records must tell. An equal header does not.
+            has_records = has_key or (not head.preamble and scan.end == scan.length)
+            is_copy = scan.stat.modified <= track.stat.modified or (track.is_open and has_records)
+            return Verdict.SHORTER_COPY if is_copy else Verdict.PROBABLY_NEW
         return Verdict.PROBABLY_NEW if is_rewrite else Verdict.NEW
     has_grown = scan.length > track.length
     is_unchanged = scan.stat.modified == track.stat.modified and not has_grown

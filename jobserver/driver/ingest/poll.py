@@ -72,7 +72,8 @@ class Poll:
             elif head is not None:
                 if track and track.offset >= track.key[0] and head.key(track.key[0]) != track.key:
                     self._tracker.displace(path)
-                if len(head.data) > head.preamble:
+                pending.is_empty = len(head.data) <= head.preamble
+                if not pending.is_empty:
                     looks[path] = _Look(head)
                     continue
                 self._tracker.displace(path)

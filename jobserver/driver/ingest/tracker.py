@@ -34,7 +34,8 @@ MAX_HEAD_BYTES = 128 << 20
 class _Pending:
     """A file that is not fully read. `listing` first showed it. It has been unchanged `since`, and is examined when `due`.
 
-    It `may_be_forgotten` if its modification time was in `Tracks.forgotten` when it was listed.
+    It `may_be_forgotten` if its modification time was in `Tracks.forgotten` when it was listed. It `is_empty` if it had no
+    records when it was last examined. Its listed size does not tell, because HDFS lists an open file without its last block.
     """
 
     listing: int
@@ -44,6 +45,7 @@ class _Pending:
     original: str | None = None
     error: str | None = None
     may_be_forgotten: bool = False
+    is_empty: bool = False
 
 
 class Tracker:
@@ -157,7 +159,7 @@ class Tracker:
                 del self._active[next(iter(self._active))]
         if pending := self.pending.get(path):
             # Do not decompress an unfinished upload again while it grows.
-            pending.since, pending.due = self.now, self.now + bool(pending.error)
+            pending.since, pending.due, pending.is_empty = self.now, self.now + bool(pending.error), False
             if track or (before and before.tag != stat.tag):
                 pending.listing = self.listings
         elif track is None and before is None:
@@ -270,7 +272,7 @@ class Tracker:
             return ()
         unknown = {
             path: one.listing for path, one in chain(self._backlog.items(), self.pending.items())
-            if (stat := tracks.listed[path]).size and not ((track := tracks.of(path)) and track.stat == stat)
+            if not one.is_empty and not ((track := tracks.of(path)) and track.stat == tracks.listed[path])
         }  # fmt: skip
         searched = min([self.listings, *unknown.values()]) - SEARCH_LISTINGS
         overdue = [

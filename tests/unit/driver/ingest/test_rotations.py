@@ -7,9 +7,11 @@ from collections import Counter
 
 import pytest
 
-from tests.fakes.input_folder import Folder, Stream
+from tests.fakes.input_folder import Folder, HdfsFolder, Stream
 
 SEEDS = int(os.environ.get("ROTATION_SEEDS", "60"))
+REGRESSIONS = (458, 911)
+"""On HDFS, a new log that begins with the header of an earlier one must not count as its shorter copy."""
 
 
 class Log:
@@ -88,8 +90,8 @@ class Log:
         yield self.folder.files.pop(path)
 
 
-def history(seed, is_lossy):
-    rng, folder = random.Random(seed), Folder()
+def history(seed, is_lossy, folder):
+    rng = random.Random(seed)
     logs = [Log(folder, name, rng, is_lossy) for name in ("access.log", "app.json")]
     deliveries = (folder.put(f"/in/part-{number}.json", b"equal\n") for number in range(3))
     actors = [deliveries, *(actor for log in logs for actor in (log.serve(), log.rotate()))]
@@ -112,11 +114,12 @@ def history(seed, is_lossy):
     return logs, stream
 
 
+@pytest.mark.parametrize("kind", [Folder, HdfsFolder])
 @pytest.mark.parametrize("is_lossy", [False, True])
-def test_each_line_is_stored_once_and_only_truncations_without_a_copy_are_reported(is_lossy):
+def test_each_line_is_stored_once_and_only_truncations_without_a_copy_are_reported(is_lossy, kind):
     faults = {}
-    for seed in range(SEEDS):
-        logs, stream = history(seed, is_lossy)
+    for seed in (*range(SEEDS), *REGRESSIONS):
+        logs, stream = history(seed, is_lossy, kind())
         stored = Counter(line for line in stream.lines if not line.startswith(b"#"))
         written = Counter([b"equal"] * 3 + [line for log in logs for line in log.written])
         kept = Counter(line for file in stream.folder.files.values() for line in file.data.splitlines())
