@@ -91,7 +91,9 @@ def verdict(
         # With copytruncate, the table can have lines that were written between the copy and the truncation.
         if is_prompt and is_derived and scan.length < track.offset:
             # On HDFS, writes do not change the time of an open file, so equal records must tell. An equal header does not.
-            has_records = has_key or (not head.preamble and scan.end == scan.length)
+            has_records = has_key or (
+                not head.preamble and scan.end == scan.length and is_rotation(track.path, path)
+            )
             is_copy = scan.stat.modified <= track.stat.modified or (track.is_open and has_records)
             return Verdict.SHORTER_COPY if is_copy else Verdict.PROBABLY_NEW
         return Verdict.PROBABLY_NEW if is_rewrite else Verdict.NEW

@@ -63,7 +63,7 @@ class Poll:
         heads, looks = self._folder.heads(paths), {}
         for path in paths:
             head, pending, track = heads.get(path), self._pending[path], self._tracks.of(path)
-            pending.due, pending.error = self._now, None
+            pending.due, pending.error, pending.is_empty = self._now, None, False
             pending.missed_in = (pending.missed_in or self._tracker.listings) if head is None else 0
             if head is None and self._tracker.listings > pending.missed_in + SEARCH_LISTINGS:
                 head = "it is listed, but cannot be opened"
@@ -194,6 +194,10 @@ class Poll:
                 continue
             if verdict is Verdict.PROBABLY_NEW:
                 self._pending[path].original = self._tracks.all[number].path
+            elif verdict is Verdict.SHORTER_COPY and looks[path].head.is_open:
+                looks[
+                    path
+                ].is_held = True  # the copy may be unfinished, and the table has all that it contains
             elif verdict is Verdict.SAME or not looks[path].is_held:
                 yield path, number, self._moved(number, path, scans[path], verdict)
         returned = []

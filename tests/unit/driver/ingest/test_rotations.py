@@ -128,3 +128,25 @@ def test_each_line_is_stored_once_and_only_truncations_without_a_copy_are_report
         if missing or extra or (needless and not is_lossy):
             faults[seed] = missing.total(), extra.total(), stream.notices[:1]
     assert not faults
+
+
+def test_an_unfinished_copy_of_an_open_log_on_hdfs_is_not_read_again():
+    folder, lines = HdfsFolder(), [b"%d %s" % (number, b"x" * 400) for number in range(9)]
+    stream, data = Stream(folder), b"\n".join(lines) + b"\n"
+    folder.put("/in/app.log", data)
+    stream.run()
+    del folder.files["/in/app.log"]  # logrotate's `renamecopy` gives it a temporary name
+    copy = folder.put("/in/app.log.1", data[:2000])
+    stream.run(100)
+    folder.write(copy, data)
+    assert (stream.run(100), stream.notices) == (lines, [])
+
+
+def test_another_log_on_hdfs_keeps_a_first_line_that_a_removed_one_had():
+    folder = HdfsFolder()
+    stream = Stream(folder)
+    folder.put("/in/events.log", b"started\nfirst\n")
+    stream.run()
+    del folder.files["/in/events.log"]
+    folder.put("/in/events-2.log", b"started\n")
+    assert stream.run(100) == [b"first", b"started", b"started"]
