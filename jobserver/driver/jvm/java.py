@@ -161,6 +161,8 @@ def command(
         # Use the driver's folder for temporary files, so that they are removed with it even if the JVM is killed.
         f"-Djava.io.tmpdir={properties.parent}",
         "-Dio.netty.tryReflectionSetAccessible=true",
+        # Otherwise a thread can flush the log line of another one, which then appears in the log of the wrong job.
+        "-Dlog4j2.enable.direct.encoders=false",
         *java.kerberos,
         *(s3a.driver_options(config.s3, java.jars) if jar else ()),
         *options,

@@ -2,6 +2,7 @@
 
 import io
 import re
+from collections import Counter
 
 import pyarrow.parquet
 import pytest
@@ -56,6 +57,13 @@ def test_jobs_that_run_at_the_same_time_have_separate_logs(live, local):
         written = re.findall(r"(\w+) (one|two)$", log, re.MULTILINE)
         assert written == [(kind, name) for kind in ("out", "err", "info", "warn", "thread", "task")], log
         assert log.count("INFO") == 1, "Spark's own INFO messages must stay hidden"
+
+
+def test_jobs_that_log_at_the_same_moment_keep_their_own_lines(live, local):
+    jobs = {name: live.start("results", "results.LogsMuch", local, {"name": name}) for name in ("one", "two")}
+    for name, job_id in jobs.items():
+        live.ended(job_id)
+        assert Counter(re.findall(r"LogsMuch: (\w+)", log_of(live, job_id))) == {name: 10_000}
 
 
 def test_the_log_can_be_read_while_the_job_runs_and_is_complete_after_a_kill(live, local):

@@ -54,6 +54,16 @@ object Prints extends Job {
   }
 }
 
+object LogsMuch extends Job {
+  private val meeting = new CyclicBarrier(2)
+
+  def run(spark: SparkSession, config: Config): Any = {
+    val (log, name) = (org.slf4j.LoggerFactory.getLogger("com.example.LogsMuch"), config.getString("name"))
+    meeting.await(60, TimeUnit.SECONDS)
+    (1 to 10000).foreach(_ => log.warn(name))
+  }
+}
+
 object Waits extends Job {
   def run(spark: SparkSession, config: Config): Any = {
     println("waiting")
