@@ -195,9 +195,8 @@ class Poll:
             if verdict is Verdict.PROBABLY_NEW:
                 self._pending[path].original = self._tracks.all[number].path
             elif verdict is Verdict.SHORTER_COPY and looks[path].head.is_open:
-                looks[
-                    path
-                ].is_held = True  # the copy may be unfinished, and the table has all that it contains
+                # The copy may be unfinished, and the table has all that it contains.
+                looks[path].is_held = True
             elif verdict is Verdict.SAME or not looks[path].is_held:
                 yield path, number, self._moved(number, path, scans[path], verdict)
         returned = []
