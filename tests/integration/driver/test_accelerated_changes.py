@@ -1,5 +1,6 @@
 """The accelerator's copy of a table whose rows, columns and name change. Spark is the oracle."""
 
+import pyspark
 import pytest
 
 from jobserver.jvm.build import accelerator_jar
@@ -57,7 +58,7 @@ def test_files_that_lack_added_columns_give_their_defaults(context):
     context.sql(
         "create table added as select id, named_struct('a', id) p from range(3)",
         r"""alter table added add columns (n int first, s string default 'it\'s é' after id, e string default '',
-            d decimal(30, 2) default -1.5, f float default 0.1, b boolean default true, day date default date'1500-01-02',
+            d decimal(18, 2) default -1.5, f float default 0.1, b boolean default true, day date default date'1500-01-02',
             at timestamp default timestamp'2020-01-02 03:04:05.678', m map<string, int>, unused binary)""",
         "alter table added alter column s set default 'later'",
         "insert into added (id, n, d) values (3, 4, null)",
@@ -71,13 +72,20 @@ def test_files_that_lack_added_columns_give_their_defaults(context):
     )
     assert accelerated(context, "select sum(get(xs, 0)), count(get(xs, 1)) from added") == [[28, 0]]
     assert context.sql("select distinct hex(raw) from added") == [["01"]]
+    context.sql("alter table added add column wide decimal(19, 2) default -1.5")
+    assert accelerated(context, "select distinct wide from added") == [["-1.50"]]
 
 
 def test_char_and_varchar_columns_are_accelerated(context):
     context.sql(
         "create table codes (c char(3), v varchar(3))",
         "insert into codes values ('é', 'a '), ('abc', ''), (null, null)",
-        "alter table codes add column d char(2) default 'x'",
     )
-    assert accelerated(context, "select c, v, d from codes where c = 'é'") == [["é  ", "a ", "x "]]
+    assert accelerated(context, "select c, v from codes where c = 'é'") == [["é  ", "a "]]
     assert len(accelerated(context, "select c, max(length(v)) from codes group by c")) == 3
+    add = "alter table codes add column d char(2) default 'x'"
+    if pyspark.__version__.startswith("3."):
+        assert "INVALID_DEFAULT_VALUE.DATA_TYPE" in context.error(add), "as in plain Spark 3.5"
+    else:
+        context.sql(add)
+        assert accelerated(context, "select distinct d from codes") == [["x "]]

@@ -22,6 +22,7 @@ import org.apache.spark.sql.execution.QueryExecution;
 import org.apache.spark.sql.internal.SQLConf;
 import org.apache.spark.sql.types.DataType$;
 import org.apache.spark.sql.types.DataType;
+import org.apache.spark.sql.types.DecimalType;
 import org.apache.spark.sql.types.Metadata;
 import org.apache.spark.sql.types.MetadataBuilder;
 import org.apache.spark.sql.types.StructField;
@@ -97,9 +98,14 @@ public final class TableAlteration extends TableEdit {
         this.with("description", NamedTables.json(description)).with("schema", this.target.description.schema);
     }
 
-    /** Spark's Parquet reader fails to fill a missing column with a binary value, or with a nested one that contains a null. */
+    /**
+     * Spark's Parquet reader fails to fill a missing column with a binary value, with a nested one that contains a null,
+     * or, in Spark 3.5, with a decimal of more than 18 digits.
+     */
     private static boolean hasUnreadableDefault(AddColumn column) {
-        return column.defaultValue() != null && column.dataType().typeName().matches("binary|array|map|struct");
+        DataType type = column.dataType();
+        return column.defaultValue() != null
+                && (type.typeName().matches("binary|array|map|struct") || DecimalType.isByteArrayDecimalType(type));
     }
 
     private StructType changed(StructType schema, ColumnChange change) {
