@@ -134,7 +134,7 @@ public final class SparkInternals {
         fields(".rdd.ShuffledRDD", "prev part evidence$1 evidence$2 evidence$3")
     };
 
-    // Callers that four decisions look for in a stack trace. Add no more.
+    // Callers that decisions look for in a stack trace. Add no more.
 
     /** NamedTables.isUncaching: the operations that free the cache of a view's plan. */
     public static final Name[] UNCACHING = {
@@ -147,6 +147,13 @@ public final class SparkInternals {
         method(".sql.execution.command.CommandUtils$", "uncacheTableOrView"),
         method(".sql.execution.command.DropTempViewCommand", "run"),
         method(".sql.execution.command.DropTableCommand", "run")
+    };
+
+    /** TableCreation.isDescribing: how `spark.catalog` looks up a table. In Spark 3.5, no analysis marks these lookups. */
+    public static final Name[] DESCRIBING = {
+        method(".sql.classic.Catalog|.sql.internal.CatalogImpl", "tableExists"),
+        method(".sql.classic.Catalog|.sql.internal.CatalogImpl", "getTable"),
+        method(".sql.classic.Catalog|.sql.internal.CatalogImpl", "listTables")
     };
 
     /** PatchedContext.getAsBoolean: the methods that stop Spark. */

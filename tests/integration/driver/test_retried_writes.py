@@ -44,6 +44,8 @@ JOBS = {
     "spark.readStream.format('rate-micro-batch').option('rowsPerBatch', 1).load().writeStream.trigger(once=True)"
     ".foreachBatch(lambda rows, _: rows.selectExpr(str(env.attempt - 1)).write.insertInto('{t}')).start().awaitTermination()",
     "guarded": "spark.catalog.tableExists('{t}') or spark.range(env.attempt).write.saveAsTable('{t}')",
+    "qualified": "spark.catalog.tableExists('{t}', 'default') or spark.range(env.attempt).write.saveAsTable('{t}')",
+    "listed": "'{t}' in [t.name for t in spark.catalog.listTables()] or spark.range(env.attempt).write.saveAsTable('{t}')",
     "scratch": "[spark.sql(text) for text in ('create table part (id long)', 'insert into part values (0), (1)', "
     "'create table {t} as table part', 'drop table part')]",
     "shared": "spark.range(1).write.saveAsTable('{t}')",

@@ -350,7 +350,12 @@ public final class NamedTables {
         Seq withNamed(scala.collection.Seq others, String schema, String pattern, boolean tables) {
             Set all = new TreeSet((Collection) JavaConverters.seqAsJavaList(others));
             String[] named = this.names.requests.listNames(this.asker(), schema, tables);
-            all.addAll(JavaConverters.seqAsJavaList(StringUtils.filterPattern(NamedTables.seq(Arrays.asList(named)), pattern)));
+            boolean hides = TableCreation.isDescribing();
+            for (Object name : JavaConverters.seqAsJavaList(StringUtils.filterPattern(NamedTables.seq(Arrays.asList(named)), pattern))) {
+                if (!hides || TableCreation.leftOver(this, this.find(schema, (String) name)) == null) {
+                    all.add(name);
+                }
+            }
             return NamedTables.seq(all);
         }
 
@@ -625,7 +630,7 @@ public final class NamedTables {
         public boolean tableExists(String schema, String name) {
             TableDescription found = this.named(schema, name);
             if (found != null) {
-                return !TableCreation.isSavedAgain(this.lookup, found);
+                return !TableCreation.isHidden(this.lookup, found);
             }
             return this.replicated(SqlDefinitions.VIEW, schema, name) != null || super.tableExists(schema, name);
         }

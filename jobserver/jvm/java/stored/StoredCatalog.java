@@ -47,7 +47,8 @@ final class StoredCatalog extends V2SessionCatalog {
     public Table loadTable(Identifier name) {
         NamedRelation found = this.find(name);
         boolean onlyDescribes = found != null && this.lookup.names.responses().containsKey(ONLY_DESCRIBES);
-        if (onlyDescribes && TableCreation.leftOver(this.lookup, found.description) != null) {
+        if ((onlyDescribes || found != null && TableCreation.isDescribing())
+                && TableCreation.leftOver(this.lookup, found.description) != null) {
             // An earlier attempt of this job may have filled the table only in part, so the retry must not skip that
             // work.
             throw NamedRelation.rethrow(new NoSuchTableException(found.description.schema, found.description.name));

@@ -133,9 +133,18 @@ public final class TableCreation extends TableEdit {
                 : lookup.names.requests.getLeftOver(lookup.asker(), table.key);
     }
 
-    /** Whether `saveAsTable` must not find the table, so that a retried job gets as far as `run`. */
-    static boolean isSavedAgain(NamedTables.Lookup lookup, TableDescription table) {
-        return leftOver(lookup, table) != null && ReplacedTables.isSaving(Thread.currentThread());
+    /** Whether `saveAsTable` or `spark.catalog` must not find the table, so that a retried job gets as far as `run`. */
+    static boolean isHidden(NamedTables.Lookup lookup, TableDescription table) {
+        return leftOver(lookup, table) != null && (ReplacedTables.isSaving(Thread.currentThread()) || isDescribing());
+    }
+
+    static boolean isDescribing() {
+        for (StackTraceElement frame : Thread.currentThread().getStackTrace()) {
+            if (SparkInternals.matchesAny(SparkInternals.DESCRIBING, frame)) {
+                return true;
+            }
+        }
+        return false;
     }
 
     static boolean isPlain(CatalogTable table) {
