@@ -153,6 +153,7 @@ public final class SparkInternals {
     public static final Name[] DESCRIBING = {
         method(".sql.classic.Catalog|.sql.internal.CatalogImpl", "tableExists"),
         method(".sql.classic.Catalog|.sql.internal.CatalogImpl", "getTable"),
+        method(".sql.classic.Catalog|.sql.internal.CatalogImpl", "listColumns"),
         method(".sql.classic.Catalog|.sql.internal.CatalogImpl", "listTables")
     };
 

@@ -350,10 +350,12 @@ public final class NamedTables {
         Seq withNamed(scala.collection.Seq others, String schema, String pattern, boolean tables) {
             Set all = new TreeSet((Collection) JavaConverters.seqAsJavaList(others));
             String[] named = this.names.requests.listNames(this.asker(), schema, tables);
-            boolean hides = TableCreation.isDescribing();
-            for (Object name : JavaConverters.seqAsJavaList(StringUtils.filterPattern(NamedTables.seq(Arrays.asList(named)), pattern))) {
-                if (!hides || TableCreation.leftOver(this, this.find(schema, (String) name)) == null) {
-                    all.add(name);
+            all.addAll(JavaConverters.seqAsJavaList(StringUtils.filterPattern(NamedTables.seq(Arrays.asList(named)), pattern)));
+            if (TableCreation.isDescribing()) {
+                for (String name : named) {
+                    if (TableCreation.leftOver(this, TableDescription.keyOf(schema, name)) != null) {
+                        all.remove(name);
+                    }
                 }
             }
             return NamedTables.seq(all);

@@ -128,9 +128,12 @@ public final class TableCreation extends TableEdit {
 
     /** The argument `if_exists` with which an earlier attempt of the calling job has created a table, or null. */
     static String leftOver(NamedTables.Lookup lookup, TableDescription table) {
-        return table == null || !table.isTable || lookup.names.context.getLocalProperty("sql.streaming.queryId") != null
-                ? null
-                : lookup.names.requests.getLeftOver(lookup.asker(), table.key);
+        return table == null || !table.isTable ? null : leftOver(lookup, table.key);
+    }
+
+    static String leftOver(NamedTables.Lookup lookup, String key) {
+        boolean inStream = lookup.names.context.getLocalProperty("sql.streaming.queryId") != null;
+        return inStream ? null : lookup.names.requests.getLeftOver(lookup.asker(), key);
     }
 
     /** Whether `saveAsTable` or `spark.catalog` must not find the table, so that a retried job gets as far as `run`. */
