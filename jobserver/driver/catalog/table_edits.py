@@ -115,7 +115,11 @@ class TableEdits:
             self.check_views(record.name, given["columns"])
         details = replace(details_of(record), description=given["description"])
         table = None if details == NO_DETAILS else details
-        return Alteration(_storable(given["columns"]), table, self._rows(edit), given["renamed"])
+        rewrites = given["rewrites"] or columns.lacks_unreadable_default(
+            record.schema or "", given["columns"]
+        )
+        rows = self._rows(edit) if rewrites else None
+        return Alteration(_storable(given["columns"]), table, rows, given["renamed"])
 
     def _rows(self, edit: Any) -> DataFrame | None:
         return None if (rows := edit.rows()) is None else DataFrame(rows, self.spark.root)

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
 _NOT_CACHED = ("time(", "geometry", "geography")
 """Prefixes of the types that Spark's cache rejects."""
+_READABLE_DEFAULT = re.compile(
+    r"boolean|byte|short|integer|long|float|double|decimal\((\d|1[0-8]),\d+\)|string.*|(var)?char\(.*"
+    r"|date|timestamp|timestamp_ntz|time\(\d\)|interval .*"
+)
+"""The types whose default Spark's Parquet reader can fill in for a missing column, in every supported release."""
 
 
 def check_storable(schema: str, *, case_sensitive: bool) -> None:
@@ -62,9 +68,20 @@ def difference(expected: str, given: str) -> str | None:
 
 
 def is_part_of(part: str, whole: str) -> bool:
-    """Whether the schema `whole` has every column of `part`, with the same type."""
+    """Whether files with the schema `part` can be read with the schema `whole`, without losing a column."""
     some, every = (_nullable(json.loads(schema), metadata=False)["fields"] for schema in (part, whole))
-    return all(field in every for field in some)
+    return all(field in every for field in some) and not lacks_unreadable_default(part, whole)
+
+
+def lacks_unreadable_default(part: str, whole: str) -> bool:
+    """Whether `whole` has a further column whose default must be written into files with the schema `part`."""
+    present = {field["name"] for field in json.loads(part)["fields"]}
+    return any(
+        field["name"] not in present
+        and field.get("metadata", {}).get("EXISTS_DEFAULT", "NULL") != "NULL"
+        and not _READABLE_DEFAULT.fullmatch(str(field["type"]))
+        for field in json.loads(whole)["fields"]
+    )
 
 
 def nested_fields(schema: str) -> dict[str, set[str]]:

@@ -223,6 +223,42 @@ def test_a_change_runs_again_after_an_overwrite_and_an_append_survives_a_new_col
     assert context.sql("table t") == [[5, 3, 31], [5, 4, 0]]
 
 
+def test_an_insert_fails_if_its_file_would_lack_a_default_that_spark_cannot_fill_in(context, tmp_path):
+    context.sql("create table widened as select 1 id")
+    job = context.start_gated(gate := tmp_path / "gate", "insert into widened select GATE")
+    context.sql("alter table widened add column raw binary default x'01'")
+    gate.touch()
+    assert "do not match the columns" in context.driver.outcome(job)["error"]["message"]
+    assert context.sql("select id, hex(raw) from widened") == [[1, "01"]]
+
+
+def test_old_rows_have_the_default_of_an_added_column_of_any_type(context):
+    defaults = {
+        "tinyint": "1",
+        "smallint": "2",
+        "bigint": "3",
+        "double": "0.5",
+        "decimal(18, 2)": "-1.5",
+        "decimal(19, 2)": "-1.5",
+        "timestamp_ntz": "timestamp_ntz'2020-01-02 03:04:05'",
+        "interval day": "interval '2' day",
+        "interval month": "interval '2' month",
+        "map<string, int>": "map('a', null)",
+    }
+    if not version("pyspark").startswith("3."):
+        defaults |= {"variant": "parse_json('[1]')", "string collate utf8_lcase": "'A'", "varchar(2)": "'b'"}
+    for number, (kind, value) in enumerate(defaults.items()):
+        table = f"defaulted{number}"
+        *_, found, expected = context.results(
+            "set spark.jobserver.accelerator = false",
+            f"create table {table} as select 1 id",
+            f"alter table {table} add column c {kind} default {value}",
+            f"select string(c) from {table}",
+            f"select string(cast({value} as {kind}))",
+        )
+        assert found == expected, kind
+
+
 def test_a_python_function_in_a_condition_finds_its_rows(context):
     assert context.python("""
         spark.udf.register("odd", lambda n: n % 2 == 1, "boolean")

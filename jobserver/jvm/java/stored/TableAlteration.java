@@ -22,7 +22,6 @@ import org.apache.spark.sql.execution.QueryExecution;
 import org.apache.spark.sql.internal.SQLConf;
 import org.apache.spark.sql.types.DataType$;
 import org.apache.spark.sql.types.DataType;
-import org.apache.spark.sql.types.DecimalType;
 import org.apache.spark.sql.types.Metadata;
 import org.apache.spark.sql.types.MetadataBuilder;
 import org.apache.spark.sql.types.StructField;
@@ -86,26 +85,16 @@ public final class TableAlteration extends TableEdit {
             boolean byName =
                     path.length == 1 && (change instanceof AddColumn || change instanceof UpdateColumnPosition);
             rewrites |= !byName && !DataType$.MODULE$.equalsIgnoreNullability(schema, next);
-            rewrites |= change instanceof AddColumn && hasUnreadableDefault((AddColumn) change);
             if (change instanceof RenameColumn && path.length == 1) {
                 renamed.put(path[0], ((RenameColumn) change).newName());
             }
             rows = converted(rows, next, change instanceof RenameColumn || change instanceof UpdateColumnType);
             schema = next;
         }
-        this.rows = rewrites ? rows : null;
+        this.rows = rows;
+        this.with("rewrites", rewrites);
         this.with("columns", withOldValues(schema, old).json()).with("renamed", renamed);
         this.with("description", NamedTables.json(description)).with("schema", this.target.description.schema);
-    }
-
-    /**
-     * Spark's Parquet reader fails to fill a missing column with a binary value, with a nested one that contains a null,
-     * or, in Spark 3.5, with a decimal of more than 18 digits.
-     */
-    private static boolean hasUnreadableDefault(AddColumn column) {
-        DataType type = column.dataType();
-        return column.defaultValue() != null
-                && (type.typeName().matches("binary|array|map|struct") || DecimalType.isByteArrayDecimalType(type));
     }
 
     private StructType changed(StructType schema, ColumnChange change) {
