@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Any
+from weakref import WeakValueDictionary
 
 from py4j.protocol import Py4JJavaError
 from pyspark.sql import DataFrame
@@ -47,6 +48,8 @@ class NamedWrites:
         self._registry = registry
         self.folder = folder
         self._streaming = streaming
+        self._streamers: WeakValueDictionary[str, RunningAttempt] = WeakValueDictionary()
+        """The attempt that last started a stream, by checkpoint location."""
 
     @cached_property
     def _requests(self) -> Any:
@@ -170,7 +173,9 @@ class NamedWrites:
             raise AppendRefused(refusal)
         sink.setLocation(url, key)
         query_id = sink.savedQueryId()
-        if chosen is None and query_id is not None and sink.isRunning(query_id):
+        # A killed job is reported before its stream has stopped. Spark stops that run, and waits for it, before it starts ours.
+        is_ending = (previous := self._streamers.get(key)) is not None and previous.killing
+        if chosen is None and query_id is not None and not is_ending and sink.isRunning(query_id):
             raise AppendRefused(
                 f"Another stream into the named DataFrame {name} is running with the same checkpoint location. "
                 "Stop it first, or give each stream its own queryName."
@@ -184,7 +189,9 @@ class NamedWrites:
         saved = stream_rules.StreamCheckpoint(key, query_id, committed, logged)
         if refusal := stream_rules.start_refusal(name, stored, saved):
             raise AppendRefused(refusal)
+        self._streamers.pop(key, None)
         if job is not None:
+            self._streamers[key] = job
             self._streaming.add(job)
 
     def _batches(self, name: str) -> Sequence[StreamBatch]:

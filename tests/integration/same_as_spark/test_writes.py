@@ -53,6 +53,12 @@ def two_streams(spark, env, config):
     except Exception as error:
         return [refusal, str(error)]
 
+def slow_to_stop(spark, env, config):
+    import signal, time
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    spark.readStream.schema("id int").json(config["folder"]).writeStream.toTable(config["name"])
+    time.sleep(600)
+
 def load(spark, env, config):
     env.named_objects.append("loads", spark.range(1))
     env.named_objects.get_or_create("loaded_once", lambda: spark.range(1), strategy="recipe")
@@ -274,6 +280,20 @@ def test_running_streams_neither_share_offsets_nor_continue_into_a_recreated_nam
     assert "its own queryName" in refusal
     assert "shared" in failure
     assert feed.ids() == []
+
+
+def test_a_stream_can_start_again_as_soon_as_its_job_is_killed(live, client, tmp_path):
+    feed = Feed(client, "resubmitted", tmp_path)
+    assert feed.send(1) is None
+    (tmp_path / "next").write_text('{"id": 2}')
+    (tmp_path / "next").rename(feed.folder / "next.json")
+    config = {"name": feed.name, "folder": str(feed.folder)}
+    job = live.start(client.code, f"{client.code}:slow_to_stop", client.context, config)
+    live.eventually(feed.ids, lambda stored: stored == [1, 2], 180)
+    assert "its own queryName" in feed.send()
+    assert live.ask("DELETE", f"/jobs/{job}").status == 200
+    assert feed.send(3) is None
+    assert feed.ids() == [1, 2, 3]
 
 
 def test_a_job_repeats_its_appends_after_a_driver_failure_only_if_it_may(live, client, tmp_path):
