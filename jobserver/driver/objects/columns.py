@@ -78,7 +78,9 @@ def lacks_unreadable_default(part: str, whole: str) -> bool:
     present = {field["name"] for field in json.loads(part)["fields"]}
     return any(
         field["name"] not in present
-        and field.get("metadata", {}).get("EXISTS_DEFAULT", "NULL") != "NULL"
+        and not re.fullmatch(
+            r"NULL|CAST\(NULL AS .*\)", field.get("metadata", {}).get("EXISTS_DEFAULT", "NULL")
+        )
         and not _READABLE_DEFAULT.fullmatch(str(field["type"]))
         for field in json.loads(whole)["fields"]
     )

@@ -229,7 +229,11 @@ def test_an_insert_fails_if_its_file_would_lack_a_default_that_spark_cannot_fill
     context.sql("alter table widened add column raw binary default x'01'")
     gate.touch()
     assert "do not match the columns" in context.driver.outcome(job)["error"]["message"]
-    assert context.sql("select id, hex(raw) from widened") == [[1, "01"]]
+    job = context.start_gated(gate := tmp_path / "second", "insert into widened select GATE, x'02'")
+    context.sql("alter table widened add column nothing binary default null")
+    gate.touch()
+    assert context.driver.outcome(job)["kind"] == "finished"
+    assert context.sql("select id, hex(raw), nothing from widened") == [[0, "02", None], [1, "01", None]]
 
 
 def test_old_rows_have_the_default_of_an_added_column_of_any_type(context):
@@ -244,6 +248,8 @@ def test_old_rows_have_the_default_of_an_added_column_of_any_type(context):
         "interval day": "interval '2' day",
         "interval month": "interval '2' month",
         "map<string, int>": "map('a', null)",
+        "array<int>": "null",
+        "decimal(20, 2)": "null",
     }
     if not version("pyspark").startswith("3."):
         defaults |= {"variant": "parse_json('[1]')", "string collate utf8_lcase": "'A'", "varchar(2)": "'b'"}
