@@ -57,7 +57,7 @@ def slow_to_stop(spark, env, config):
     import signal, time
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     spark.readStream.schema("id int").json(config["folder"]).writeStream.toTable(config["name"])
-    time.sleep(600)
+    time.sleep(600)  # keeps the job running until the test kills it
 
 def load(spark, env, config):
     env.named_objects.append("loads", spark.range(1))
