@@ -134,7 +134,7 @@ public final class SparkInternals {
         fields(".rdd.ShuffledRDD", "prev part evidence$1 evidence$2 evidence$3")
     };
 
-    // Callers that decisions look for in a stack trace. Add no more.
+    // Callers that five decisions look for in a stack trace. Add no more.
 
     /** NamedTables.isUncaching: the operations that free the cache of a view's plan. */
     public static final Name[] UNCACHING = {
