@@ -8,14 +8,23 @@ from typing import Any
 
 from pyspark import RDD
 from pyspark.rdd import _load_from_socket
-from pyspark.serializers import BatchedSerializer, CPickleSerializer, UTF8Deserializer
+from pyspark.serializers import BatchedSerializer, CPickleSerializer, NoOpSerializer, UTF8Deserializer
 
 
 def fetch_partitions(rdd: Any, partitions: list[int]) -> Iterator[Any]:
     """Yields the partitions' elements, using one Spark job. Unlike `SparkContext.runJob`, maps no Python function over them."""
-    context = rdd.context
-    served = context._jvm.PythonRDD.runJob(context._jsc.sc(), rdd._jrdd, partitions)
-    yield from _read(served, rdd._jrdd_deserializer)
+    yield from _read(_serve(rdd.context, rdd._jrdd, partitions), rdd._jrdd_deserializer)
+
+
+def byte_arrays(context: Any, rdd: Any) -> Iterator[bytes]:
+    """Yields the elements of a Scala `RDD[Array[Byte]]`, one partition at a time. Py4J would decode them byte by byte."""
+    java = rdd.toJavaRDD()
+    for partition in range(java.getNumPartitions()):
+        yield from _read(_serve(context, java, [partition]), NoOpSerializer())
+
+
+def _serve(context: Any, java_rdd: Any, partitions: list[int]) -> Any:
+    return context._jvm.PythonRDD.runJob(context._jsc.sc(), java_rdd, partitions)
 
 
 def served_rows(address: str, secret: str) -> list[Any]:

@@ -12,7 +12,7 @@ from itertools import chain, islice
 from typing import Any
 
 from jobserver.pyspark_compat import executions, handles
-from jobserver.pyspark_compat.rdds import fetch_partitions
+from jobserver.pyspark_compat.rdds import byte_arrays, fetch_partitions
 
 BYTES_AT_ONCE = 64 * 1024 * 1024
 """The maximum estimated size of the partitions that are fetched together."""
@@ -53,9 +53,9 @@ def all_batches(frame: Any, schema: Any) -> Iterator[Any]:
 
     source, first, end = _without_limit(frame)
     rdd = executions.arrow_batches(frame) if source is frame else handles.java_frame(source).toArrowBatchRdd()
-    messages, position = rdd.toLocalIterator(), 0
-    while position < end and messages.hasNext():
-        message = pyarrow.ipc.read_message(pyarrow.py_buffer(messages.next()))
+    messages, position = byte_arrays(frame.sparkSession.sparkContext, rdd), 0
+    while position < end and (encoded := next(messages, None)) is not None:
+        message = pyarrow.ipc.read_message(pyarrow.py_buffer(encoded))
         batch = pyarrow.ipc.read_record_batch(message, schema)
         if position + batch.num_rows > first:
             yield batch[max(first - position, 0) : end - position]

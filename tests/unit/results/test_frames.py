@@ -3,6 +3,7 @@
 import io
 import json
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -25,7 +26,7 @@ REF = AttemptRef("j1", 1)
 
 @dataclass
 class Batches:
-    """Py4J's view of an iterator of encoded batches; `taken` counts those that were fetched."""
+    """An RDD of encoded batches; `taken` counts those that were fetched."""
 
     encoded: list[bytes]
     taken: int = 0
@@ -33,15 +34,10 @@ class Batches:
     def toArrowBatchRdd(self):
         return self
 
-    def toLocalIterator(self):
-        return self
-
-    def hasNext(self):
-        return self.taken < len(self.encoded)
-
-    def next(self):
-        self.taken += 1
-        return self.encoded[self.taken - 1]
+    def __iter__(self):
+        for each in self.encoded:
+            self.taken += 1
+            yield each
 
 
 @dataclass
@@ -51,6 +47,7 @@ class Frame:
     sizes: list[int]
     schema: StructType = field(default_factory=lambda: ROWS)
     asked: int | None = None
+    sparkSession = SimpleNamespace(sparkContext=None)
 
     def __post_init__(self):
         start, encoded = 0, []
@@ -69,6 +66,7 @@ class Frame:
 @pytest.fixture(autouse=True)
 def no_final_limit(monkeypatch):
     monkeypatch.setattr(partitions, "_without_limit", lambda frame: (frame, 0, 2**63 - 1))
+    monkeypatch.setattr(partitions, "byte_arrays", lambda context, rdd: iter(rdd))
 
 
 def read(form, data):
