@@ -14,6 +14,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any
 
+import pyarrow as pa
 import pyarrow.parquet as pq
 from pyspark.sql import DataFrame
 from pyspark.sql.pandas.types import from_arrow_type
@@ -75,7 +76,7 @@ class LoadJob:
             if self._options.preview:
                 return json.dumps({**result, **_preview(table)})
             size = 0
-            with pq.ParquetWriter(folder / CONVERTED_FILE, table.schema, store_schema=False) as writer:
+            with _writer(folder / CONVERTED_FILE, table.schema) as writer:
                 for batch in self._reported(table):
                     writer.write_batch(batch)
                     size += batch.nbytes
@@ -154,6 +155,12 @@ class LoadJob:
             done += batch.num_rows
             share = _READ + (_CONVERTED - _READ) * done / max(table.rows, 1)
             self._env.report(share, f"Converted {done:,} of {table.rows:,} rows")
+
+
+def _writer(path: Path, schema: Any) -> Any:
+    """Spark reads the file once and whole, so statistics are useless, and dictionaries pay only for strings."""
+    strings = [each.name for each in schema if each.type == pa.string()]
+    return pq.ParquetWriter(path, schema, store_schema=False, use_dictionary=strings, write_statistics=False)
 
 
 def _described(result: dict[str, Any], frame: Any) -> str:

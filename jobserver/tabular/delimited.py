@@ -13,9 +13,6 @@ from dataclasses import dataclass, replace
 from itertools import chain, islice
 from typing import Any, TextIO
 
-from clevercsv import Detector
-from clevercsv.exceptions import Error as SnifferError
-
 from jobserver.model.jobs.loads import LoadOptions
 from jobserver.tabular.blocks import Block, parse_block
 from jobserver.tabular.errors import BadRows, UnreadableFile
@@ -260,6 +257,10 @@ def _dialect(sample: list[str], separator: str | None, quote: str | None, *, tab
     text = "".join(sample)[:_SNIFFED].replace("\0", "")  # the sniffer rejects NUL
     sniffed = None
     if len(candidates) > 1 or (candidates != [""] and re.search(r"""\\"|'""", text)):
+        # Late, because each load has a new process and the sniffer is slow to import.
+        from clevercsv import Detector
+        from clevercsv.exceptions import Error as SnifferError
+
         with suppress(SnifferError):  # for example, a cell exceeds the sniffer's length limit
             sniffed = Detector().detect(text.rpartition("\n")[0] or text, delimiters=candidates)
     dialect = Dialect(sniffed.delimiter if sniffed and sniffed.delimiter in candidates else candidates[0])

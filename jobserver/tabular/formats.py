@@ -11,7 +11,7 @@ from itertools import chain
 from typing import IO, Any, TextIO
 
 from jobserver.model.jobs.loads import EXTENSIONS, LoadOptions, extension_of
-from jobserver.tabular import delimited, worksheets
+from jobserver.tabular import delimited
 from jobserver.tabular.columns import Column
 from jobserver.tabular.encodings import encoding_of
 from jobserver.tabular.errors import BadRows, EmptyFile, UnreadableFile, quoted
@@ -49,6 +49,10 @@ def binary_format(file: IO[bytes], name: str, options: LoadOptions) -> str | Non
 def read_rows(file: IO[bytes], name: str, options: LoadOptions, table: TextTable, notes: list[str]) -> None:
     """Adds the rows of a text file or workbook to the table. Raises UnreadableFile."""
     if binary_format(file, name, options) == "xlsx":
+        from jobserver.tabular import (
+            worksheets,
+        )  # late, because each load has a new process and openpyxl is slow to import
+
         table.assumes_point = False
         _add_grid(
             table,
