@@ -8,7 +8,8 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -129,6 +130,15 @@ class SecureHadoop:
     def webhdfs(self, method: str, path: str, query: str) -> Any:
         """A WebHDFS call of the superuser, such as `webhdfs("GET", "/user", "op=LISTSTATUS")`."""
         return self.request(method, f"{self.web_url}/webhdfs/v1{path}?{query}")
+
+    @contextmanager
+    def killed(self) -> Iterator[None]:
+        """Kills the NameNode and the DataNode. After the block, restarts them and waits until files can be written."""
+        end_children([self.daemons["namenode"], self.daemons["datanode"]], grace=0)
+        yield
+        self._launch("namenode")
+        self._launch("datanode")
+        self._wait_serving()
 
     def restart_resource_manager(self) -> None:
         """Kills it, and waits until a new one has the NodeManager. It has no recovery, so it forgets all applications."""

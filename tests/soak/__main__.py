@@ -54,7 +54,7 @@ from tests.soak.samples import STEADY_TEAM
 from tests.soak.sessions import Sessions
 from tests.soak.site import PATIENCE, Site, machine
 from tests.soak.story import erasure, oracle, readers
-from tests.soak.story.team import Team
+from tests.soak.story.team import ACCELERATOR_DISK, Team
 from tests.soak.story.visitors import Visitors
 from tests.sources.nginx import Nginx, nginx
 
@@ -69,6 +69,7 @@ STEADY_JVM = "-Xms1g -XX:+AlwaysPreTouch -XX:MarkSweepDeadRatio=0"
 collection may leave dead objects in 5% of the old generation, which would count as live heap."""
 FAULTY = {
     "replicas": "1",
+    "accelerator-disk": f"{ACCELERATOR_DISK // 2**20}MiB",
     "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m",
 }
 """These drivers live for minutes, so Java's optimizing compiler would only add load."""

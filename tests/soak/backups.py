@@ -44,27 +44,36 @@ class Backups:
     errors: list[str] = field(default_factory=list)
 
     @contextmanager
-    def running(self) -> Iterator[None]:
-        """Starts a backup before the block, and waits for it after the block."""
+    def running(self, *, may_fail: bool = False) -> Iterator[None]:
+        """Starts a backup before the block, and waits for it after the block.
+
+        A backup `may_fail` with an error if the block kills what it reads. The next one must then succeed.
+        """
         with ThreadPoolExecutor(1) as pool:
             backup = pool.submit(self._create)
             yield
-            backup.result()
+            error = backup.result()
+        if error and may_fail and "Traceback" not in error:
+            error = self._create()
+        self.errors += [error] * bool(error)
 
-    def _create(self) -> None:
-        runs = [run for clients in self.contexts for run in clients.read_runs(self.database)]
+    def _create(self) -> str:
+        """Returns the error, if there is one."""
+        with self.site.reachable:
+            runs = [run for clients in self.contexts for run in clients.read_runs(self.database)]
+        failure = ""
         finished = {run.job_id for run in runs if run.state == "FINISHED"}
         launched, launched_at = time.monotonic(), time.time()
         try:
             created = self.site.backup("create", self.target, "--keep", str(KEEP))
         except RuntimeError as error:
-            self.errors.append(str(error))
-            outcome = str(error)
+            outcome = failure = str(error)
         else:
             began = launched + datetime.fromisoformat(created["beganAt"]).timestamp() - launched_at
             self.created.append(Backup(created["id"], began, time.monotonic(), finished))
             outcome = f"backup of {created['files']} files and {created['bytes'] / 1e6:.1f} MB"
         print(f"{time.strftime('%X')} {outcome}, {time.monotonic() - launched:.0f} s", flush=True)
+        return failure
 
     def check(self) -> Check:
         """No backup may have failed. The target must hold the newest ones intact, and no other file."""

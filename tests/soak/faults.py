@@ -18,7 +18,7 @@ from jobserver.drills.cluster import with_query
 from jobserver.drills.nemesis import Nemesis
 from jobserver.drills.play import unknown_on_error
 from jobserver.faults.outage import frozen
-from jobserver.local.processes import Child
+from jobserver.local.processes import end_children
 from jobserver.model.drills import Check, Verdict
 from tests.soak.backups import Backups
 from tests.soak.clients import Clients
@@ -28,7 +28,10 @@ from tests.soak.story.team import Team
 OF_OWNER = ("kill-server", "kill-both", "freeze-server", "freeze-both")
 OTHERS = ("kill-standby", "switchover", "cut-servers", "kill-zookeeper")
 OF_DRIVER = "kill-driver"
-FIRST = (OF_DRIVER, "freeze-database", "freeze-store")
+KILLS = ("kill-database", "kill-store")
+OF_DEPENDENCY = (*KILLS, "freeze-database", "freeze-store")
+"""The test injects these itself, because the servers' user may not signal those processes."""
+FIRST = (OF_DRIVER, *OF_DEPENDENCY)
 """A run begins with these, so that even a short one has a failover to a hot standby and failures of dependencies."""
 PAUSE = 100.0
 """The mean time between a recovery and the next fault, in seconds. A short run uses a twelfth of its duration."""
@@ -68,8 +71,9 @@ class Faults:
         The last one follows the rotation and all of the team's statements, so its backup must contain them.
         """
         begun, pause = time.monotonic(), min(PAUSE, seconds / 12)
-        shuffled = catalog.schedule(catalog.named([*OF_OWNER, *OTHERS, *FIRST]), None, self.random)
-        for drill in itertools.chain(catalog.named(FIRST), (drill for _, drill in shuffled)):
+        names = [*OF_OWNER, *OTHERS, *FIRST]
+        rounds = (self.random.sample(names, len(names)) for _ in itertools.count())
+        for name in itertools.chain(FIRST, itertools.chain.from_iterable(rounds)):
             is_over = stopped(pause * self.random.uniform(0.5, 1.5))
             progress = 1.0 if is_over else (time.monotonic() - begun) / seconds
             if self.rotation.is_due(progress):
@@ -78,7 +82,7 @@ class Faults:
             if is_over:
                 self.team.finish()
             with nullcontext(lambda: None) if is_over else self.team.next_event() as start_event:
-                self._inject(drill, start_event)
+                self._inject(name, start_event)
             if is_over:
                 return
 
@@ -91,25 +95,25 @@ class Faults:
             judged("hot standbys", hot, [hot] * (not self._hot_takeovers)),
         ]
 
-    def _inject(self, drill: catalog.Drill, start_event: Callable[[], None]) -> None:
+    def _inject(self, name: str, start_event: Callable[[], None]) -> None:
         target = self.target
-        outage = target.cluster.faults(self.victim)["seconds"] if drill.name in OF_OWNER else SHORT_OUTAGE
+        outage = target.cluster.faults(self.victim)["seconds"] if name in OF_OWNER else SHORT_OUTAGE
         nemesis = Nemesis(target.cluster, target.context, target.jobs, self.random, outage)
         checks = nemesis.checks
         with unknown_on_error("recovery", checks):
-            self._prepare(drill, nemesis)
-            with self.backups.running():
+            self._prepare(name, nemesis)
+            with self.backups.running(may_fail=name in KILLS):
                 time.sleep(self.random.uniform(0.0, MAX_DELAY))
                 start_event()
                 time.sleep(self.random.uniform(0.0, MAX_EVENT_DELAY))
                 with self._period():
-                    self._strike(drill, nemesis)
+                    self._strike(name, nemesis)
                     checks += target.stream.check([])
             # An owner has more connections, which would look like a leak if it stayed the owner late in the run.
             if nemesis.poll().owner == self.survivor:
                 self._move_to_victim()
         self.failed += [
-            replace(check, name=f"{drill.name}: {check.name}")
+            replace(check, name=f"{name}: {check.name}")
             for check in checks
             if check.verdict is not Verdict.OK
         ]
@@ -122,10 +126,10 @@ class Faults:
         finally:
             self.periods.append((begun, time.monotonic()))
 
-    def _prepare(self, drill: catalog.Drill, nemesis: Nemesis) -> None:
-        if drill.name == OF_DRIVER:
+    def _prepare(self, name: str, nemesis: Nemesis) -> None:
+        if name == OF_DRIVER:
             self.target.standby()
-        if drill.name in OF_OWNER and nemesis.poll().owner != self.victim:
+        if name in OF_OWNER and nemesis.poll().owner != self.victim:
             self._move_to_victim()
 
     def _move_to_victim(self) -> None:
@@ -134,24 +138,36 @@ class Faults:
         with self._period():
             self.target.cluster.send(self.victim, "POST", path)
 
-    def _dependencies(self) -> dict[str, list[Child]]:
+    @contextmanager
+    def _outage(self, name: str) -> Iterator[None]:
         site = self.backups.site
-        return {"freeze-database": [site.database.child], "freeze-store": list(site.hadoop.daemons.values())}
-
-    def _strike(self, drill: catalog.Drill, nemesis: Nemesis) -> None:
-        before, begun = nemesis.poll(), time.monotonic()
-        assert drill.name not in OF_OWNER or before.owner == self.victim, before
-        self._injected += 1
-        if drill.name == "switchover":
-            self.target.context.switchover(GRACE)
-        elif processes := self._dependencies().get(drill.name):  # the servers' user may not signal these
+        if name == "kill-store":
+            with site.reachable, site.hadoop.killed():
+                yield
+        elif name == "kill-database":
+            with site.reachable:
+                end_children([site.database.child], grace=0)
+                yield
+                site.restart_database()
+        else:
+            processes = site.hadoop.daemons.values() if name == "freeze-store" else [site.database.child]
             with frozen(one.id for one in processes):
+                yield
+
+    def _strike(self, name: str, nemesis: Nemesis) -> None:
+        before, begun = nemesis.poll(), time.monotonic()
+        assert name not in OF_OWNER or before.owner == self.victim, before
+        self._injected += 1
+        if name == "switchover":
+            self.target.context.switchover(GRACE)
+        elif name in OF_DEPENDENCY:
+            with self._outage(name):
                 time.sleep(SHORT_OUTAGE)
             nemesis.went_on(before)
         else:
-            drill.strike(nemesis)
+            catalog.named([name])[0].strike(nemesis)
         after = nemesis.heal()
         how = f" ({after.how})" * (after.epoch != before.epoch)
         self._hot_takeovers += how.endswith("-hot)")
         seconds = time.monotonic() - begun
-        print(f"{time.strftime('%X')} {drill.name}: {before} to {after}{how}, {seconds:.0f} s", flush=True)
+        print(f"{time.strftime('%X')} {name}: {before} to {after}{how}, {seconds:.0f} s", flush=True)

@@ -74,7 +74,8 @@ class Sampler:
         with file.open("w", buffering=1) as output:
             count = 0
             while not stopped(INTERVAL):
-                readings = [*self._of_processes(), *self._of_disks(), *self._of_clients()]
+                with self._local.reachable:
+                    readings = [*self._of_processes(), *self._of_disks(), *self._of_clients()]
                 if count % HEAP_EVERY == 0:
                     readings += self._of_heaps()
                 print(

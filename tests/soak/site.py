@@ -7,6 +7,7 @@ import json
 import os
 import shutil
 import subprocess
+import threading
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -81,6 +82,8 @@ class Site(ClusterOfUsers):
         self, users: Users, hadoop: SecureHadoop, name: str, sections: Mapping[str, Any], **options: Any
     ) -> None:
         self.hadoop, self.hdfs_store = hadoop, domains.make_store(hadoop, users, name)
+        self.reachable = threading.Lock()
+        """Held while a dependency is killed. The test's own measurements wait for it."""
         port = free_row(3 * SERVERS)
         server = {"connect_port": port + SERVERS, "thrift_port": port + 2 * SERVERS}
         settings = {**SETTINGS, **domains.settings(hadoop, users, name), "server": server, **sections}

@@ -12,6 +12,8 @@ import re
 import subprocess
 import time
 from collections.abc import Iterator, Mapping
+from datetime import datetime
+from email.utils import parsedate_to_datetime
 from pathlib import Path
 
 from jobserver.local.ports import LOOPBACK, busy_ports, free_ports
@@ -48,12 +50,19 @@ class Nginx:
     def request(self, site: str, number: int) -> None:
         self.get(f"/{site}?n={number}", {})
 
-    def get(self, target: str, headers: Mapping[str, bytes]) -> None:
-        """Returns once the request is logged: the only worker does that before it handles the next one."""
+    def get(self, target: str, headers: Mapping[str, bytes]) -> datetime:
+        """Returns the response's `Date`, which comes from the same cached clock as the time in the log.
+
+        By then the request is logged: the only worker does that before it handles the next one.
+        """
+        dates = []
         with contextlib.closing(http.client.HTTPConnection(LOOPBACK, self._port, timeout=60)) as connection:
             for path in target, "/":
                 connection.request("GET", path, headers=headers)
-                assert connection.getresponse().read() == b"ok"
+                response = connection.getresponse()
+                assert response.read() == b"ok"
+                dates.append(response.headers["Date"])
+        return parsedate_to_datetime(dates[0])
 
     def rotate(self) -> None:
         wait_until(lambda: int(time.time()) > self._rotated_at, 5)  # a dated name has whole seconds

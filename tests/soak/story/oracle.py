@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import itertools
+import json
+import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from datetime import date
+from datetime import date, datetime
 from typing import Any
 
 import duckdb
@@ -17,7 +19,7 @@ from tests.soak.story.visitors import PROBE, Visit
 
 Rows = Sequence[Sequence[Any]]
 TABLES = {
-    "requests": "from recent",
+    "requests": "select n, visitor, path, agent, day, amount, time, campaign from recent",
     "pages": "from pages",
     "refunds": "from refunds",
     "daily": "select day, path, count(*), sum(n), sum(amount), count(distinct visitor) from requests group by all",
@@ -26,6 +28,7 @@ TABLES = {
     "marts.days": "select day, count(*), sum(amount) from requests group by all",
 }
 """DuckDB's query for each table. No row expires from DuckDB's `requests`."""
+_TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:")
 
 
 def expected(visits: Sequence[Visit], changes: Sequence[str], oldest: date) -> dict[str, Rows]:
@@ -35,16 +38,24 @@ def expected(visits: Sequence[Visit], changes: Sequence[str], oldest: date) -> d
         for statement in changes:
             database.execute(statement)
         database.execute(f"create view recent as from requests where day >= '{oldest}'")
-        return {name: database.execute(query).fetchall() for name, query in TABLES.items()}
+        tables = {name: database.sql(query).to_arrow_table() for name, query in TABLES.items()}
+        return {name: [tuple(row.values()) for row in table.to_pylist()] for name, table in tables.items()}
 
 
 def compare(name: str, found: Rows, wanted: Rows) -> Check:
-    """`found` holds the rows of a JSON response, in which dates are text."""
-    ours = Counter(map(tuple, found))
-    theirs = Counter(tuple(str(one) if isinstance(one, date) else one for one in row) for row in wanted)
+    """`found` may have any value as text, as JDBC prints it. A time without an offset is local."""
+    ours, theirs = (Counter(tuple(map(_text, row)) for row in rows) for rows in (found, wanted))
     failed = [f"the row {row} is missing" for row in theirs - ours]
     failed += [f"the row {row} is unexpected" for row in ours - theirs]
     return judged(name, f"its {len(found)} rows equal DuckDB's", failed, ["it is empty"] * (not wanted))
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, str) and _TIME.match(value):
+        value = datetime.fromisoformat(value)
+    if isinstance(value, datetime):
+        return str(value.timestamp())
+    return json.dumps(value) if value is None or isinstance(value, bool) else str(value)
 
 
 def dashboard(

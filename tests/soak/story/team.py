@@ -16,14 +16,16 @@ from jobserver.client import Credentials, EndedJob, JobClient, Work
 from jobserver.drills.checker import judged
 from jobserver.model.drills import CONTEXT, Check
 from jobserver.model.errors import TimedOut, Unavailable
-from tests.isolation.cluster import PASSWORD
+from tests.isolation.cluster import MEMBERS, PASSWORD
+from tests.soak.samples import STEADY_TEAM
 from tests.soak.site import PATIENCE, Site
 from tests.soak.story import oracle, readers
 from tests.soak.story.visitors import DAYS, PATHS, RETAINED_DAYS, SITE, Visitors
 
-REQUESTS = """create or refresh streaming table requests tblproperties ('retention' = '{days}d') as
+REQUESTS = """create or refresh streaming table requests partitioned by (day)
+    tblproperties ('retention' = '{days}d', 'retention.column' = 'day') as
     select bigint(q['n']) as n, remote_user as visitor, path, user_agent as agent, date(q['day']) as day,
-      bigint(q['amount']) as amount {more}
+      bigint(q['amount']) as amount, time {more}
     from (select *, str_to_map(query, '&', '=') as q from stream read_files('file://{logs}', format => 'access_log'))"""
 VIEWS = (
     """create materialized view daily tblproperties ('retention' = 'forever') as
@@ -39,6 +41,8 @@ MERGE = """merge into pages using (select replace('{path}', '~', chr(39)) as pat
 """A repeated statement would show in `revision`. DuckDB and Spark escape an apostrophe differently, so `~` stands for it."""
 HISTORY_REMAINS = "the table daily__history keeps the contribution of expired rows"
 """The only reason that `VACUUM requests` may give. The history is erased by its own statements."""
+CONSTRAINT = "refund_is_not_negative"
+ACCELERATOR_DISK = 4 * 2**20
 ROUTINE, DBT_EVERY = 40.0, 3
 """Seconds between two rounds of routine work, and the number of rounds between two runs of dbt."""
 
@@ -67,16 +71,20 @@ class Team:
 
     def connect(self, site: Site, server: str) -> None:
         self._site, self._server, self._until = site, server, partial(site.client().until, pause=2.0)
-        login = Credentials(readers.USER, PASSWORD)
-        self._client = JobClient(
-            list(map(site.url, site.servers)), patience=PATIENCE, credentials=login, ca=site.ca
-        )
+        self._client = self._login(readers.USER)
+
+    def _login(self, user: str) -> JobClient:
+        site, login = self._site, Credentials(user, PASSWORD)
+        return JobClient(list(map(site.url, site.servers)), patience=PATIENCE, credentials=login, ca=site.ca)
 
     def create_tables(self) -> None:
+        self._visitors.fill_earlier_days()
         self._define_requests()
         self._change("create table pages (path string, team string, revision int)")
         self._change("insert into pages values " + ", ".join(f"('{path}', 'team0', 1)" for path in PATHS[:3]))
-        self._change("create table refunds (id int, amount int)")
+        self._change(
+            f"create table refunds (id int, amount int, constraint {CONSTRAINT} check (amount >= 0))"
+        )
         for view in VIEWS:
             self._sql(view)
         self._catch_up()
@@ -134,6 +142,14 @@ class Team:
         with self._working:
             self._change(MERGE.format(path=path, team=team))
             self._change(f"insert into refunds values ({len(self.changes)}, {self._random.randrange(100)})")
+            self._insert_bad_refund()
+
+    def _insert_bad_refund(self) -> None:
+        """Its valid row must not be stored either, which the comparison of the table shows."""
+        work = Work(sql="insert into refunds values (-1, 1), (-2, -1)", context=CONTEXT)
+        job = self._client.run(work, seconds=PATIENCE)
+        assert job.status == "ERROR", "a negative refund was accepted"
+        assert CONSTRAINT in job.error["message"], job.error
 
     # Events
 
@@ -236,13 +252,53 @@ class Team:
         failed, unknown = self._changed_marts(), ["no build has succeeded"] * (not self._marts)
         yield judged("dbt's tables", "they are as the last build left them", failed, unknown)
         readers.dbt_build(self._site, self._server)
-        for name, rows in self._expected().items():
-            yield oracle.compare(f"table {name}", self._sql(f"select * from {name}", limit="all"), rows)
+        self._insert_bad_refund()
+        yield from self._check_readers(self._expected())
+        yield self._check_acceleration()
         shown = self._job("show streaming tables").value
         stream = dict(zip((one["name"] for one in shown["schema"]), *shown["rows"], strict=True))
         columns = ("error", "lost", "ambiguous", "malformed", "problems")
         problems = [str(stream)] * any(stream[key] for key in columns)
         yield judged("log files", "the stream has reported no problem", problems)
+
+    def _check_readers(self, expected: dict[str, oracle.Rows]) -> Iterator[Check]:
+        """Outside readers take leases, which would delay an erasure, so they come last."""
+        full = {name: name if "." in name else f"default.{name}" for name in expected}
+        found = {
+            "over REST": {name: self._sql(f"table {name}", limit="all") for name in full.values()},
+            "over JDBC": readers.tables_over_jdbc(self._site, self._server, full.values()),
+            "in DuckDB": readers.tables_in_duckdb(self._site, self._server, full.values()),
+        }
+        for how, tables in found.items():
+            for name, rows in expected.items():
+                yield oracle.compare(f"table {name} {how}", tables[full[name]], rows)
+        yield oracle.compare("join in another context", self._join_elsewhere(), expected["by_team"])
+
+    def _join_elsewhere(self) -> oracle.Rows:
+        """The other team copies `pages` into its own context, and joins that copy with this team's `requests`."""
+        grant = f"/access/context/grants/{CONTEXT}?team={STEADY_TEAM}&level=query&tables=requests,pages"
+        self._site.client(readers.USER).ask("PUT", grant)
+        other = self._login(MEMBERS[STEADY_TEAM])
+        for statement in (
+            f"create or replace table pages as table {CONTEXT}.default.pages",
+            f"select team, day, count(*), sum(amount) from {CONTEXT}.default.requests join pages using (path) group by all",
+        ):
+            job = other.run(Work(sql=statement, context="steady"), seconds=PATIENCE)
+            assert job.status == "FINISHED", f"{statement}: {job.error}"
+        return job.value["rows"]
+
+    def _check_acceleration(self) -> Check:
+        size, day = (
+            self._sql("describe history requests limit 1")[0][-1],
+            self._visitors.today - timedelta(DAYS),
+        )
+        query = f"select count(*), max(agent) from requests where day = '{day}'"
+        self._until("an accelerated query of one day", partial(self._is_accelerated, query))
+        seen = f"one day is accelerated, and the table has {size} bytes"
+        return judged("large table", seen, unknown=[f"{seen}, which fit"] * (size <= ACCELERATOR_DISK))
+
+    def _is_accelerated(self, query: str) -> bool:
+        return bool(self._client.read(f"/jobs/{self._job(query, reuse='false').id}")["engine"]["accelerated"])
 
     def _catch_up(self) -> int:
         """Sends a burst, and waits until the table has its last request. Returns the number of that request."""

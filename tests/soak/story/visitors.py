@@ -22,6 +22,8 @@ BURST, PAUSE = 20, 4.0
 """This many requests are sent at a time, with this many seconds in between."""
 DAYS, RETAINED_DAYS, LATE_DAYS = 3, 14, 30
 """Most requests report an order of the last `DAYS` days. A few are `LATE_DAYS` older, so their rows expire at once."""
+EARLIER_AGES, EARLIER_REQUESTS, EARLIER_AGENT_BYTES = range(DAYS, RETAINED_DAYS - 2), 800, 400
+"""The earlier days, and the requests of each. Their random user agents make the table larger than the accelerator's disk."""
 
 
 class Visit(NamedTuple):
@@ -32,6 +34,8 @@ class Visit(NamedTuple):
     day: date
     amount: int
     campaign: str | None
+    time: datetime | None = None
+    """The time in the log, once nginx has responded."""
 
 
 class Visitors:
@@ -48,6 +52,12 @@ class Visitors:
         """Sends requests until `stopped` returns true."""
         while not stopped(PAUSE):
             self.burst()
+
+    def fill_earlier_days(self) -> None:
+        for age in EARLIER_AGES:
+            for _ in range(EARLIER_REQUESTS):
+                agent = self._random.randbytes(EARLIER_AGENT_BYTES).hex()
+                self._send(self._visit()._replace(day=self.today - timedelta(age), agent=agent))
 
     def burst(self) -> int:
         """Returns the number of the last request, which is a probe."""
@@ -78,5 +88,4 @@ class Visitors:
         headers = {"User-Agent": visit.agent.encode()} if visit.agent else {}
         if visit.visitor:
             headers["Authorization"] = b"Basic " + b64encode(f"{visit.visitor}:password".encode())
-        self.server.get(f"{visit.path}?{urlencode(query)}", headers)
-        self.visits.append(visit)
+        self.visits.append(visit._replace(time=self.server.get(f"{visit.path}?{urlencode(query)}", headers)))

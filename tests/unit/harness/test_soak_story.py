@@ -1,6 +1,6 @@
 """The soak test's expected tables, and its verdicts on the team's tables and dashboard."""
 
-from datetime import date
+from datetime import UTC, date, datetime
 
 import pyarrow.parquet
 import pytest
@@ -13,11 +13,12 @@ from tests.soak.story.team import MERGE
 from tests.soak.story.visitors import PROBE, Visit
 
 EXPIRED, TODAY = date(2026, 12, 1), date(2027, 1, 3)
+NOON = datetime(2027, 1, 3, 12, tzinfo=UTC)
 
 
 def test_expired_rows_count_only_in_the_history_and_erased_ones_nowhere():
     visits = [
-        Visit(n, user, "/it's", None, day, 10, None)
+        Visit(n, user, "/it's", None, day, 10, None, NOON)
         for n, (user, day) in enumerate([("a", EXPIRED), ("b", EXPIRED), ("a", TODAY), ("b", TODAY)])
     ]
     changes = [
@@ -28,7 +29,7 @@ def test_expired_rows_count_only_in_the_history_and_erased_ones_nowhere():
         "delete from requests where visitor = 'a'",
     ]
     tables = oracle.expected(visits, changes, date(2027, 1, 1))
-    assert tables["requests"] == [visits[3]]
+    assert tables["requests"] == [(3, "b", "/it's", None, TODAY, 10, NOON, None)]
     assert tables["pages"] == [("/it's", "team2", 2, True)]
     assert tables["marts.revenue"] == [("team2", 10)]
     assert sorted(tables["marts.days"]) == [(EXPIRED, 1, 10), (TODAY, 1, 10)]
@@ -41,6 +42,13 @@ def test_expired_rows_count_only_in_the_history_and_erased_ones_nowhere():
 def test_a_lost_repeated_or_changed_row_fails(amounts, verdict):
     found = [["2027-01-03", amount] for amount in amounts]
     assert oracle.compare("table", found, [(TODAY, 1), (TODAY, 2)]).verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("time", "verdict"), [("2027-01-03T13:00:00+01:00", Verdict.OK), ("2027-01-03T12:00:01Z", Verdict.FAILED)]
+)
+def test_times_are_compared_as_instants(time, verdict):
+    assert oracle.compare("table", [[time, "true", "null"]], [(NOON, True, None)]).verdict is verdict
 
 
 @pytest.mark.parametrize(
