@@ -23,6 +23,7 @@ from jobserver.api.envelopes import (
     validation_failed,
 )
 from jobserver.model import ErrorInfo, JobRecord, JobState, ListedJob, OutcomeKind, listed
+from jobserver.model.affected_rows import counts_and_result
 from jobserver.model.errors import TimedOut
 from jobserver.model.jobs.stored_results import stored_result
 from jobserver.model.jobs.unrecorded import is_unrecorded
@@ -87,9 +88,16 @@ def _head(job: ListedJob, zone: tzinfo | None) -> dict[str, object]:
 def single(job: JobRecord, zone: tzinfo | None = None) -> HttpResponse:
     """Returns the response to GET /jobs/<id>. It includes the result of a finished job, unless the result has been removed."""
     text = dumps(report(job, zone))
-    if job.state is JobState.FINISHED and job.result is not None:
-        text = f'{text[:-1]},"result":{job.result}}}'
+    if job.state is JobState.FINISHED:
+        text = f"{text[:-1]}{_result(job)}}}"
     return HttpResponse(200, encoded(text), JSON)
+
+
+def _result(job: JobRecord) -> str:
+    """The last members of a finished job's JSON object."""
+    counts, result = counts_and_result(job)
+    affected = f',"affectedRows":{dumps(counts)}' if counts else ""
+    return "" if result is None else f'{affected},"result":{result}'
 
 
 def submitted(outcome: Submitted, *, sync: bool, zone: tzinfo | None = None) -> HttpResponse:
@@ -133,13 +141,12 @@ def _started(job: JobRecord, zone: tzinfo | None) -> HttpResponse:
 def ended(job: JobRecord) -> HttpResponse:
     """Returns the response for a client that waited: 200 with the job's result or error, or a timeout if it has not ended."""
     if job.state is JobState.FINISHED:
-        value = "" if job.result is None else f',"result":{job.result}'
         warnings = f',"warnings":{dumps(list(job.warnings))}' if job.warnings else ""
         engine = f',"engine":{dumps(job.engine.shown())}' if job.engine else ""
         replica = f',"replica":{dumps(job.replica)}' if job.replica else ""
         return HttpResponse(
             200,
-            encoded(f'{{"jobId":{dumps(job.id)}{engine}{replica}{warnings}{value}}}'),
+            encoded(f'{{"jobId":{dumps(job.id)}{engine}{replica}{warnings}{_result(job)}}}'),
             JSON,
             ({"X-Reused": "true"} if job.reused else {})
             | ({"X-Engine": job.engine.name} if job.engine else {})

@@ -20,6 +20,7 @@ from checkpoint.domains import Stores, UnknownDomain
 from checkpoint.files import FileStore
 from checkpoint.segments import Segment, read_range, segments
 from jobserver.model import JobRecord
+from jobserver.model.affected_rows import counts_and_result
 from jobserver.model.errors import NotFound, OwnerUnavailable, StoreUnavailable, Superseded
 from jobserver.model.jobs.events import EventId, JobEvent, events_after
 from jobserver.model.jobs.stored_results import StoredResult, stored_result
@@ -140,9 +141,9 @@ class JobWatch:
                 if known and known[-1].end == stored.size:
                     return Output(stored.size, partial(self._checked, files, folder, known, stored))
             raise NotFound(f"the result of job {job.id} was removed")
-        if job.result is None:
+        if (text := counts_and_result(job)[1]) is None:
             raise NotFound(f"job {job.id} has no result: it is {job.state.value}")
-        whole = job.result.encode("utf-8", "replace")
+        whole = text.encode("utf-8", "replace")
 
         async def read(start: int, end: int) -> AsyncGenerator[bytes, None]:
             yield whole[start:end]

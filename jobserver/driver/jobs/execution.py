@@ -15,6 +15,7 @@ from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.driver.threads.killing import Killer
 from jobserver.job_process.loading import LoadRefused, error_info
 from jobserver.model import AttemptOutcome, AttemptRef, ErrorInfo, OutcomeKind
+from jobserver.model.affected_rows import with_counts
 from jobserver.model.causes import cause_first
 from jobserver.model.jobs.cells import CELL
 from jobserver.model.jobs.operations import CONNECT, ENDPOINTS
@@ -162,6 +163,8 @@ class Runner:
         if not is_query:
             attempt.marks.append(("result", time.time()))
         result = self._place.keep_result(ref, produced)
+        if attempt.tracked is not None:
+            result = with_counts(result, attempt.tracked.affected_rows())
         for finish in attempt.before_success:
             finish()
         return AttemptOutcome(

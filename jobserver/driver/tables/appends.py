@@ -31,7 +31,9 @@ from jobserver.driver.tables.commits import (
 )
 from jobserver.driver.tables.job_records import JobRecords
 from jobserver.driver.tables.small_appends import SmallAppends
+from jobserver.driver.tables.tracked_writes import count_rows
 from jobserver.model import AttemptRef
+from jobserver.model.affected_rows import AffectedRows
 from jobserver.model.layouts import Arrangement
 
 
@@ -151,6 +153,7 @@ class Appends:
                 if batch is not None and _is_repeat(record, batch):
                     return None
                 record = with_batch(record, batch)
+                count_rows(AffectedRows.written(written.segment.rows, record.rows if replace else 0))
                 if replace:
                     refuse_history(record.name, self._versions.stored)
                     self._commits.check_unchanged(record, read)

@@ -35,8 +35,10 @@ from jobserver.driver.tables.commits import (
 )
 from jobserver.driver.tables.identity import identity_of
 from jobserver.driver.tables.job_records import JobRecords
+from jobserver.driver.tables.tracked_writes import count_rows
 from jobserver.driver.threads.jobthreads import RunningAttempt, current
 from jobserver.model import AttemptRef
+from jobserver.model.affected_rows import AffectedRows
 
 MAX_GROUP = 48
 """The most appends in one commit. Their file then stays below `FILE_ROWS`."""
@@ -97,6 +99,7 @@ class SmallAppends:
             _Append(rows, target, current(), once_for),
             time.monotonic() + LOCK_TIMEOUT,
         )
+        count_rows(AffectedRows.written(rows.count))
         with self._lock:
             if (queue := self._queues.get(name)) is None:
                 queue = _Queue(threading.Condition(self._lock))

@@ -39,9 +39,11 @@ from jobserver.driver.tables.commits import (
 )
 from jobserver.driver.tables.derived import DerivedFrames
 from jobserver.driver.tables.indexes import Indexes
+from jobserver.driver.tables.tracked_writes import count_rows
 from jobserver.driver.tables.turns import Turns
 from jobserver.driver.threads.jobthreads import current
 from jobserver.model import AttemptRef
+from jobserver.model.affected_rows import AffectedRows
 from jobserver.model.field_ids import carried_over
 from jobserver.model.layouts import NO_LAYOUT, Arrangement, Layout
 
@@ -63,11 +65,13 @@ class NewRows:
     """The DataFrame `frame` replaces `files`, which are as in `with_files_replaced`.
 
     `inspect` gets the DataFrame of the written files before they are committed. It may return the table's empty partitions.
+    `counts` then returns the argument of `AffectedRows.changed`.
     """
 
     frame: Any
     files: Mapping[str, Mapping[str, int]]
     inspect: Callable[[Any], list[Any] | None] | None = None
+    counts: Callable[[], Mapping[str, int] | None] = lambda: None
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +135,7 @@ class Tables:
                 return
             if (old := self._versions.stored.get(name)) is None or if_exists is not IfExists.REPLACE:
                 self._claim(record)
+                count_rows(AffectedRows.written(written.segment.rows))
                 self._commits.overwrite(record, written, Operation.CREATE, created)
                 return
             self._commits.writable_schema(name)
@@ -139,6 +144,7 @@ class Tables:
             refuse_history(name, self._versions.stored)
             self._commits.check_unchanged(old, read)
             record = replace(record, version=old.version, used=old.used, batches=old.batches)
+            count_rows(AffectedRows.written(written.segment.rows, old.rows))
             self._commits.overwrite(carried_over(old, record), written, Operation.REPLACE, created)
 
     def _creation(
@@ -216,6 +222,9 @@ class Tables:
             )
         if changes.operation is Operation.OPTIMIZE and written.segment.rows != replaced:
             raise RuntimeError(f"the new segment {written.segment.id} has the wrong number of rows")
+        rows, overwrites = written.segment.rows, changes.operation is Operation.REPLACE_WHERE
+        counts = {"kept": rows} if changes.operation is Operation.DELETE else new.counts()
+        count_rows(AffectedRows.changed(replaced, rows, counts, overwrites=overwrites))
         if not (new.files or written.segment.rows):
             self._commits.amend(record, changes.operation)  # the acknowledgement must still pass the fence
             return
@@ -232,6 +241,7 @@ class Tables:
             refuse_view(record)
             refuse_history(name, self._versions.stored)
             with self._written(name, no_rows, record.schema or "") as written:
+                count_rows(None if record.rows is None else AffectedRows(0, 0, record.rows, record.rows))
                 self._commits.overwrite(with_empty(record, partitions), written, Operation.TRUNCATE)
 
     def alter(self, name: str, compute: ComputeAlteration) -> None:

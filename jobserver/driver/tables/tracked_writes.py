@@ -2,6 +2,7 @@
 
 The manifest in which the statement changes a stored table also records `COMMITTED` for its job. A statement with any other target
 records `STARTED` before it runs. Both records have the form of an append, so a driver of release 0.4.0 refuses the retry.
+`COMMITTED` has the statement's row counts, so that a retry reports them too.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ from checkpoint.manifest import Appended
 from checkpoint.receipts import COMMITTED
 from jobserver.driver.orders import JobFailed
 from jobserver.driver.storage.journal import Journal
+from jobserver.driver.threads.jobthreads import current
 from jobserver.model import AttemptRef, ErrorInfo
+from jobserver.model.affected_rows import AffectedRows
 
 T = TypeVar("T")
 
@@ -50,6 +53,8 @@ class TrackedWrite:
     may_repeat: bool
     watch: Callable[[bool], None]
     target: Target = Target.UNKNOWN
+    pending: AffectedRows | None = None
+    """The counts of the change that is about to be committed."""
 
     def run(self, execute: Callable[[], T], no_rows: Callable[[], T]) -> T:
         """Returns `no_rows()` if another attempt has committed, and otherwise `execute()`. Raises JobFailed."""
@@ -92,6 +97,13 @@ class TrackedWrite:
             raise StaleAttempt(self.ref.job_id, self.ref.attempt, other)
         return self._with_record(changes, COMMITTED if self.is_safe_to_retry else STARTED)
 
+    def affected_rows(self) -> AffectedRows | None:
+        """The counts of a statement that has succeeded, if they are known. One that changes no row may commit nothing."""
+        for one in self.journal.appended_by(self.ref.job_id) if self.journal else ():
+            if one.name == COMMITTED:
+                return AffectedRows.unpacked(one.rows)
+        return self.pending if self.is_safe_to_retry and self.pending == AffectedRows() else None
+
     @property
     def is_safe_to_retry(self) -> bool:
         return self.target is Target.STORED
@@ -101,10 +113,17 @@ class TrackedWrite:
         return self.target is Target.OTHER and self.ref.attempt > 1 and not self.may_repeat
 
     def _with_record(self, changes: Changes, kind: str) -> Changes:
-        return replace(changes, appended={self.ref.job_id: Appended(kind, self.ref.attempt, 0)})
+        rows = self.pending.packed() if self.pending and kind == COMMITTED else 0
+        return replace(changes, appended={self.ref.job_id: Appended(kind, self.ref.attempt, rows)})
 
     def _other_attempt(self, kind: str) -> int | None:
         records = self.journal.appended_by(self.ref.job_id) if self.journal else ()
         return next(
             (one.attempt for one in records if one.name == kind and one.attempt != self.ref.attempt), None
         )
+
+
+def count_rows(rows: AffectedRows | None) -> None:
+    """Gives the calling thread's statement the counts of its next commit."""
+    if (attempt := current()) is not None and attempt.tracked is not None:
+        attempt.tracked.pending = rows

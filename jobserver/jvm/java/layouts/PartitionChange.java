@@ -20,6 +20,8 @@ public abstract class PartitionChange extends TableEdit {
     LogicalPlan version;
 
     Set<List<Object>> empty;
+    /** Whether the last call of `take` has returned any file's rows. */
+    boolean rewrites;
 
     PartitionChange(NamedRelation table, String operation) {
         super(table, operation);
@@ -77,6 +79,7 @@ public abstract class PartitionChange extends TableEdit {
     /** Replaces the files of both lists. Returns the rows of the second. */
     LogicalPlan take(List<StoredFiles.Planned> dropped, List<StoredFiles.Planned> rewritten) throws IOException {
         StoredFiles all = new StoredFiles(StoredRows.rowsOf(this.version)), read = all.with(rewritten);
+        this.rewrites = !rewritten.isEmpty();
         this.with("files", read.rowCountsWith(all.with(dropped)));
         return RowChange.read(read.toRewrite(), DataTypeUtils.toAttributes(this.target.schema()));
     }

@@ -55,7 +55,8 @@ public final class PartitionOverwrite extends PartitionChange {
             return;
         }
         this.empty.removeAll(this.spec.among(this.empty));
-        this.rows = RowChange.union(this.remove(files, Collections.singletonList(this.spec)), added);
+        LogicalPlan kept = this.remove(files, Collections.singletonList(this.spec));
+        this.rows = new RowCounter(this).overwrite(kept, added, this.rewrites);
     }
 
     /** As in Spark, a partition that the clause names completely exists afterwards, even without rows. */
@@ -87,6 +88,6 @@ public final class PartitionOverwrite extends PartitionChange {
             same = new And(same, new EqualNullSafe((Expression) left.get(i), (Expression) right.get(i)));
         }
         Join kept = new Join(shared, written, LeftAnti$.MODULE$, Option.apply(same), JoinHint.NONE());
-        this.rows = RowChange.union(kept, added);
+        this.rows = new RowCounter(this).overwrite(kept, added, this.rewrites);
     }
 }

@@ -46,10 +46,10 @@ public final class RowChange extends TableEdit {
     private final StoredTable table;
     private final StatementInputs statement;
     private final Subqueries subqueries;
-    /** For REPLACE WHERE: its condition, and the rows of the rewritten files that stay. */
+    /** For REPLACE WHERE: its condition. */
     private Expression replaced;
 
-    private LogicalPlan kept;
+    private RowCounter counter;
     private boolean writesOutside;
 
     /** The files whose rows all meet the condition of a DELETE or an overwrite. They are not read. */
@@ -96,9 +96,7 @@ public final class RowChange extends TableEdit {
     public void inspect(LogicalPlan written) {
         if (this.replaced != null) {
             LogicalPlan all = this.scan(StoredRows.rowsOf(written), this.replaced.references());
-            this.writesOutside =
-                    Plans.frame(this.target.session, others(this.replaced, all)).count()
-                            > Plans.frame(this.target.session, this.kept).count();
+            this.writesOutside = Plans.frame(this.target.session, others(this.replaced, all)).count() > this.counter.getKept();
         }
     }
 
@@ -106,6 +104,7 @@ public final class RowChange extends TableEdit {
     public void prepare(LogicalPlan version) throws Exception {
         this.target.requireColumnsOf(version);
         this.dropped.clear();
+        this.counter = new RowCounter(this);
         StoredRows.Rows all = StoredRows.rowsOf(version);
         LogicalPlan write = this.statement.boundTo(version);
         LogicalPlan query = ((V2WriteCommand) write).query();
@@ -113,8 +112,9 @@ public final class RowChange extends TableEdit {
         if (write instanceof OverwriteByExpression) {
             this.replaced = ((OverwriteByExpression) write).deleteExpr();
             files = this.matching(this.withoutCovered(files, this.replaced), this.replaced, null);
-            this.kept = others(this.replaced, this.scan(files.toRewrite(), this.replaced.references()));
-            query = union(this.kept, query);
+            StoredRows.Rows rewritten = files.toRewrite();
+            LogicalPlan kept = others(this.replaced, this.scan(rewritten, this.replaced.references()));
+            query = this.counter.overwrite(kept, query, rewritten != null);
         } else if (write instanceof ReplaceData && SubqueryExpression.hasSubquery(((ReplaceData) write).condition())) {
             Expression condition = this.subqueries.computed(((ReplaceData) write).condition());
             files = this.matching(files, condition, null);
@@ -127,16 +127,20 @@ public final class RowChange extends TableEdit {
                 files = this.matching(files, (Expression) join.condition().get(), join);
             }
             StoredRows.Rows rewritten = files.toRewrite();
-            query = this.reading(merge, rewritten);
+            query = this.reading(RowCounter.marked(merge), rewritten);
             if (files.areLarge()) {
                 query = MergeOrder.restored(
                         (MergeRows) query,
                         TaskPlanner.tasksOf(rewritten, FileFilter.ALL, true).size());
             }
+            query = this.counter.counted(query);
         } else if (write instanceof ReplaceData) {
             Expression condition = ((ReplaceData) write).condition();
             boolean deletes = ((ReplaceData) write).operation().command().name().equals("DELETE");
             files = this.matching(deletes ? this.withoutCovered(files, condition) : files, condition, null);
+            if (((ReplaceData) write).operation().command().name().equals("UPDATE")) {
+                query = this.counter.updateWhere(condition, query);
+            }
             query = this.reading(query, files.toRewrite());
         } else { // a MERGE that only inserts
             files = files.only(Collections.emptySet());
@@ -195,7 +199,7 @@ public final class RowChange extends TableEdit {
         }
         Object updated = CaseClasses.with(
                 ScalaCollections.list(((Union) branches).children()).get(0), "child", new Filter(condition, rows));
-        return union(this.tableColumns((LogicalPlan) updated), this.tableColumns(others(condition, rows)));
+        return this.counter.update(this.tableColumns((LogicalPlan) updated), this.tableColumns(others(condition, rows)));
     }
 
     private LogicalPlan tableColumns(LogicalPlan rows) {
