@@ -278,6 +278,7 @@ def show_end(job: EndedJob, *, as_json: bool) -> None:
     engines.show(job)
     if as_json:
         end = {"jobId": job.id, "status": job.status, **({"warnings": job.warnings} if job.warnings else {})}
+        end |= {"affectedRows": job.affected_rows} if job.affected_rows else {}
         print(
             json.dumps(
                 {**end, **engines.field(job), "result": job.value if job.error is None else dict(job.error)}

@@ -182,7 +182,7 @@ def _show(job: EndedJob, text: str, options: Options) -> None:
         isinstance(job.value, dict) and job.value.get("schema") == [] and not job.value.get("rows")
     )
     if has_no_columns and not options.as_json:
-        job = replace(job, value=sql_messages.summary(text))
+        job = replace(job, value=sql_messages.summary(text, job.affected_rows))
     jobs.show_end(job, as_json=options.as_json)
     sys.stdout.flush()  # keeps results and messages in order if both go to one file
     if job.error is not None and _needs_context(str(job.error.get("message")), options):

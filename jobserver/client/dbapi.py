@@ -137,8 +137,8 @@ class Connection:
         if self._is_closed:
             raise InterfaceError("the connection is closed")
 
-    def _run(self, statement: Statement) -> tuple[list[Any], Iterator[Row]]:
-        """Returns the columns and rows of a statement. Only queries can return Arrow."""
+    def _run(self, statement: Statement) -> tuple[list[Any], Iterator[Row], int]:
+        """Returns the columns, rows and update count of a statement. Only queries can return Arrow."""
         self._check_open()
         effect = effect_of(statement.sql)
         if effect is Effect.STATE and self._session is None:
@@ -152,8 +152,8 @@ class Connection:
         if job.value["truncated"]:
             raise OperationalError(f"job {job.id} has finished, but its result exceeds contexts.result_limit")
         if "rows" in job.value:
-            return job.value["schema"], map(tuple, job.value["rows"])
-        return job.value["schema"], _rows(self._client.result(job.id, ARROW))
+            return job.value["schema"], map(tuple, job.value["rows"]), _update_count(job)
+        return job.value["schema"], _rows(self._client.result(job.id, ARROW)), -1
 
     def _ended(self, statement: Statement, accept: str) -> EndedJob:
         """Runs a statement. Ctrl-C kills it."""
@@ -172,12 +172,11 @@ class Connection:
 class Cursor:
     """Runs statements. The whole result is downloaded before `execute` returns."""
 
-    rowcount = -1
-    """Always -1, because the server does not count changed rows."""
-
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.arraysize = 1
+        self.rowcount = -1
+        """The number of rows that the last `execute` or `executemany` has written. It is -1 if that is unknown."""
         self.description: list[Row] | None = None
         """The columns of the result. Each type code is the name of a Spark type, such as `decimal(9,2)`."""
         self._rows: Iterator[Row] = iter(())
@@ -199,7 +198,7 @@ class Cursor:
         """Runs a statement, with a sequence of values for `?` or a mapping for `:name`."""
         self._reset()
         with translated():
-            columns, self._rows = self.connection._run(bound(sql, parameters))
+            columns, self._rows, self.rowcount = self.connection._run(bound(sql, parameters))
         self.description = list(map(_described, columns)) or None
         return self
 
@@ -207,8 +206,8 @@ class Cursor:
         """Runs a statement for each row. An `INSERT INTO … VALUES` that has only placeholders runs once for many rows."""
         self._reset()
         with translated():
-            for statement in batched(sql, rows):
-                self.connection._run(statement)
+            counts = [self.connection._run(statement)[2] for statement in batched(sql, rows)]
+        self.rowcount = -1 if -1 in counts else sum(counts)
 
     def fetchone(self) -> Row | None:
         """Returns the next row, or None."""
@@ -238,7 +237,17 @@ class Cursor:
 
     def _reset(self) -> None:
         self._check_open()
-        self.description, self._rows = None, iter(())
+        self.description, self._rows, self.rowcount = None, iter(()), -1
+
+
+def _update_count(job: EndedJob) -> int:
+    """Delta Lake returns its count as a row."""
+    if job.affected_rows:
+        return job.affected_rows["total"]
+    match job.value:
+        case {"schema": [{"name": "num_affected_rows"}, *_], "rows": [[int(count), *_]]}:
+            return count
+    return -1
 
 
 def _described(column: Any) -> Row:

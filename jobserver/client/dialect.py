@@ -76,7 +76,7 @@ class JobServerDialect(default.DefaultDialect):
     supports_statement_cache = True
     supports_native_boolean = supports_native_decimal = supports_multivalues_insert = True
     supports_comments = inline_comments = True
-    supports_sane_rowcount = supports_sane_multi_rowcount = False
+    supports_sane_rowcount = supports_sane_multi_rowcount = True
     supports_alter = supports_empty_insert = postfetch_lastrowid = div_is_floordiv = False
     _json_serializer = _json_deserializer = None
 

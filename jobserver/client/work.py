@@ -68,6 +68,8 @@ class EndedJob:
       `name` (`duckdb`, `spark` or `mixed`), the query counts `accelerated` and `spark`, and the `reasons` why queries
       were not accelerated. `mixed`, if present, counts the queries that ran partly on each engine.
     * `replica`: The server whose replica ran the query, or `None` if the context's owner ran it.
+    * `affected_rows`: The numbers of rows that a SQL statement has `inserted`, `updated` and `deleted`, and its update
+      count `total`. It is `None` if they are unknown.
     """
 
     id: str
@@ -77,12 +79,13 @@ class EndedJob:
     warnings: tuple[str, ...] = ()
     engine: Mapping[str, Any] | None = None
     replica: str | None = None
+    affected_rows: Mapping[str, int] | None = None
 
 
 def ended(job: Mapping[str, Any]) -> EndedJob:
     details = tuple(job.get("warnings", ())), job.get("engine"), job.get("replica")
     if job["status"] == "FINISHED":
-        return EndedJob(job["jobId"], "FINISHED", job.get("result"), None, *details)
+        return EndedJob(job["jobId"], "FINISHED", job.get("result"), None, *details, job.get("affectedRows"))
     return EndedJob(job["jobId"], job["status"], None, job.get("result"), *details)
 
 

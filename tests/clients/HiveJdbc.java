@@ -55,6 +55,7 @@ public class HiveJdbc {
                 prepared.setString(3, values[2]);
                 prepared.executeUpdate();
                 return true;
+            case "count": return statement.executeUpdate(text) + " " + statement.getUpdateCount();
             case "open": return (open = statement.executeQuery(text)) != null;
             case "sum":
                 long sum = 0;

@@ -130,6 +130,35 @@ def test_parameters_keep_their_types_and_values(python: Interpreter, prelude: st
     python.run("connection.dbapi_connection.close()")
 
 
+@pytest.mark.parametrize("prelude", ["select 1", "use dialect"])
+def test_the_orm_updates_rows_and_notices_a_missing_one(python: Interpreter, prelude: str) -> None:
+    python.run("(writer := engine.connect()).exec_driver_sql(prelude), writer.commit()", prelude=prelude)
+    python.run("""
+        from sqlalchemy import orm
+
+        @(registry := orm.registry()).mapped
+        class Page:
+            __tablename__, __table_args__ = "pages", {"schema": "dialect"}
+            id = sa.Column(sa.Integer, primary_key=True, autoincrement=False)
+            hits = sa.Column(sa.Integer)
+
+        cursor.execute("create table dialect.pages (id int, hits int)")
+        session = orm.Session(writer, expire_on_commit=False)
+        session.add_all(pages := [Page(id=n, hits=0) for n in range(3)])
+        session.commit()
+        pages[0].hits = pages[1].hits = 5
+        session.commit()
+        assert writer.execute(sa.delete(Page).where(Page.hits == 5)).rowcount == 2
+        writer.commit()
+        cursor.executemany("insert into dialect.pages values (?, ?)", [(7, 1), (8, 1), (9, 2)])
+        assert cursor.rowcount == 3
+        pages[0].hits = 6
+    """)
+    with pytest.raises(ClientError, match="StaleDataError"):
+        python.run("session.commit()")
+    python.run("writer.close(), engine.dispose()")
+
+
 def test_errors_have_the_classes_of_the_standard(python: Interpreter) -> None:
     python.run("cursor.execute('create table dialect.strict (id int not null)')")
     for prelude in ("select 1", "use dialect"):

@@ -150,3 +150,17 @@ def test_hive_jdbc_needs_casts_for_dates_and_doubled_backslashes(
         [DAY, TIME, "C:\temp"],
         [DAY, TIME, awkward],
     ]
+
+
+def test_hive_jdbc_gets_update_counts(python, shop, thrift_port, tmp_path):
+    address = f"jdbc:hive2://127.0.0.1:{thrift_port}/writes?spark.jobserver.context={shop}"
+    with hive_jdbc(address, tmp_path, version=4) as jdbc:
+        for text, count in (
+            ("create table counted as select id from range(5)", 5),
+            ("insert into counted values (5), (6)", 2),
+            ("update counted set id = -id where id > 3", 3),
+            ("delete from counted where id = 100", 0),
+            ("create table uncounted (id int) using parquet", 0),
+            ("insert into uncounted values (1)", -1),
+        ):
+            assert jdbc(f"count {text}") == f"{count} {count}", text

@@ -179,6 +179,23 @@ SCHEMAS: dict[str, Schema] = {
             reasons={**array(TEXT), "description": "Why queries were not accelerated. Lists omit them."},
         ),
     },
+    "AffectedRows": {
+        "description": "The rows that a SQL statement has written to a stored table or a named DataFrame. Absent if unknown.",
+        **record(
+            {
+                "inserted": WHOLE,
+                "updated": WHOLE,
+                "total": {
+                    **WHOLE,
+                    "description": "The update count. It omits the rows that an overwrite has deleted.",
+                },
+            },
+            deleted={
+                **WHOLE,
+                "description": "Absent if an overwrite has replaced rows that were never counted.",
+            },
+        ),
+    },
     "NamedObject": record(
         {"name": TEXT, "kind": TEXT, "version": TEXT},
         changed_at={
@@ -224,6 +241,7 @@ SCHEMAS: dict[str, Schema] = {
             "description": "The result came from the result cache, and Spark did not run the query.",
         },
         engine=ref("Engine"),
+        affectedRows=ref("AffectedRows"),
         replica={
             **TEXT,
             "description": "The server whose replica runs or has answered the query.",
@@ -242,7 +260,13 @@ SCHEMAS: dict[str, Schema] = {
     "JobValue": {
         "description": "The result of a finished job, or the status and error of a failed job.",
         **record(
-            {"jobId": TEXT}, status=TEXT, result=ANY, engine=ref("Engine"), replica=TEXT, warnings=array(TEXT)
+            {"jobId": TEXT},
+            status=TEXT,
+            result=ANY,
+            engine=ref("Engine"),
+            replica=TEXT,
+            warnings=array(TEXT),
+            affectedRows=ref("AffectedRows"),
         ),
     },
     "Killed": record({"status": {"enum": ["KILLED", "ERROR"]}}, ERROR=ref("Exception")),

@@ -156,7 +156,7 @@ function outcomesOf(tab, signal, { draw, remember }) {
     restore(tab, outcome);
     return [choice, progressOf(outcome, link, signal)];
   }
-  const { result, reused, engine, replica, warnings = [] } = outcome.answer;
+  const { result, reused, engine, replica, affectedRows, warnings = [] } = outcome.answer;
   const [rows, hasColumns] = [count(result.rows.length, "row"), result.schema.length > 0];
   const notes = warnings.map((text) => h("p.warn", text));
   const truncation = `Showing only the first ${rows}. Summaries and charts omit the rest; downloads do not.`;
@@ -165,7 +165,7 @@ function outcomesOf(tab, signal, { draw, remember }) {
     hasColumns && rowsView(result, (tab.looks[outcome.asked.sql] ??= {}), remember),
     h("div.notes", result.truncated && h("p.warn", truncation), notes, engineReasons(engine)),
     row(
-      soft(`${hasColumns ? rows : "Done"} in ${duration(outcome.seconds)}`),
+      soft(`${hasColumns ? rows : "Done"} in ${duration(outcome.seconds)}${changesOf(affectedRows)}`),
       reused && reusedPill(),
       enginePill(engine),
       replicaPill(replica),
@@ -174,6 +174,12 @@ function outcomesOf(tab, signal, { draw, remember }) {
       hasColumns && downloads(outcome.asked, outcome.answer, tab.name),
     ),
   ];
+}
+
+function changesOf(affectedRows) {
+  if (!affectedRows) return "";
+  const kinds = ["inserted", "updated", "deleted"].filter((kind) => affectedRows[kind]);
+  return `: ${kinds.map((kind) => `${count(affectedRows[kind], "row")} ${kind}`).join(", ") || "0 rows affected"}`;
 }
 
 /** Shows what a query is waiting for, until it starts. */

@@ -137,7 +137,12 @@ class TableEdits:
     def _new_rows(self, edit: Any, forget_lookups: Callable[[], None], live: LiveVersion) -> NewRows:
         forget_lookups()
         edit.prepare(plan_of(live.value))
-        return NewRows(self._rows(edit), json.loads(edit.arguments())["files"], partial(_inspect, edit), lambda: json.loads(edit.arguments()).get("counts"))
+        return NewRows(
+            self._rows(edit),
+            json.loads(edit.arguments())["files"],
+            partial(_inspect, edit),
+            lambda: json.loads(edit.arguments()).get("counts"),
+        )
 
     def _alteration(self, edit: Any, live: LiveVersion, record: NamedObject) -> Alteration:
         if is_streaming := record.definition is not None:  # `StreamingTables` checks the digits and the views

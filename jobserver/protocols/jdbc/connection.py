@@ -111,7 +111,7 @@ class Connection:
             requested = replace(
                 requested, time_limit=min(float(timeout), requested.time_limit or float("inf"))
             )
-        is_change = {"is_change": True} if dbapi and impyla.is_change(text) else {}
+        is_change = {"writes_rows": True, "is_change": dbapi} if impyla.is_change(text) else {}
         return await self._begin(requested, text, {"timeout": timeout > 0, **is_change})
 
     async def look_up(self, listing: str, patterns: dict[str, Any]) -> Entry:

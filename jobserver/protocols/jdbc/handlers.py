@@ -71,8 +71,8 @@ async def _handle_request(call: JdbcCall, message: Message) -> Struct:
     if message.name == "OpenSession":
         return await open_session(call, message)
     # hive-jdbc 2.3 polls the status before every row. Once the status is FINISHED, respond from the cache and skip the database.
-    if message.name == "GetOperationStatus" and call.results.was_told(_requester(call, message)):
-        return _in_state(_FINISHED)
+    if message.name == "GetOperationStatus" and (told := call.results.told(_requester(call, message))):
+        return _finished(told)
     session = await _own_session(call, message)
     check_expiry(call.caller, session)
     call.reported.context = session.context_name
@@ -242,11 +242,22 @@ async def _status(connection: Connection, message: Message) -> Struct:
             tcli.TGetOperationStatusResp.ERROR_MESSAGE: error.message,
         }
     if isinstance(found, Result):
+        if found.update_count is None and entry.document.get("writes_rows"):
+            found.update_count = -1  # hive-jdbc takes a missing count for 0
         if entry.document.get("is_change") and _is_impyla(connection.call, message):
-            return {**_in_state(_FINISHED), tcli.TGetOperationStatusResp.HAS_RESULT_SET: False}
+            return {**_finished(found), tcli.TGetOperationStatusResp.HAS_RESULT_SET: False}
         found.told_to = _requester(connection.call, message)
-        return _in_state(_FINISHED)
+        return _finished(found)
     return _in_state(_RUNNING if found is JobState.RUNNING else _PENDING)
+
+
+def _finished(result: Result) -> Struct:
+    if result.update_count is None:
+        return _in_state(_FINISHED)
+    return {
+        **_in_state(_FINISHED),
+        tcli.TGetOperationStatusResp.NUM_MODIFIED_ROWS: thrift.long(result.update_count),
+    }
 
 
 def _in_state(state: int) -> Struct:

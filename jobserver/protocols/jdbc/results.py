@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from jobserver.model import JobRecord
+from jobserver.model.affected_rows import counts_and_result
 from jobserver.model.errors import CallerError, StoreUnavailable
 from jobserver.model.jdbc import LAST_LINE, head_in, limit_in
 from jobserver.service.watching import JobWatch, Output
@@ -35,12 +36,14 @@ class Result:
 
     In a truncated result, `end` lies inside the last line, so more rows appear to remain. Fetching them raises ResultTruncated.
     `told_to` identifies the user and the operation handle to which the FINISHED status has already been sent.
+    `update_count` is -1 for a write whose rows were not counted, and None for other statements without a count.
     """
 
     output: Output
     head: dict[str, Any] = field(default_factory=dict)
     start: int = 0
     told_to: tuple[str, ...] = ()
+    update_count: int | None = None
     _window: tuple[int, bytes] = (0, b"")
 
     @property
@@ -92,6 +95,8 @@ class Results:
         result = Result(await watch.result(job))
         (line,), result.start = await result.lines(0, 1)
         result.head = head_in(line)
+        if counts := counts_and_result(job)[0]:
+            result.update_count = counts["total"]
         self._kept[job.id] = result
         while len(self._kept) > KEPT or self._bytes() > KEPT_BYTES:
             self._kept.popitem(last=False)
@@ -100,9 +105,9 @@ class Results:
     def _bytes(self) -> int:
         return sum(min(result.output.size, WINDOW) for result in self._kept.values())
 
-    def was_told(self, requester: tuple[str, ...]) -> bool:
-        """Whether this client was already sent FINISHED for a cached result. `requester` is (user, operation handle)."""
-        return any(result.told_to == requester for result in reversed(self._kept.values()))
+    def told(self, requester: tuple[str, ...]) -> Result | None:
+        """The cached result for which this client was already sent FINISHED. `requester` is (user, operation handle)."""
+        return next((result for result in reversed(self._kept.values()) if result.told_to == requester), None)
 
     def forget(self, job_id: str) -> None:
         self._kept.pop(job_id, None)

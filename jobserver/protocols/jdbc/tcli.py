@@ -68,7 +68,7 @@ class TGetOperationStatusReq:
 
 
 class TGetOperationStatusResp:
-    STATE, SQL_STATE, ERROR_CODE, ERROR_MESSAGE, HAS_RESULT_SET = 2, 3, 4, 5, 9
+    STATE, SQL_STATE, ERROR_CODE, ERROR_MESSAGE, HAS_RESULT_SET, NUM_MODIFIED_ROWS = 2, 3, 4, 5, 9, 11
 
 
 class TFetchResultsReq:

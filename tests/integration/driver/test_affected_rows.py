@@ -24,11 +24,14 @@ STATEMENTS = [
     ("delete from t where id in (select id + 1 from t where id < 2)", (0, 0, 2, 2)),
     (
         f"merge into t {SOURCE} when matched and s.id < 93 then delete when matched and s.id < 97 then update set kind = 1"
-        " when not matched and s.id < 105 then insert values (s.id, 0, 0)"
+        " when not matched and s.id < 105 then insert (id, kind, part) values (s.id, 0, 0)"
         " when not matched by source and t.id = 0 then delete when not matched by source and t.id < 5 then update set kind = 2",
         (5, 6, 4, 15),
     ),
-    (f"merge into t {SOURCE} when not matched then insert values (s.id, 0, 0)", (8, 0, 0, 8)),
+    (
+        f"merge into t {SOURCE} when not matched then insert (id, kind, part) values (s.id, 0, 0)",
+        (8, 0, 0, 8),
+    ),
     (f"merge into t {SOURCE} when matched and t.id >= 100 then delete", (0, 0, 10, 10)),
     (f"insert into t replace where id >= 90 {NEW}", (7, 0, 10, 7)),
     ("insert into t select id, id, 2 from range(0, 3000, 1, 2)", (3000, 0, 0, 3000)),
@@ -77,7 +80,10 @@ def test_partitions_are_counted_whether_or_not_they_share_files(context):
 
 def test_a_large_merge_into_a_clustered_table_is_counted_after_its_shuffle(context):
     rows = "select id, sha2(string(id), 256) text from range({}, {}, 1, 2)"
-    assert counts(context, f"create table large tblproperties (clusteringColumns '[[\"id\"]]') as {rows.format(0, 40000)}") == (40000, 0, 0, 40000)
+    assert counts(
+        context,
+        f"create table large tblproperties (clusteringColumns '[[\"id\"]]') as {rows.format(0, 40000)}",
+    ) == (40000, 0, 0, 40000)
     clauses = "when matched and s.id % 4 = 0 then delete when matched then update set text = uuid() when not matched then insert *"
     merge = f"merge into large t using ({rows.format(10000, 45000)}) s on t.id = s.id {clauses}"
     assert counts(context, merge) == (5000, 22500, 7500, 35000)
@@ -86,5 +92,7 @@ def test_a_large_merge_into_a_clustered_table_is_counted_after_its_shuffle(conte
 def test_statements_with_other_targets_report_no_count(context):
     context.sql("create table in_files (id long) using parquet", "create table several (id long)")
     assert counts(context, "insert into in_files values (1)") is None
-    assert counts(context, "from range(2) insert into several select id insert into several select id") is None
+    assert (
+        counts(context, "from range(2) insert into several select id insert into several select id") is None
+    )
     assert counts(context, "alter table several add column n int") is None

@@ -75,7 +75,10 @@ def results(context, protocol, statements, table, attempt):
     outcomes = {text: send(context, protocol, text.format(t=table), attempt) for text in statements}
     assert not {text: one["error"]["message"] for text, one in outcomes.items() if one["kind"] != "finished"}
     assert "earlier attempt" not in str([one.get("warnings") for one in outcomes.values()])
-    return [[json.loads(one["result"])[key] for key in ("schema", "rows")] for one in outcomes.values()]
+    return [
+        [json.loads(one["result"]).get(key) for key in ("schema", "rows", "affectedRows")]
+        for one in outcomes.values()
+    ]
 
 
 def run_job(context, name, attempt):
@@ -102,6 +105,7 @@ def context(context):
 @pytest.mark.parametrize("protocol", ["rest", "jdbc"])
 def test_the_retry_of_a_committed_statement_only_returns_its_result(context, protocol):
     assert results(context, protocol, STORED[1:], protocol, 2) == context.first[protocol]
+    assert [each[2]["total"] for each in context.first[protocol][2:8]] == [1, 1, 5, 5, 1, 1]
     assert context.sql(f"table {protocol}") == ROWS
 
 

@@ -61,6 +61,27 @@ def test_a_statement_without_a_result_is_described(sql, message):
     assert sql_messages.summary(sql) == message
 
 
+@pytest.mark.parametrize(
+    ("sql", "counts", "message"),
+    [
+        ("insert into t values (1)", (1, 0, 0, 1), "Inserted 1 row into t."),
+        ("update t set n = 1", (0, 0, 0, 0), "Updated 0 rows in t."),
+        ("delete from t", (0, 0, 1200, 1200), "Deleted 1,200 rows from t."),
+        ("merge into t using s", (0, 2, 0, 2), "Merged 2 rows into t (2 rows updated)."),
+        ("insert overwrite t table s", (1, 0, 2, 1), "Overwrote rows in t (1 row inserted, 2 rows deleted)."),
+        ("create table t (n int)", (0, 0, 0, 0), "Created table t."),
+        (
+            "with s as (select 1) insert into t table s",
+            (1, 0, 0, 1),
+            "The statement succeeded (1 row inserted).",
+        ),
+    ],
+)
+def test_a_write_is_described_with_its_counts(sql, counts, message):
+    names = ("inserted", "updated", "deleted", "total")
+    assert sql_messages.summary(sql, dict(zip(names, counts, strict=True))) == message
+
+
 def printed(capsys, types, row):
     schema = [{"name": f"c{at}", "type": kind} for at, kind in enumerate(types)]
     jobs.show_end(

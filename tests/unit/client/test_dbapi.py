@@ -126,6 +126,15 @@ def test_a_write_whose_response_is_lost_goes_to_the_next_server_with_the_same_ke
         cursor.connection.rollback()
 
 
+def test_rowcount_is_the_sum_of_the_counts_unless_one_is_unknown() -> None:
+    counted = job(EMPTY, affectedRows={"inserted": 0, "updated": 2, "deleted": 0, "total": 2})
+    delta = job(EMPTY | {"schema": [{"name": "num_affected_rows"}], "rows": [[3]]})
+    cursor = cursor_of(Scripted(*counted, *delta, *counted, *job(EMPTY)))
+    for expected in (5, -1):
+        cursor.executemany("update t set n = 0 where id = ?", [[1], [2]])
+        assert cursor.rowcount == expected
+
+
 def test_a_query_asks_for_all_rows_and_keeps_their_types() -> None:
     times = [dt.datetime(1, 1, 1, tzinfo=dt.UTC), None, dt.datetime(2026, 1, 2, 3, 4, 5, 6, dt.UTC)]
     table, sink = pa.table({"at": times}), pa.BufferOutputStream()

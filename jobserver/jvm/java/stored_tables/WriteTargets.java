@@ -84,6 +84,9 @@ public final class WriteTargets extends scala.runtime.AbstractFunction1 {
             return DefaultSource.NAME.equalsIgnoreCase((String) SessionParts.orNull(format))
                     && like.fileFormat().locationUri().isEmpty();
         }
+        if (plan.nodeName().matches("(TruncateTable|AlterTableDropPartition)Command")) {
+            return PartitionCommands.of(new TableCommands(this.names, this.session), plan) != null;
+        }
         Object target = plan instanceof Command && plan.productArity() > 0 ? plan.productElement(0) : null;
         if (plan instanceof DropTable && target instanceof ResolvedIdentifier) { // without a table, it has no effect
             ResolvedIdentifier name = (ResolvedIdentifier) target;
