@@ -52,6 +52,7 @@ def slow(spark, env, config):
 
 UPGRADE_TESTS = {
     "test_rolling_upgrade.py": "0.5.0",
+    "test_isolated_upgrade.py": "0.5.0",
     "test_mesos.py": "0.5.0",
     "test_stopped_upgrade.py": "0.[234].0",
     "test_rolling_back_unprepared.py": "0.[2345].0",

@@ -29,12 +29,14 @@ UNREADABLE = {
         "has format 5",
     ),
     "0.4.0": ("create table size as select count(*) n from sales", "table size", 6, "has format 6"),
-    "0.5.0": ("create table size as select count(*) n from sales", "table size", 6, None),
+    "0.5.0": (
+        "create table size as select id from range(0, 40, 1, 40)",
+        "select count(*) from size",
+        40,
+        "has format 7",
+    ),
 }
-"""For each release: a statement that prevents a rollback to it, a query of its effect, its result, and what the release logs.
-
-Release 0.5.0 reads everything that this one stores.
-"""
+"""For each release: a statement that prevents a rollback to it, a query of its effect, its result, and what the release logs."""
 
 
 def test_an_unprepared_rollback_of_a_local_cluster_loses_nothing(
@@ -75,10 +77,7 @@ def test_an_unprepared_rollback_of_a_local_cluster_loses_nothing(
     (cluster / "secret").write_text(secret)
 
     with up(before, cluster, port, cache):
-        if complaint:
-            assert wait_until(lambda: complaint in (cluster / "s1" / "server.log").read_text(), READY, 0.5)
-        else:
-            assert rows(CONTEXT, query) == [[result]]
+        assert wait_until(lambda: complaint in (cluster / "s1" / "server.log").read_text(), READY, 0.5)
         assert rows("restored", "select count(*) from sales") == [[6]]
         if predates_backups:
             with pytest.raises(Refused, match="TABLE_OR_VIEW_NOT_FOUND"):

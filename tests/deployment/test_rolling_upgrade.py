@@ -44,6 +44,8 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
         assert data[""]["revoked token"] == 401
 
         rollout.sql("create table payments (id int)")
+        rollout.sql("create table days (id int, day int) partitioned by (day)")
+        old_version = store_history(rollout)
         entries: list[int] = []
 
         def check(state: str) -> None:
@@ -52,7 +54,8 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
             entries.append(len(entries))
             rollout.sql(f"insert into payments values ({entries[-1]}), (-1)")
             rollout.sql("delete from payments where id < 0")
-            assert ids_in(rollout, ["payments"]) == {"payments": entries}
+            rollout.sql(f"insert overwrite days partition (day = {entries[-1]}) values ({entries[-1]})")
+            assert ids_in(rollout, ["payments", "days"]) == {"payments": entries, "days": entries}
             with files.pause:
                 files.deliver()
                 check_events(rollout, files.count)
@@ -69,6 +72,8 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
                 check("servers of both releases")
             check("new servers with the old driver")
             rollout.replace_driver(today)
+            assert rows(rollout, f"select id from prices version as of {old_version}") == [[0], [1], [2]]
+            rollout.sql("undrop table offers")
             change_tables(rollout)
             program("store", "new_")
             data["new_"] = program("read", "new_")
@@ -81,6 +86,8 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
             rollout.replace_driver(before)
             check("the old driver")
             assert ids_in(rollout, CHANGED) == CHANGED
+            rollout.sql(f"restore table prices to version as of {old_version}")
+            assert ids_in(rollout, ["prices", "offers"]) == {"prices": [0, 1, 2], "offers": [5]}
             assert rows(rollout, "select sum(n) from daily") == [[len(live.expected)]]
             wait_for_replica(rollout)
             before.run("backup", "create", rollout.folder / "later", "--config", rollout.settings[0])
@@ -89,6 +96,7 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
         check_events(rollout, files.count)
         assert wait_until(lambda: ids_in(rollout, ["clicks"]) == {"clicks": live.expected}, READY, 1.0)
         assert ids_in(rollout, backed_up) == backed_up
+        assert ids_in(rollout, ["days", "prices"]) == {"days": [0], "prices": [0]}
         check_views(rollout)
         assert program("objects", *data[""]["objects"]) == data[""]["objects"]
 
@@ -103,6 +111,15 @@ def create_streaming_table(rollout: Rollout, folder: Path) -> None:
     source = f"read_files('{folder}', format => 'json', schema => 'id long')"
     rollout.sql(f"create streaming table events as select * from stream {source}")
     rollout.sql(f"create materialized view seen as {SEEN}")
+
+
+def store_history(rollout: Rollout) -> int:
+    """Deletes rows of `prices`, and drops `offers`. Returns the version that has all prices."""
+    rollout.sql("create table prices as select id from range(3)")
+    rollout.sql("delete from prices where id > 0")
+    rollout.sql("create table offers as select 5 as id")
+    rollout.sql("drop table offers")
+    return rollout.sql("describe history prices").value["rows"][1][0]
 
 
 def check_events(rollout: Rollout, count: int) -> None:
