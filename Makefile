@@ -360,7 +360,7 @@ setup-jre: setup
 
 # Builds the container image with Docker, Podman or Buildah. ENGINE selects one, and BASE replaces python:3.11-slim.
 # SAVE=FILE also writes the image to a file for `docker load`.
-IMAGE ?= jobserver:0.5.0
+IMAGE ?= jobserver:0.6.0
 image: setup-jre
 	scripts/image.sh $(BIN)/python $(IMAGE)
 

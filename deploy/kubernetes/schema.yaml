@@ -23,7 +23,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: upgrade
-          image: "jobserver:0.5.0"
+          image: "jobserver:0.6.0"
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: [jobserver, db, upgrade, --config, /etc/jobserver/cluster.yaml]
           env:                        # the configuration requires these, although no server runs here

@@ -79,7 +79,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: jobserver}
       containers:
         - name: server
-          image: &image "jobserver:0.5.0"
+          image: &image "jobserver:0.6.0"
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: [jobserver-task]
           env:

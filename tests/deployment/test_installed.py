@@ -72,13 +72,6 @@ def megabytes(user):
     return sum(file.stat().st_size for file in (user.env / "lib").rglob("*") if file.is_file()) / 1e6
 
 
-def driver_pid(reader):
-    """The process ID that `jobserver status` shows for the driver of the README's context."""
-    _, status = reader.run("jobserver status")
-    [pid] = re.findall(r"(?m)^shop\b.*? pid (\d+) on ", status)
-    return int(pid)
-
-
 @pytest.mark.parametrize("source", ["clone", "wheel", "git URL"])
 def test_the_quick_start_works_after_an_installation(user, source, tmp_path, tmp_path_factory, capsys):
     folder, installation = install(user, source, tmp_path)
@@ -98,10 +91,7 @@ def test_the_quick_start_works_after_an_installation(user, source, tmp_path, tmp
                 if '"rows"' in example.text:
                     results.append(time.monotonic() - began)
             check_web_ui(f"http://127.0.0.1:{port}")
-            killed = driver_pid(reader)
-            os.kill(killed, signal.SIGKILL)
-            reader.follow(example)  # "repeat the job: the result is the same"
-            assert driver_pid(reader) != killed
+            assert '"lastFailover":{' in reader.run('curl "$JOBSERVER_URL/contexts/shop"')[1]
         finally:
             cluster.send_signal(signal.SIGINT)
     assert cluster.returncode == 0

@@ -1,7 +1,7 @@
 # The defaults. Start from production.yaml or trial.yaml; docs/operations/kubernetes.md explains both.
 
 # The image of servers, drivers and executors, as built by `make image`.
-image: jobserver:0.5.0
+image: jobserver:0.6.0
 imagePullSecrets: []
 
 # An existing Secret with the keys `secret`, `database-password` and `users.yaml`. Servers see all its keys in /etc/jobserver.

@@ -8,6 +8,7 @@ How a page says what an example is, by the language of the fenced block:
 * Without a name `python` is run, `yaml` is loaded as settings, `hocon` and `json` are parsed.
 * `<!-- not run: reason -->` in the line above leaves a block out. Blocks of other languages are text.
 * `<!-- waits for a stream -->` in the line above a console repeats each of its commands until the output matches.
+* `<!-- runs with PyIceberg -->` in the line above a Python block runs it in the environment of the Iceberg clients.
 
 `localhost:8090` to `8092` are the cluster's three servers. Commands run in a folder with only `examples` and `cluster`; a page
 begins without contexts.
@@ -33,6 +34,7 @@ import yaml
 from pyhocon import ConfigFactory
 
 from jobserver.settings.loading import settings_of
+from tests.clients.environments import program
 
 pytestmark = [pytest.mark.spark, pytest.mark.sample, pytest.mark.rank(2)]
 
@@ -48,6 +50,7 @@ PAGES = [
 RUN = ("sh", "console", "python", "yaml", "hocon", "json")
 FENCE = re.compile(r"(?:^<!-- not run: ([^\n]+) -->\n)?^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 WAITS = "<!-- waits for a stream -->\n"
+ICEBERG = "<!-- runs with PyIceberg -->\n"
 FILE = re.compile(r"# ([\w.-]+\.\w+)\n")
 SERVER = re.compile(r"\b(localhost|127\.0\.0\.1):809([0-2])\b")
 PATIENCE = 60
@@ -64,6 +67,7 @@ class Example:
     language: str
     text: str
     waits: bool = False
+    needs_iceberg: bool = False
 
 
 def examples(page: str) -> Iterator[Example]:
@@ -73,7 +77,9 @@ def examples(page: str) -> Iterator[Example]:
         reason, language, body = found.groups()
         if language in RUN and not reason:
             place = f"{page}:{text.count(chr(10), 0, found.start(3))}"
-            yield Example(place, language, body, text.endswith(WAITS, 0, found.start()))
+            yield Example(
+                place, language, body, *(text.endswith(mark, 0, found.start()) for mark in (WAITS, ICEBERG))
+            )
 
 
 class Reader:
@@ -98,7 +104,10 @@ class Reader:
         if named and example.language not in ("sh", "console"):
             (self.folder / named[1]).write_text(text)
         elif example.language in ("sh", "python"):
-            script = text if example.language == "sh" else f"python - <<'END'\n{text}END\n"
+            python = (
+                f"AWS_EC2_METADATA_DISABLED=true {program('iceberg')}" if example.needs_iceberg else "python"
+            )
+            script = text if example.language == "sh" else f"{python} - <<'END'\n{text}END\n"
             code, output = self.run(script)
             assert code == 0, f"{example.place}: exit code {code}\n{output}"
         elif example.language == "console":

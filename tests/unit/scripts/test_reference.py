@@ -48,4 +48,4 @@ def test_a_job_with_the_documented_defaults_equals_a_job_without_options():
 
 
 def test_the_readme_is_short():
-    assert len(re.findall(r"\S*\w\S*", (ROOT / "README.md").read_text())) <= 1100
+    assert len(re.findall(r"\S*\w\S*", (ROOT / "README.md").read_text())) <= 800
