@@ -101,7 +101,7 @@ DERIVED_FORMAT = 5
 TABLE_FORMAT = 6
 """The format of a manifest with table details or revised segments. Release 0.4.0 refuses it."""
 INDEX_FORMAT = 7
-"""The format of a manifest with unlisted files (`index.py`), metadata files or a partitioned table. Release 0.5.0 refuses it."""
+"""The format of a manifest with unlisted files (`index.py`), metadata files, partitions or checks. Release 0.5.0 refuses it."""
 
 LATER_FORMATS = {
     INDEX_FORMAT: has_unlisted_files,

@@ -40,8 +40,10 @@ _UNLISTED = b',"unlisted":true}'
 """Marks the JSON line of an object with a segment whose files only its index lists."""
 _TABLE_FILE = b'","with_file":"'
 """Marks the JSON line of an object with a table file."""
-_PARTITIONED = rb"\"jobserver.partitionedBy\":"
-"""Marks the JSON line of a partitioned table. A dynamic overwrite by release 0.5.0 would replace all of its rows."""
+_WRITE_RULES = (rb"\"jobserver.partitionedBy\":", rb"\"checks\":[", rb"\"checks\": [")
+"""Mark the JSON line of a table with partitions or CHECK constraints, as the JVM or Python writes it. Release 0.5.0 would replace
+all rows in a dynamic overwrite, and store rows that violate a constraint.
+"""
 
 VIEW = "materialized view"
 """The `Definition.kind` of a materialized view."""
@@ -536,13 +538,13 @@ def has_table_data(lines: bytes) -> bool:
 
 
 def has_unlisted_files(lines: bytes) -> bool:
-    """Whether any object in these lines needs manifest format 7: it has unlisted files, a table file or partitions."""
-    return _UNLISTED in lines or _TABLE_FILE in lines or _PARTITIONED in lines
+    """Whether any object in these lines needs manifest format 7: it has unlisted files, a table file or write rules."""
+    return _UNLISTED in lines or _TABLE_FILE in lines or has_write_rules(lines)
 
 
-def is_partitioned(line: bytes) -> bool:
-    """Whether this is the line of a partitioned table."""
-    return _PARTITIONED in line
+def has_write_rules(lines: bytes) -> bool:
+    """Whether any table in these lines has partitions or CHECK constraints."""
+    return any(mark in lines for mark in _WRITE_RULES)
 
 
 def text_of(data: bytes | None) -> str | None:

@@ -68,7 +68,7 @@ _BY_STATE = {"0A": NotSupportedError, "22": DataError, "23": IntegrityError, "42
 def job_error(details: Mapping[str, Any], default: type[DatabaseError] = DatabaseError) -> DatabaseError:
     """The exception for the error of a job."""
     message = str(details.get("message", "the statement was killed"))
-    if "[NOT_NULL_ASSERT_VIOLATION]" in message:  # its SQLSTATE is that of a syntax error
+    if re.search(r"\[\w+_(ASSERT|CONSTRAINT)_VIOLATION]", message):  # not all have a fitting SQLSTATE
         return IntegrityError(message)
     if "[TABLE_OR_VIEW_NOT_FOUND]" in message:  # dlt recognizes a missing table by these words
         return ProgrammingError(f"Table not found: {message}")

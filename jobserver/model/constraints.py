@@ -1,6 +1,7 @@
 """The constraints of a stored table, which its description holds (`TableDetails.description`). Pure.
 
-The member `checks` is a list of objects with a `name` and a SQL `condition`. The member `notNull` is a list of paths of names.
+The member `checks` is a list of objects with a `name`, a SQL `condition` and the `settings` that it is evaluated with
+(`Check.java`). The member `notNull` is a list of paths of names.
 """
 
 from __future__ import annotations

@@ -66,6 +66,9 @@ def for_query(table: NamedObject, old: TableQuery, new: TableQuery) -> str:
 
 def widened(query: TableQuery, schema: str, live: LiveVersion, table: NamedObject) -> Alteration:
     """Gives the table the result of `for_query`. Rows are converted in the query's session, which has the table's time zone."""
+    if table.table:
+        constraints = java_classes.named(query.session.sparkContext, "ConstraintChange")
+        constraints.requireSameInputs(table.table.description, table.schema, schema)
     if columns.is_part_of(table.schema or "", schema):
         return Alteration(schema, table.table, None, {})
     plans = java_classes.named(query.session.sparkContext, "TableAlteration")

@@ -15,6 +15,7 @@ from jobserver.driver.storage.versions import Versions
 from jobserver.driver.tables.commits import Commits, WriteRefused
 from jobserver.driver.tables.derived import DerivedFrames
 from jobserver.driver.threads.jobthreads import current
+from jobserver.model.constraints import constraints_in
 
 _VERB = "used as the name of another object"
 
@@ -61,6 +62,10 @@ class NameConflicts:
             if record.batches or record.definition or record.retention:
                 raise WriteRefused(
                     f"{name} cannot be {verb}, because it is a table with a stream or a retention period"
+                )
+            if record.table and constraints_in(record.table.description).checks:
+                raise WriteRefused(
+                    f"{name} cannot be {verb}, because it is a table with CHECK constraints; drop them first"
                 )
             with self.derived.removing(name, verb):
                 pass  # refuses before the copy, during which no lock may hold up the refreshes of views

@@ -375,7 +375,8 @@ def require_identity(record: NamedObject, planned: str | None) -> None:
     """Raises WriteRefused unless the table has the identity that a write was planned against. None accepts any."""
     if planned is not None and planned != identity_of(record):
         raise WriteRefused(
-            f"the table {record.name} was replaced or got other columns during this write; nothing was changed. Try again"
+            f"the table {record.name} was replaced or got other columns or constraints during this write; "
+            "nothing was changed. Try again"
         )
 
 

@@ -2,7 +2,7 @@
 
 A table's identity is part of its description (`TableDescription.java`), so it follows the table through a rename, a drop and
 a restore. It changes when a name may come to mean another column: when files are rewritten for a change of columns, and when
-the table is replaced with one that has other columns. Adding a column does not change it.
+the table is replaced with one that has other columns. It also changes with the constraints, but not for an added column.
 """
 
 from __future__ import annotations

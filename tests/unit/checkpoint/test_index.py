@@ -99,6 +99,19 @@ def test_a_partitioned_table_needs_format_7(layout, needed):
     assert manifest.format_of(line_of(record)) == needed
 
 
+@pytest.mark.parametrize(
+    ("description", "needed"),
+    [
+        ('{"checks":[{"condition":"a > 0","name":"c"}]}', 7),
+        (Layout(clusters=("a",)).description('{"checks":[{"condition":"a > 0","name":"c"}]}'), 7),
+        ('{"properties":{"checks":"[]"}}', 6),
+    ],
+)
+def test_a_table_with_check_constraints_needs_format_7(description, needed):
+    record = replace(stored_at_once(1), table=TableDetails("default", description, "job"))
+    assert manifest.format_of(line_of(record)) == needed
+
+
 def test_the_history_counts_a_folder_once_whether_or_not_its_records_list_the_files(monkeypatch):
     monkeypatch.setattr(history, "MIN_SPACE", 0)
     listed = replace(stored_at_once(40), size=400)

@@ -46,7 +46,7 @@ final class PartitionInsert {
             StatementInputs query = new StatementInputs(this.table, rows, this.table.lookup.names.responses());
             new PartitionOverwrite(this.table, query, this.isDynamic ? null : this.spec, this.ifAbsent).run();
         } else {
-            this.table.insert(Plans.frame(this.table.session, rows), overwrites);
+            this.table.insert(Plans.frame(this.table.session, Check.enforced(this.table, rows)), overwrites);
         }
     }
 }

@@ -30,7 +30,11 @@ public final class AnalyzedWrites extends Rule {
             LogicalPlan rewrite(LogicalPlan node) {
                 TableRefusals.checkResolved(node);
                 if (node instanceof InsertIntoDataSourceCommand) {
-                    return NotNull.checked((InsertIntoDataSourceCommand) node);
+                    return AnalyzedWrites.withChecks(NotNull.checked((InsertIntoDataSourceCommand) node));
+                }
+                if (node.nodeName().matches("AlterColumns?")
+                        && StoredTable.of(CaseClasses.get(node, "table")) != null) {
+                    return ConstraintStatements.allowingNotNull(node);
                 }
                 if (node instanceof MergeIntoTable
                         && StoredTable.of(TableFiles.withoutAliases(((MergeIntoTable) node).targetTable())) != null
@@ -43,6 +47,16 @@ public final class AnalyzedWrites extends Rule {
                 return merges ? AnalyzedWrites.withRandomValues(node, (MergeRows) write.query()) : node;
             }
         });
+    }
+
+    /** A PartitionInsert adds the checks itself, once the rows have all columns. */
+    static LogicalPlan withChecks(LogicalPlan command) {
+        InsertIntoDataSourceCommand insert = (InsertIntoDataSourceCommand) command;
+        Object target = insert.logicalRelation().relation();
+        LogicalPlan rows = target instanceof NamedRelation && ((NamedRelation) target).partitionInsert == null
+                ? Check.enforced((NamedRelation) target, insert.query())
+                : insert.query();
+        return rows == insert.query() ? command : (LogicalPlan) CaseClasses.with(insert, "query", rows);
     }
 
     /**

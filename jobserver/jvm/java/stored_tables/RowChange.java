@@ -96,7 +96,8 @@ public final class RowChange extends TableEdit {
     public void inspect(LogicalPlan written) {
         if (this.replaced != null) {
             LogicalPlan all = this.scan(StoredRows.rowsOf(written), this.replaced.references());
-            this.writesOutside = Plans.frame(this.target.session, others(this.replaced, all)).count() > this.counter.getKept();
+            this.writesOutside =
+                    Plans.frame(this.target.session, others(this.replaced, all)).count() > this.counter.getKept();
         }
     }
 
@@ -199,7 +200,8 @@ public final class RowChange extends TableEdit {
         }
         Object updated = CaseClasses.with(
                 ScalaCollections.list(((Union) branches).children()).get(0), "child", new Filter(condition, rows));
-        return this.counter.update(this.tableColumns((LogicalPlan) updated), this.tableColumns(others(condition, rows)));
+        return this.counter.update(
+                this.tableColumns((LogicalPlan) updated), this.tableColumns(others(condition, rows)));
     }
 
     private LogicalPlan tableColumns(LogicalPlan rows) {

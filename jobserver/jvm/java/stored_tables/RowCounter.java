@@ -86,7 +86,8 @@ public final class RowCounter implements Serializable {
 
     /** Adds the column that `counted` needs. The last clause for the rows of the target is Spark's own, and keeps them. */
     static MergeRows marked(MergeRows merge) {
-        Object result = MergeOrder.withOutput(merge, Plans.named(literal(KEPT), "kind").toAttribute());
+        Object result =
+                MergeOrder.withOutput(merge, Plans.named(literal(KEPT), "kind").toAttribute());
         for (String rows : new String[] {"matched", "notMatched", "notMatchedBySource"}) {
             List<Object> clauses = ScalaCollections.list(CaseClasses.get(merge, rows + "Instructions"));
             for (int i = 0; i < clauses.size(); i++) {

@@ -44,6 +44,7 @@ import org.apache.spark.sql.connector.catalog.TableChange.RemoveProperty;
 import org.apache.spark.sql.connector.catalog.TableChange.RenameColumn;
 import org.apache.spark.sql.connector.catalog.TableChange.SetProperty;
 import org.apache.spark.sql.connector.catalog.TableChange.UpdateColumnDefaultValue;
+import org.apache.spark.sql.connector.catalog.TableChange.UpdateColumnNullability;
 import org.apache.spark.sql.connector.catalog.TableChange.UpdateColumnPosition;
 import org.apache.spark.sql.connector.catalog.TableChange.UpdateColumnType;
 
@@ -99,12 +100,17 @@ public final class TableAlteration extends TableEdit {
         StructType old = ((StructType) DataType.fromJson(columns)).asNullable(), filled = old;
         StructType schema = NotNull.declared(old, TableDescription.notNullIn(description));
         LogicalPlan rows = version;
-        boolean rewrites = false;
+        boolean rewrites = false, constrains = false;
         description.putIfAbsent("properties", new TreeMap<>());
         Map<String, String> properties = TableDescription.propertiesIn(description);
         TableLayout before = new TableLayout(properties);
         int folders = this.target.description.isTable ? before.foldersIn(old).size() : 0;
         for (Object change : this.changes) {
+            constrains |= change instanceof ConstraintChange || change instanceof UpdateColumnNullability;
+            if (change instanceof ConstraintChange) {
+                ((ConstraintChange) change).applyTo(description, this.target, schema, rows);
+                continue;
+            }
             if (!(change instanceof ColumnChange)) {
                 this.describe(description, change);
                 continue;
@@ -115,6 +121,9 @@ public final class TableAlteration extends TableEdit {
             }
             String[] path = ((ColumnChange) change).fieldNames();
             StructType next = this.changed(schema, (ColumnChange) change);
+            if (change instanceof UpdateColumnNullability && !((UpdateColumnNullability) change).nullable()) {
+                ConstraintChange.validateNotNull(this.target, path, schema, rows);
+            }
             if (change instanceof AddColumn && path.length == 1 && ((AddColumn) change).position() == null) {
                 List<StructField> fields = Arrays.asList(next.fields()); // partition columns stay last, as in Spark
                 Collections.rotate(fields.subList(fields.size() - folders - 1, fields.size()), 1);
@@ -144,7 +153,8 @@ public final class TableAlteration extends TableEdit {
         }
         description.remove("properties", Collections.emptyMap());
         TableDescription.putConstraints(description, schema);
-        if (rewrites) {
+        ConstraintChange.requireSameInputs(NamedTables.json(description), columns, schema.json());
+        if (rewrites || constrains) { // a running write has not checked its rows for the new constraints
             description.put(TableDescription.IDENTITY, UUID.randomUUID().toString());
         }
         this.rows = rows;
@@ -156,8 +166,8 @@ public final class TableAlteration extends TableEdit {
     private StructType changed(StructType schema, ColumnChange change) {
         String column = String.join(".", change.fieldNames());
         if (change instanceof AddColumn && !((AddColumn) change).isNullable()) {
-            throw Errors.refuse(
-                    "The new column " + column + " cannot be NOT NULL. Only CREATE TABLE can declare that.");
+            throw Errors.refuse("The new column " + column
+                    + " cannot be NOT NULL. Add it, fill it, and then use ALTER COLUMN ... SET NOT NULL.");
         }
         if (change.fieldNames().length > 1
                 && (change instanceof UpdateColumnDefaultValue || defaultOf(change) != null)) {
@@ -260,7 +270,9 @@ public final class TableAlteration extends TableEdit {
                 ? ((SetProperty) change).property()
                 : change instanceof RemoveProperty ? ((RemoveProperty) change).property() : "location";
         if (key.equals("location")) {
-            throw TableRefusals.constraint(this.target);
+            throw Errors.refuse(
+                    this.target.name
+                            + " is stored by the job server, so it cannot get a location. Copy it to a table USING another format.");
         }
         if (key.equals(TableLayout.PARTITIONS)) {
             throw Errors.refuse(

@@ -5,6 +5,7 @@
 package jobserver;
 
 import java.util.ArrayList;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.TreeMap;
@@ -104,8 +105,13 @@ public final class TableCreation extends TableEdit {
         if (spec.serde().isDefined()
                 || !DefaultSource.NAME.equalsIgnoreCase(format)
                         && !isDefault(lookup, session, format, table.namespace()[0])) {
+            if (!ConstraintStatements.declaredIn(spec).isEmpty()
+                    && (spec.serde().isDefined() || format.matches("(?i)parquet|orc|json|csv|text|avro|xml|hive"))) {
+                throw unconstrained(table.name()); // Spark 4.1 would ignore them
+            }
             return plan;
         }
+        spec = ConstraintStatements.asProperty(spec);
         String transforms = TableLayout.textOfTransforms(ScalaCollections.list(CaseClasses.get(plan, "partitioning")));
         if (transforms != null) { // Spark would refuse them
             format = DefaultSource.NAME;
@@ -142,6 +148,9 @@ public final class TableCreation extends TableEdit {
         }
         if (!isAsked
                 && !isStored(lookup, session, table, plan.mode(), query == null ? table.schema() : query.schema())) {
+            if (table.properties().contains(ConstraintStatements.PROPERTY)) {
+                throw unconstrained(table.identifier().table());
+            }
             boolean declaresNotNull =
                     plan.query().isEmpty() && !NotNull.pathsIn(table.schema()).isEmpty();
             if (declaresNotNull && TableRefusals.isFileTable(table) && !checksFileTables(SQLConf.get())) {
@@ -156,6 +165,12 @@ public final class TableCreation extends TableEdit {
                     marked, "properties", ScalaCollections.updated(table.properties(), MARKER, CREATE));
         }
         return (LogicalPlan) CaseClasses.with(plan, "tableDesc", marked);
+    }
+
+    private static RuntimeException unconstrained(String name) {
+        return Errors.refuse(
+                "[UNSUPPORTED_FEATURE.TABLE_OPERATION] " + name + " would be a file table, which cannot have a CHECK"
+                        + " constraint or a key. Stored tables have CHECK constraints: write USING jobserver, without a location or buckets.");
     }
 
     /** For a statement that does not ask for a stored table. Warns if its user may not expect a file table. */
@@ -211,7 +226,7 @@ public final class TableCreation extends TableEdit {
                 : like;
     }
 
-    /** Spark copies partition columns, but not the properties that hold other layouts. */
+    /** Spark copies partition columns, but not the properties that hold other layouts, nor CHECK constraints. */
     private static CreateTableLikeCommand withLayoutOfSource(NamedTables.Lookup lookup, CreateTableLikeCommand like) {
         boolean staysStored = like.fileFormat().locationUri().isEmpty()
                 && (like.provider().isEmpty()
@@ -229,7 +244,13 @@ public final class TableCreation extends TableEdit {
                         like, "properties", ScalaCollections.updated(like.properties(), key, own.get(key)));
             }
         }
-        return like;
+        TableDescription stored = source.identifier().database().isEmpty()
+                ? null
+                : lookup.find(source.database(), source.identifier().table());
+        return stored == null || !stored.isTable || stored.checks().isEmpty()
+                ? like
+                : (CreateTableLikeCommand) CaseClasses.with(
+                        like, "properties", ConstraintStatements.withChecks(like.properties(), stored.checks()));
     }
 
     /** The argument `if_exists` with which an earlier attempt of the calling job has created a table, or null. */
@@ -446,10 +467,21 @@ public final class TableCreation extends TableEdit {
         description.put(TableDescription.OVERWRITE_MODE, this.overwriteMode);
         description.remove(TableDescription.OVERWRITE_MODE, null);
         TableDescription.putConstraints(description, isDeclared ? given : columns);
-        // Writes that are running remain valid if the table is replaced with the same columns and partitioning.
+        String declared = isDeclared
+                ? (String) TableDescription.propertiesIn(description).remove(ConstraintStatements.PROPERTY)
+                : null;
+        List<Map<String, Object>> checks = new ArrayList<>();
+        for (Map<String, Object> check :
+                TableDescription.checksIn(TableDescription.parse(declared == null ? "{}" : declared))) {
+            ConstraintChange.add(checks, check, columns);
+        }
+        TableDescription.putChecks(description, checks);
+        // Writes that are running remain valid if the table is replaced with the same columns, constraints and
+        // partitioning.
         NamedRelation old = NamedRelation.find(this.target.lookup, this.target.session, this.target.name);
         boolean isSame = old != null
                 && old.description.isTable
+                && old.description.checks().equals(checks)
                 && old.description.layout().partitions.equals(TableLayout.of(this.table).partitions)
                 && old.schema().equals(NotNull.declared(columns, TableDescription.notNullIn(description)));
         description.put(
@@ -459,9 +491,12 @@ public final class TableCreation extends TableEdit {
         this.with("if_exists", ifExists);
         super.run();
         TableOptions.warnAboutProperties(this.target, ((Map<String, String>) description.get("properties")).keySet());
-        if (!isDeclared && old != null && !old.description.notNull().isEmpty() && ifExists.equals("replace")) {
+        boolean hadConstraints = old != null
+                && !(old.description.notNull().isEmpty()
+                        && old.description.checks().isEmpty());
+        if (!isDeclared && hadConstraints && ifExists.equals("replace")) {
             this.target.lookup.warn(
-                    this.target.name + " has the columns of the query now, without its NOT NULL constraints."
+                    this.target.name + " has the columns of the query now, without its NOT NULL and CHECK constraints."
                             + " To keep them, use INSERT OVERWRITE or insertInto.");
         }
     }

@@ -28,6 +28,8 @@ final class TableDescription {
     /** The option `partitionOverwriteMode` of CREATE TABLE. */
     static final String OVERWRITE_MODE = "overwriteMode";
 
+    static final String CHECKS = "checks";
+
     private static final String NOT_NULL = "notNull";
 
     /** The name of the object: `TABLE` or `SCHEMA.TABLE`, in lower case. */
@@ -100,6 +102,20 @@ final class TableDescription {
 
     List<List<String>> notNull() {
         return notNullIn(this.stored);
+    }
+
+    static void putChecks(Map<String, Object> description, List<Map<String, Object>> checks) {
+        description.put(CHECKS, checks);
+        description.remove(CHECKS, Collections.emptyList());
+    }
+
+    /** The stored form of the CHECK constraints (Check.java). */
+    static List<Map<String, Object>> checksIn(Map<String, Object> description) {
+        return (List<Map<String, Object>>) description.getOrDefault(CHECKS, Collections.emptyList());
+    }
+
+    List<Map<String, Object>> checks() {
+        return checksIn(this.stored);
     }
 
     /** The table's columns with their NOT NULL constraints. */

@@ -50,7 +50,11 @@ public class TableEdit implements ExternalCommandRunner {
     }
 
     public Dataset rows() {
-        return this.rows == null ? null : Plans.frame(this.target.session, this.rows);
+        if (this.rows == null) {
+            return null;
+        }
+        boolean hasNewValues = ((String) this.arguments.get("operation")).matches("UPDATE|MERGE|REPLACE WHERE");
+        return Plans.frame(this.target.session, hasNewValues ? Check.enforced(this.target, this.rows) : this.rows);
     }
 
     public String toString() {

@@ -8,7 +8,7 @@ import org.apache.spark.sql.catalyst.expressions.objects.{AssertNotNull, StaticI
 import org.apache.spark.sql.catalyst.optimizer.NormalizeNaNAndZero
 import org.apache.spark.sql.catalyst.plans.logical.{LogicalPlan, Project}
 import org.apache.spark.sql.catalyst.util.CharVarcharCodegenUtils
-import org.apache.spark.sql.types.{DecimalType, DoubleType, NumericType}
+import org.apache.spark.sql.types.{DecimalType, DoubleType, NumericType, StringType}
 
 /**
  * The allow-list of expressions over the given columns. This class has logic and conditions; the classes in
@@ -28,8 +28,8 @@ final class Expressions(
   private var guards = List.empty[Guard]
   private var predicate: Option[Expression] = None
 
-  private val allowed = logic
-    .orElse(assignments)
+  private val allowed = assignments
+    .orElse(logic)
     .orElse(Numbers.translate(apply))
     .orElse(Times.translate(apply, parameters))
     .orElse(Strings.translate(apply, parameters))
@@ -96,6 +96,10 @@ final class Expressions(
     case node: CheckOverflowInTableInsert => apply(node.child)
     case node: Cast if Value.isNested(node.dataType) && Value.isAlike(node.child.dataType, node.dataType) =>
       apply(node.child).copy(dataType = node.dataType)
+    // Check.java puts this into a stored column, so DuckDB evaluates it for every row. Spark then reports the violation.
+    case If(isViolated, error: RaiseError, child) if error.exists(isConstraintError) =>
+      val value = apply(child)
+      value.copy(sql = s"if(${apply(isViolated).sql}, error('${Query.CheckFailed}'), ${value.sql})")
     case node: AssertNotNull =>
       val value = apply(node.child)
       check(node, Seq(s"${value.sql} IS NULL"))
@@ -255,6 +259,11 @@ object Expressions {
 
   /** `operand` is set if the condition comes from an operand of AND or OR. */
   private final case class Guard(sql: String, operand: Option[Expression] = None)
+
+  private def isConstraintError(node: Expression) = node match {
+    case Literal(text, _: StringType) => s"$text".contains("CHECK_CONSTRAINT_VIOLATION")
+    case _                            => false
+  }
 
   private def isNumber(node: Expression) = Numbers.isExact(node.dataType) || node.dataType == DoubleType
 
