@@ -18,7 +18,7 @@ from py4j.protocol import Py4JError
 from pyspark.sql import DataFrame
 
 from checkpoint.errors import CheckpointError
-from jobserver.driver.catalog import entries, requests, table_source
+from jobserver.driver.catalog import entries, requests, table_source, time_travel
 from jobserver.driver.catalog.foreign_tables import ForeignTables, UnknownContext
 from jobserver.driver.catalog.relative_paths import RelativePaths
 from jobserver.driver.catalog.requests import Caller, Request
@@ -45,6 +45,7 @@ from jobserver.driver.threads.jobthreads import (
     work_for,
 )
 from jobserver.model import ErrorInfo
+from jobserver.model.derived import StatementRefused
 from jobserver.pyspark_compat import handles
 
 _NEVER_WAITING = (
@@ -239,6 +240,10 @@ class Names:
                 return None
             case requests.GetForeignTable() if not self._serving:
                 raise UnknownContext("A replica cannot read a table of another context.")
+            case requests.GetVersion():
+                if not self._serving or any(one.restricted or one.query.on_replica for one in attempts):
+                    raise StatementRefused("The access level query does not allow time travel.")
+                return time_travel.plan(self._spark, self._registry, self._journal, request)
             case _ if not self._serving:
                 return None
             case requests.DefinitionsChanged(changes):

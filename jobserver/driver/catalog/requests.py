@@ -98,6 +98,15 @@ class GetColumns:
 
 
 @dataclass(frozen=True, slots=True)
+class GetVersion:
+    """Returns the analyzed plan of a table's version. `as_of` is its number, or a Unix time in microseconds."""
+
+    name: str
+    as_of: str
+    is_time: bool
+
+
+@dataclass(frozen=True, slots=True)
 class GetOffset:
     """Returns the end of a stream's next batch, or `start` if no row follows. `start` is empty for a new stream.
 
@@ -223,6 +232,7 @@ Request = (
     | FrameLookup
     | StreamRead
     | GetForeignTable
+    | GetVersion
     | GetLeftOver
     | IsUpdating
     | ParseStatement

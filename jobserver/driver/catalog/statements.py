@@ -39,7 +39,6 @@ from jobserver.model.sql.derived_statements import (
     create_text,
     parse,
 )
-from jobserver.model.sql.history_statements import is_about_history
 
 Rows = list[list[Any]]
 _COLUMNS: dict[type, str] = {
@@ -94,8 +93,8 @@ class DerivedTables(Derived, Protocol):
 
 def outline(sql: str) -> str | None:
     """Responds to Spark's parser: None for one of Spark's statements, or else the JSON that `Parser.command` expects."""
-    if is_about_history(sql):
-        return history.outline(sql)
+    if found := history.outline(sql):
+        return json.dumps(found)
     try:
         statement = parse(sql)
     except StatementRefused as refusal:

@@ -5,6 +5,7 @@ Old files come back as a new version with a new lineage, so views, caches and co
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
@@ -76,8 +77,18 @@ class Undo:
             self.tables.admit(record)
             self._publish(past, record, Changes(discard=[past.version], operation=Operation.UNDROP))
 
-    def vacuum(self, name: str) -> list[str]:
-        """Erases all but the current version of a table and of its views. Returns what still holds older rows."""
+    def dropped(self) -> list[PastVersion]:
+        """The tables that `undrop` can bring back, the last dropped first."""
+        drops = {each.name: each for each in self.journal.history() if each.operation == Operation.DROP}
+        kept = (each for each in drops.values() if not self.journal.has_expired(each))
+        return sorted(kept, key=lambda each: each.at, reverse=True)
+
+    def erasable(self, name: str, retained: float) -> list[PastVersion]:
+        """The versions that were replaced more than `retained` seconds ago. With 0, all of them, whatever the clock says."""
+        return [each for each in self._entries(name) if not retained or each.at < time.time() - retained]
+
+    def vacuum(self, name: str, retained: float = 0.0) -> list[str]:
+        """Erases the `erasable` versions of a table, and the old ones of its views. Returns what still holds older rows."""
         views, left = self.derived.dependents(name), []
         for view in views:
             history = self.registry.record(history_of(self.derived.definition(view)) or "")
@@ -89,7 +100,9 @@ class Undo:
                 left.append(f"the snapshot view {view} keeps its rows until it is refreshed")
         folders = self._folders([name, *views])
         with reserve.allowed(reserve.Access.DROP):
-            self.journal.commit(Changes(discard=[each.version for each in self._entries(name)]))
+            self.journal.commit(Changes(discard=[each.version for each in self.erasable(name, retained)]))
+        if retained and (kept := self._entries(name)):
+            left.append(f"RETAIN keeps {len(kept)} of the older versions")
         return [*left, *self.registry.erase(folders), *self.erase_computed([name, *views])]
 
     def purge(self, name: str) -> list[str]:

@@ -7,6 +7,7 @@ see a version only after it is committed. An async version is committed later (`
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
@@ -17,6 +18,7 @@ from jobserver.driver.storage.journal import Journal
 from jobserver.driver.storage.late_writes import AsyncLimits, AsyncWriter
 from jobserver.driver.storage.live_version import LiveVersion, ObjectStorage
 from jobserver.driver.storage.retention import inherit
+from jobserver.driver.storage.timeline import current_since
 from jobserver.driver.storage.versions import Versions
 from jobserver.driver.storage.warming import rank_of
 from jobserver.driver.threads.jobthreads import RunningAttempt, being_killed, current
@@ -150,6 +152,8 @@ class Seals:
         self, made: list[LiveVersion], progress: Mapping[str, Progress], user: RunningAttempt | None = None
     ) -> None:
         """Commits the versions in `made` that have been written. Then publishes all of `made`, pinned for the attempt `user`."""
+        for live in made:
+            live.record = live.record and current_since(live.record, time.time())
         records = [live.record for live in made if live.record is not None]
         gone = [live.name for live in made if not live.options.kept and live.name in self._versions.stored]
         if self._journal and (records or progress or gone):

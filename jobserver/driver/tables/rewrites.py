@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -13,6 +14,7 @@ from checkpoint.records import DataSegment, Retention
 from jobserver.driver.storage import columns, retention
 from jobserver.driver.storage.integrity import Integrity
 from jobserver.driver.storage.live_version import PendingSegment, WrittenSegment
+from jobserver.driver.storage.timeline import current_since
 from jobserver.driver.storage.versions import Versions
 from jobserver.driver.tables.commits import (
     LOCK_TIMEOUT,
@@ -90,7 +92,7 @@ class Rewrites:
                 if each.segment.rows
             ]
             self._commits.publish(
-                with_nullable_columns(now),
+                with_nullable_columns(now if same_rows else current_since(now, time.time())),
                 segments,
                 list(rewritten.values()),
                 extends=same_rows,

@@ -97,4 +97,4 @@ def test_changes_are_undone_across_a_rename_a_dropped_schema_and_a_failover(cont
         restore = f"restore table shop.b to version as of {versions[cause]}"
         assert context.sql("table shop.b", restore, "table shop.b") == [[n, n * 2] for n in ids]
     assert "has no version 7" in context.error("restore shop.b version as of 7")
-    assert "supported syntax" in context.error("vacuum shop.b dry run")
+    assert "supported syntax" in context.error("vacuum shop.b lite")

@@ -356,7 +356,7 @@ public final class QueryCheck {
             return ForeignReads.isForeign(name, this.state.catalogManager()) && !this.isGranted(full) ? name : full;
         }
 
-        /** Returns whether a node of an analyzed plan is a granted table or view. A granted view may read anything. */
+        /** Returns whether a node of an analyzed plan is a granted table or view. A granted view may read any current rows. */
         private boolean checkRelation(Object node) {
             Object table = null;
             if (ForeignTable.of(node) != null) {
@@ -364,6 +364,7 @@ public final class QueryCheck {
                 return true;
             } else if (node instanceof View) {
                 table = ((View) node).desc();
+                QueryCheck.require(!TimeTravel.isIn((View) node), "time travel");
                 if (((View) node).desc().properties().contains(SqlDefinitions.ON_REPLICA)) {
                     ViewSources sources = new ViewSources(ViewSources.withPlaceholders((View) node), "");
                     QueryCheck.require(!sources.reachesOutside, "this view on a replica");

@@ -16,6 +16,7 @@ public final class CatalogRequests {
         GetSchema,
         GetPlan,
         GetColumns,
+        GetVersion,
         GetEntry,
         GetDefinition,
         GetForeignTable,
@@ -58,6 +59,12 @@ public final class CatalogRequests {
     /** Returns a LogicalPlan, a String or null. */
     Object getColumns(String caller, String name) {
         return this.send(caller, request(Type.GetColumns).put("name", name));
+    }
+
+    LogicalPlan getVersion(String caller, String name, String asOf, boolean isTime) {
+        ObjectNode request =
+                request(Type.GetVersion).put("name", name).put("as_of", asOf).put("is_time", isTime);
+        return (LogicalPlan) this.send(caller, request);
     }
 
     String getEntry(String caller, String name, boolean files) {

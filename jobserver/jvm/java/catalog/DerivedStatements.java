@@ -18,6 +18,7 @@ import org.apache.spark.sql.catalyst.types.DataTypeUtils;
 import org.apache.spark.sql.connector.ExternalCommandRunner;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.StructType;
+import org.apache.spark.sql.types.TimestampType;
 import org.apache.spark.sql.util.CaseInsensitiveStringMap;
 import scala.Option;
 import scala.collection.JavaConverters;
@@ -28,7 +29,8 @@ import scala.collection.mutable.Buffer;
 public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
     /** The driver is not asked about a statement without these words. A comment or a variable may follow the first. */
     static final Pattern KEYWORDS = Pattern.compile("(?iU)(materialized|streaming)\\s*(view|table|/\\*|--|\\$\\{)"
-            + "|\\b(undrop|restore|vacuum|optimize)\\b|(desc|describe|\\*/|\\n)\\s*history\\b");
+            + "|\\b(undrop|restore|vacuum|optimize|clone|begin|transaction|commit|rollback)\\b"
+            + "|(desc|describe|tables|\\*/|\\n)\\s*(history|detail|dropped)\\b");
 
     private final NamedTables names;
 
@@ -85,7 +87,7 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
                 if (parsed != null && !parsed[0].equals("HISTORY")) {
                     return this.command(text, parsed);
                 }
-                if (parsed != null && !this.isForDelta(parsed)) {
+                if (parsed != null && !this.isForDelta(parsed) && !this.describesColumn(parsed)) {
                     return this.historyCommand(text, parsed);
                 }
             }
@@ -98,6 +100,19 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
                 throw Errors.refuse(parsed[1]);
             }
             return this.command(text, new String[] {parsed[0], parsed[parsed.length - 1], parsed[1]});
+        }
+
+        /** DESCRIBE DETAIL x describes a column if there is a table `detail`, unless x is a stored table. */
+        private boolean describesColumn(String[] parsed) {
+            if (!parsed[1].startsWith("format ")) { // the first column of its result
+                return false;
+            }
+            NamedTables.Lookup lookup =
+                    this.names.lookupOf(Plans.stateOf(this.session).catalog());
+            String schema = parsed.length > 3 ? parsed[parsed.length - 2] : lookup.catalog.getCurrentDatabase();
+            return lookup.find(schema, parsed[parsed.length - 1]) == null
+                    && (lookup.catalog.getRawTempView("detail").isDefined()
+                            || lookup.catalog.tableExists(new TableIdentifier("detail")));
         }
 
         /** Delta Lake gets its own syntax, paths, other catalogs, and every existing table that is not a stored table. */
@@ -174,6 +189,16 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
             NamedRelation table =
                     NamedRelation.require(this.target.lookup, this.target.session, name.toLowerCase(Locale.ROOT));
             return new Optimization(table, condition);
+        }
+
+        /** The driver sends a timestamp as milliseconds. */
+        Object[] withTimes(Object[] row) {
+            for (int i = 0; i < row.length; i++) {
+                if (row[i] != null && this.target.schema().fields()[i].dataType() instanceof TimestampType) {
+                    row[i] = java.time.Instant.ofEpochMilli(((Long) row[i]).longValue());
+                }
+            }
+            return row;
         }
 
         public void setRows(String json) {

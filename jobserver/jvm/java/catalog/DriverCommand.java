@@ -32,10 +32,14 @@ public final class DriverCommand extends ExternalCommandExecutor {
         List<Row> rows = new ArrayList<>();
         for (String row : this.runner().executeCommand(this.command(), null)) {
             try {
-                rows.add(RowFactory.create((Object[]) NamedTables.JSON
+                Object[] values = (Object[]) NamedTables.JSON
                         .readerFor(Object[].class)
                         .with(DeserializationFeature.USE_LONG_FOR_INTS)
-                        .readValue(row)));
+                        .readValue(row);
+                rows.add(RowFactory.create(
+                        this.runner() instanceof TableEdit
+                                ? values
+                                : this.call().withTimes(values)));
             } catch (java.io.IOException error) {
                 throw new IllegalStateException(error);
             }

@@ -19,8 +19,10 @@ import org.apache.spark.sql.SaveMode;
 import org.apache.spark.sql.SparkSession;
 import org.apache.spark.sql.SparkSessionExtensions;
 import org.apache.spark.sql.catalyst.analysis.Analyzer;
+import org.apache.spark.sql.catalyst.analysis.RelationTimeTravel;
 import org.apache.spark.sql.catalyst.analysis.UnresolvedIdentifier;
 import org.apache.spark.sql.catalyst.analysis.UnresolvedRelation;
+import org.apache.spark.sql.catalyst.analysis.UnresolvedTableValuedFunction;
 import org.apache.spark.sql.catalyst.catalog.CatalogTable;
 import org.apache.spark.sql.catalyst.expressions.Literal;
 import org.apache.spark.sql.catalyst.plans.logical.*;
@@ -73,6 +75,8 @@ public final class NamedWrites extends Rule {
             public boolean isDefinedAt(Object node) {
                 return node instanceof Command
                         || node instanceof UnresolvedRelation
+                        || node instanceof RelationTimeTravel
+                        || node instanceof UnresolvedTableValuedFunction
                         || node instanceof InsertIntoStatement
                         || node instanceof WriteToStreamStatement
                         || node instanceof org.apache.spark.sql.execution.datasources.CreateTable;
@@ -87,10 +91,10 @@ public final class NamedWrites extends Rule {
     LogicalPlan rewrite(LogicalPlan write) {
         ForeignReads.refuseChange(write, this.lookup, this.state.catalogManager());
         if (write instanceof UnresolvedRelation) {
-            TableOptions options = TableOptions.of(write);
-            NamedRelation read = options.isEmpty() ? null : this.targetOf(write);
-            if (read != null) {
-                options.finishRead(read, write.isStreaming());
+            NamedRelation read = TableOptions.of(write).isEmpty() ? null : this.targetOf(write);
+            LogicalPlan chosen = read == null ? write : TimeTravel.withOptions((UnresolvedRelation) write, read);
+            if (chosen != write) {
+                return chosen;
             }
             NamedRelation hidden = this.hidden((UnresolvedRelation) write);
             return hidden == null
@@ -118,8 +122,15 @@ public final class NamedWrites extends Rule {
         if (write instanceof WriteToStreamStatement) {
             return NamedSink.rewrite((WriteToStreamStatement) write, this.lookup, this.session);
         }
-        if (write instanceof DescribeColumn) {
-            TableRefusals.checkDescribe((DescribeColumn) write, this.lookup);
+        if (write instanceof RelationTimeTravel) { // its table is not a child
+            LogicalPlan table = ((RelationTimeTravel) write).relation();
+            NamedRelation read = TableOptions.of(table).isEmpty() ? null : this.targetOf(table);
+            if (read != null) {
+                TableOptions.of(table).finishRead(read, false);
+            }
+        }
+        if (write instanceof UnresolvedTableValuedFunction) {
+            TableRefusals.checkFunction((UnresolvedTableValuedFunction) write, this.lookup);
         }
         if (write.nodeName().equals("AddCheckConstraint")) {
             NamedRelation target =

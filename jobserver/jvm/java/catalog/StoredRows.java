@@ -149,6 +149,9 @@ public final class StoredRows {
     }
 
     private static void addTables(LogicalPlan plan, String name, String prefix, List<String> names) {
+        if (TimeTravel.isBound(plan)) { // an overwrite with a chosen version is meant to undo later changes
+            return;
+        }
         Matcher marker = MARKER.matcher(
                 plan instanceof Filter ? ((Filter) plan).condition().toString() : "");
         if (marker.matches()) { // the plan below computes this version, so what it reads does not count

@@ -61,13 +61,17 @@ final class StoredCatalog extends V2SessionCatalog {
     }
 
     public Table loadTable(Identifier name, String version) {
-        this.refuseForeignHistory(name);
-        return super.loadTable(name, version);
+        TableDescription found = this.withHistory(name);
+        return found == null
+                ? super.loadTable(name, version)
+                : (Table) new TimeTravel(this.lookup, found, version, false);
     }
 
     public Table loadTable(Identifier name, long timestamp) {
-        this.refuseForeignHistory(name);
-        return super.loadTable(name, timestamp);
+        TableDescription found = this.withHistory(name);
+        return found == null
+                ? super.loadTable(name, timestamp)
+                : (Table) new TimeTravel(this.lookup, found, Long.toString(timestamp), true);
     }
 
     /** Nothing of another context's table is kept between queries, so REFRESH TABLE has nothing to do. */
@@ -77,11 +81,13 @@ final class StoredCatalog extends V2SessionCatalog {
         }
     }
 
-    private void refuseForeignHistory(Identifier name) {
+    /** Null unless the name is that of a stored table or a named DataFrame. */
+    private TableDescription withHistory(Identifier name) {
         if (name.namespace().length == 2) {
             throw Errors.refuse("[UNSUPPORTED_FEATURE.TIME_TRAVEL] " + this.loadTable(name)
                     + " belongs to another context, so only its current version can be read.");
         }
+        return name.namespace().length == 1 ? this.lookup.find(name.namespace()[0], name.name()) : null;
     }
 
     public Table alterTable(Identifier name, org.apache.spark.sql.connector.catalog.TableChange... changes) {

@@ -62,6 +62,7 @@ public final class TableCommands extends Rule {
         }
         final TableCommands rule = this;
         final Map<String, LogicalPlan> versions = new HashMap<>();
+        final boolean[] travels = {false};
         // This comes first, so that all queries of a MERGE read the same version of another context's table.
         LogicalPlan fixed = ForeignReads.current((LogicalPlan) plan, this);
         LogicalPlan bound = (LogicalPlan) fixed.transformDownWithSubqueries(new Plans.Rewrite() {
@@ -72,6 +73,7 @@ public final class TableCommands extends Rule {
                 if (TableReads.isTable(node)) {
                     return TableReads.current(node, TableReads.keyOf(node), versions, rule.lookup(), rule.session);
                 }
+                travels[0] |= TimeTravel.isBound(node);
                 TableEdit edit = rule.editFor(node);
                 return edit == null ? node : edit.command();
             }
@@ -79,7 +81,7 @@ public final class TableCommands extends Rule {
         for (String key : versions.keySet()) {
             TableCaches.refresh(this.names, this.session, key, (LogicalPlan) versions.get(key));
         }
-        return versions.isEmpty() ? bound : TableFiles.forFileNames(bound);
+        return versions.isEmpty() && !travels[0] ? bound : TableFiles.forFileNames(bound);
     }
 
     NamedTables.Lookup lookup() {

@@ -53,7 +53,7 @@ final class TableFiles {
                 }
             });
         }
-        if (!TableReads.isTable(table) || StoredRows.rowsOf(table) == null || hasMetadata(table)) {
+        if (!hasFiles(table) || hasMetadata(table)) {
             return plan;
         }
         LogicalPlan wider = asFiles(plan, true);
@@ -93,11 +93,13 @@ final class TableFiles {
     static LogicalPlan tablesAsFiles(LogicalPlan plan) {
         return (LogicalPlan) plan.transformDownWithSubqueries(new Plans.Rewrite() {
             LogicalPlan rewrite(LogicalPlan node) {
-                return TableReads.isTable(node) && StoredRows.rowsOf(node) != null
-                        ? TableFiles.asFiles(node, false)
-                        : node;
+                return TableFiles.hasFiles(node) ? TableFiles.asFiles(node, false) : node;
             }
         });
+    }
+
+    static boolean hasFiles(LogicalPlan node) {
+        return (TableReads.isTable(node) || TimeTravel.isBound(node)) && StoredRows.rowsOf(node) != null;
     }
 
     /** `plan` is a chain of nodes above stored rows. */

@@ -24,7 +24,7 @@ final class TableOptions {
     private static final String VERSIONS = "(version|timestamp)AsOf|(starting|ending)(Version|Timestamp)|branch|tag"
             + "|((start|end|validate-from)-)?snapshot-id|(as-of|start|end|stream-from)-timestamp";
     private static final String NO_VERSIONS =
-            "Only the current version can be used. RESTORE brings back an earlier one.";
+            "Only a batch read can choose a version, with one of versionAsOf, timestampAsOf and AS OF.";
 
     /** The patterns of refused options, each with its advice. */
     private static final String[][] REFUSED_IN_READS = {

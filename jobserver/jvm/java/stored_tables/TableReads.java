@@ -50,6 +50,10 @@ public final class TableReads extends Rule {
                 if (table != null && !table.isTarget && ((DataSourceV2Relation) node).table() == table) {
                     return TableReads.bind(table.relation, node);
                 }
+                if (node instanceof DataSourceV2Relation
+                        && ((DataSourceV2Relation) node).table() instanceof TimeTravel) {
+                    return ((TimeTravel) ((DataSourceV2Relation) node).table()).bind(node);
+                }
                 if (ForeignTable.of(node) != null) {
                     return ForeignReads.detached((DataSourceV2Relation) node);
                 }
@@ -120,6 +124,10 @@ public final class TableReads extends Rule {
         }
         TableDescription found = table.description;
         String[] properties = {"jobserver.named", "true", OBJECT, found.key, found.isTable ? TABLE : OBJECT, found.key};
+        return viewOf(found, rows, properties);
+    }
+
+    static LogicalPlan viewOf(TableDescription found, LogicalPlan rows, String[] properties) {
         Object view = SqlSessionState.view(found.schema, found.name, rows.schema(), null, properties);
         view = CaseClasses.with(view, "identifier", found.identifier());
         return (LogicalPlan) CaseClasses.create(View.class, new Object[] {view, Boolean.FALSE, rows});

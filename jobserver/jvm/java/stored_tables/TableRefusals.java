@@ -1,11 +1,9 @@
 /* Refuses statements on tables for which Spark's own error would not name the cause. */
 package jobserver;
 
-import java.util.List;
-import org.apache.spark.sql.catalyst.TableIdentifier;
-import org.apache.spark.sql.catalyst.analysis.UnresolvedTableOrView;
+import org.apache.spark.sql.catalyst.FunctionIdentifier;
+import org.apache.spark.sql.catalyst.analysis.UnresolvedTableValuedFunction;
 import org.apache.spark.sql.catalyst.catalog.CatalogTable;
-import org.apache.spark.sql.catalyst.plans.logical.DescribeColumn;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.execution.datasources.LogicalRelation;
 import scala.Option;
@@ -13,17 +11,12 @@ import scala.Option;
 final class TableRefusals {
     private static final String FILE_FORMATS = "(?i)parquet|orc|json|csv|text|avro|xml";
 
-    /** Spark reads DESCRIBE DETAIL as the description of a column of the table `detail`. */
-    static void checkDescribe(DescribeColumn describe, NamedTables.Lookup lookup) {
-        List<String> name = describe.relation() instanceof UnresolvedTableOrView
-                ? ScalaCollections.list(((UnresolvedTableOrView) describe.relation()).multipartIdentifier())
-                : null;
-        if (name != null
-                && name.size() == 1
-                && "detail".equalsIgnoreCase((String) name.get(0))
-                && lookup.catalog.getRawTempView("detail").isEmpty()
-                && !lookup.catalog.tableExists(new TableIdentifier("detail"))) {
-            throw Errors.refuse("DESCRIBE DETAIL is not supported. Use DESCRIBE EXTENDED, or DESCRIBE HISTORY.");
+    /** Delta Lake or a user may have defined the function. */
+    static void checkFunction(UnresolvedTableValuedFunction call, NamedTables.Lookup lookup) {
+        if (call.name().mkString(".").equalsIgnoreCase("table_changes")
+                && !lookup.catalog.functionExists(new FunctionIdentifier("table_changes"))) {
+            throw Errors.refuse("table_changes is not supported, because stored tables have no change feed. Compare"
+                    + " two versions with VERSION AS OF and EXCEPT ALL, or read the appended rows as a stream.");
         }
     }
 

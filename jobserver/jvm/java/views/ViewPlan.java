@@ -335,6 +335,10 @@ public final class ViewPlan {
             throw Errors.refuse("The definition of a materialized view must be a query.");
         }
         this.definition = SqlDefinitions.inline(ViewSources.withPlaceholders(this.analyzed(parsed)), this.used);
+        if (TimeTravel.isIn(this.definition)) {
+            throw Errors.refuse("A materialized view cannot use time travel, because old versions expire. Copy the"
+                    + " version with CREATE TABLE AS first.");
+        }
         StringBuilder texts = new StringBuilder(this.text);
         for (String key : this.used.keySet()) {
             Map<String, Object> fields = ((SqlDefinitions.Definition) this.used.get(key)).fields;
