@@ -14,6 +14,7 @@ from tests.integration.harness.settings import MEMORY, SHORT_LIVED
 from tests.lake.conftest import SMALL_DATA
 from tests.table_sequences import oracle
 from tests.table_sequences.comparison import LAYOUTS, TIMEOUT, Comparison, sample
+from tests.table_sequences.counts import CountComparison
 from tests.table_sequences.statements import generate
 
 SEED, SEQUENCES = int(os.environ.get("SEED", "1")), int(os.environ.get("SEQUENCES", "5"))
@@ -59,6 +60,14 @@ def test_tables_work_beside_the_catalog_and_the_extension_of_delta(live):
     comparison = Comparison(live, live.context(**DELTA), replica=False)
     comparison.await_accelerator()
     comparison.run(sample())
+
+
+@pytest.mark.parametrize("seed", range(SEED, SEED + min(SEQUENCES, len(LAYOUTS))))
+def test_a_sequence_gives_the_row_counts_of_delta(live, seed):
+    context = live.context(**DELTA)
+    comparison = CountComparison(live, context, replica=False, layout=LAYOUTS[seed % len(LAYOUTS)])
+    assert comparison.run(generate(seed, merges_fields=False)) > 20
+    live.ask("DELETE", f"/contexts/{context}")
 
 
 @pytest.mark.parametrize("seed", range(SEED, SEED + SEQUENCES))
