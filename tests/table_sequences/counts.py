@@ -6,6 +6,7 @@ from tests.table_sequences.comparison import Comparison
 from tests.table_sequences.statements import EARLIER_VERSION, TABLE, VIEW
 
 TWIN = "twin"
+_DELTA = "using delta tblproperties ('delta.feature.allowColumnDefaults' = 'supported')"
 _OURS = re.compile(rf"\b{TABLE}\b")
 _WRITE = re.compile(rf"(insert into|insert overwrite|update|delete from|merge into|truncate table) {TABLE}\b")
 
@@ -22,7 +23,7 @@ class CountComparison(Comparison):
                 continue
             is_write = _WRITE.match(text)
             if is_write and not is_copied:
-                self._rows(settings, f"create or replace table {TWIN} using delta as table {TABLE}")
+                self._rows(settings, f"create or replace table {TWIN} {_DELTA} as table {TABLE}")
             outcome = self._in_session(settings, self._with_layout(text))
             if not is_write or "status" in outcome:
                 is_copied = False

@@ -84,8 +84,8 @@ def test_a_large_merge_into_a_clustered_table_is_counted_after_its_shuffle(conte
         context,
         f"create table large tblproperties (clusteringColumns '[[\"id\"]]') as {rows.format(0, 40000)}",
     ) == (40000, 0, 0, 40000)
-    clauses = "when matched and s.id % 4 = 0 then delete when matched then update set text = uuid() when not matched then insert *"
-    merge = f"merge into large t using ({rows.format(10000, 45000)}) s on t.id = s.id {clauses}"
+    clauses = "when matched and s.id % 4 = 0 then delete when matched then update set text = uuid()"
+    merge = f"merge into large t using ({rows.format(10000, 45000)}) s on t.id = s.id {clauses} when not matched then insert *"
     assert counts(context, merge) == (5000, 22500, 7500, 35000)
 
 
@@ -96,3 +96,14 @@ def test_statements_with_other_targets_report_no_count(context):
         counts(context, "from range(2) insert into several select id insert into several select id") is None
     )
     assert counts(context, "alter table several add column n int") is None
+
+
+def test_an_update_and_its_count_share_one_evaluation_of_the_condition(context):
+    """A function may give another result each time. The other evaluation finds the files."""
+    context.sql("create table asked as select id, 0 as n from range(0, 100, 1, 1)")
+    body = """
+    calls = spark.sparkContext.accumulator(0)
+    spark.udf.register("is_low", lambda id: calls.add(1) or id < 50, "boolean")
+    spark.sql("update asked set n = 5, id = -id where is_low(id)")
+    return calls.value"""
+    assert context.python(body) == 200

@@ -35,6 +35,10 @@ public final class RowCounter implements Serializable {
         return true;
     }
 
+    public boolean once(boolean value) {
+        return value;
+    }
+
     public long getKept() {
         return this.counts[KEPT].sum();
     }
@@ -62,7 +66,7 @@ public final class RowCounter implements Serializable {
 
     /** For Spark's plan that computes each column as `if(condition, new, old)`. The count shares one evaluation with them. */
     LogicalPlan updateWhere(final Expression condition, LogicalPlan query) {
-        final Alias matches = Plans.named(condition, "matches");
+        final Alias matches = Plans.named(this.call("once", new EqualNullSafe(condition, Literal.TrueLiteral())), "matches");
         final RowCounter counter = this;
         return (LogicalPlan) query.transformUp(new Plans.Rewrite() {
             LogicalPlan rewrite(LogicalPlan node) {
@@ -101,14 +105,19 @@ public final class RowCounter implements Serializable {
         return (MergeRows) result;
     }
 
-    /** Counts the rows by their last column, and removes it. The call is nondeterministic, so the optimizer does not move it. */
+    /** Counts the rows by their last column, and removes it. */
     LogicalPlan counted(LogicalPlan rows) {
         List<Object> columns = ScalaCollections.list(rows.output());
-        Object kind = ScalaCollections.seq(Collections.singleton(columns.remove(columns.size() - 1)));
-        Object self = Literal$.MODULE$.fromObject(this), none = ScalaCollections.seq(new ArrayList<>());
-        Object[] call = {self, "add", DataTypes.BooleanType, kind, none, Boolean.FALSE, Boolean.FALSE, Boolean.FALSE};
-        Filter all = new Filter((Expression) CaseClasses.create(Invoke.class, call), rows);
+        Filter all = new Filter(this.call("add", columns.remove(columns.size() - 1)), rows);
         return new Project(ScalaCollections.seq(columns), all);
+    }
+
+    /** The call is nondeterministic, so the optimizer neither copies it nor moves it below a shuffle. */
+    private Expression call(String method, Object argument) {
+        Object self = Literal$.MODULE$.fromObject(this), none = ScalaCollections.seq(new ArrayList<>());
+        Object given = ScalaCollections.seq(Collections.singleton(argument));
+        Object[] call = {self, method, DataTypes.BooleanType, given, none, Boolean.FALSE, Boolean.FALSE, Boolean.FALSE};
+        return (Expression) CaseClasses.create(Invoke.class, call);
     }
 
     public String toString() {
