@@ -31,7 +31,9 @@ class CountComparison(Comparison):
             expected, is_copied = self._on_delta(settings, _OURS.sub(TWIN, text))
             print(expected, text[:100])
             assert outcome["result"]["rows"] == []
-            assert [outcome["affectedRows"][kind] for kind in ("inserted", "updated", "deleted", "total")] == expected, text
+            assert [
+                outcome["affectedRows"][kind] for kind in ("inserted", "updated", "deleted", "total")
+            ] == expected, text
             compared += 1
         return compared
 

@@ -67,6 +67,16 @@ select '😀', id / (id - id) from early; drop schema crm cascade""")
     await shows(tab.card("Result"), "Done")
 
 
+async def test_a_write_shows_how_many_rows_it_has_changed(visit):
+    tab = await visit("ask")
+    await tab.ask("create table counted as select id from range(1200)")
+    await shows(tab.card("Result"), "1,200 rows inserted")
+    await tab.ask("delete from counted where id < 0")
+    await shows(tab.card("Result"), "0 rows affected")
+    await tab.ask("drop table counted purge")
+    await there_are(0, tab.card("Catalog").get_by_text("counted", exact=True))
+
+
 async def test_logs_become_a_summary_in_sql_alone(visit, live, tmp_path):
     now = datetime.now(UTC).isoformat()
     lines = [json.dumps({"at": now, "site": "blog", "ms": ms}) for ms in (100, 147)]

@@ -20,12 +20,16 @@ def test_a_merge_has_deleted_the_rows_that_it_has_neither_kept_nor_updated():
     assert AffectedRows.changed(10, 12, counts, overwrites=False) == AffectedRows(4, 3, 2, 9)
 
 
-@pytest.mark.parametrize("counts", [None, {"kept": 10, "updated": 6, "inserted": 8}, {"kept": 5, "inserted": 4}])
+@pytest.mark.parametrize(
+    "counts", [None, {"kept": 10, "updated": 6, "inserted": 8}, {"kept": 5, "inserted": 4}]
+)
 def test_counts_that_differ_from_the_written_rows_are_not_reported(counts):
     assert AffectedRows.changed(100, 12, counts, overwrites=False) is None
 
 
-@pytest.mark.parametrize("rows", [AffectedRows(), AffectedRows(1, 2**62, 3, 2**62 + 4), AffectedRows.written(7, None)])
+@pytest.mark.parametrize(
+    "rows", [AffectedRows(), AffectedRows(1, 2**62, 3, 2**62 + 4), AffectedRows.written(7, None)]
+)
 def test_counts_survive_in_a_manifest(rows):
     assert AffectedRows.unpacked(json.loads(json.dumps(rows.packed()))) == rows
 
@@ -36,5 +40,8 @@ def test_the_record_of_an_older_driver_has_no_counts():
 
 def test_only_the_result_of_a_statement_is_split():
     stored = with_counts(NO_ROWS, AffectedRows.written(7, None))
-    assert counts_and_result(job(stored, SqlQuery("x"))) == ({"inserted": 7, "updated": 0, "total": 7}, NO_ROWS)
+    assert counts_and_result(job(stored, SqlQuery("x"))) == (
+        {"inserted": 7, "updated": 0, "total": 7},
+        NO_ROWS,
+    )
     assert counts_and_result(job(stored)) == (None, stored)
