@@ -153,13 +153,19 @@ class Soak:
             yield from clients.check(self._database)
         yield self._isolation()
         yield oracle.dashboard(
-            "dashboard over REST", self._over_rest.history, self._visitors.visits, self.team.arrivals
+            "dashboard over REST",
+            self._local.kills.others(self._over_rest.history),
+            self._visitors.visits,
+            self.team.arrivals,
         )
         on_replica = sum(bool(one.replica) for one in self._over_rest.history)
         answered = f"it answered {on_replica} of {len(self._over_rest.history)} queries over REST"
         yield judged("dashboard's replica", answered, [answered] * (not on_replica))
         yield oracle.dashboard(
-            "dashboard over JDBC", self._over_jdbc, self._visitors.visits, self.team.arrivals
+            "dashboard over JDBC",
+            self._local.kills.others(self._over_jdbc),
+            self._visitors.visits,
+            self.team.arrivals,
         )
         yield self.team.check_events()
         yield from self.team.check_tables()

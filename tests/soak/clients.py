@@ -54,6 +54,7 @@ class Clients:
         self, site: Site, team: str, name: str, settings: Mapping[str, str], excused: str, slower: int = 1
     ) -> None:
         self.cluster = cluster = site.client(team=team)
+        self._kills = site.kills
         self.team, self.excused, self._slower = team, excused, slower
         self.context = context = Context(cluster, name)
         context.create({**NEEDED, **settings})
@@ -121,12 +122,14 @@ class Clients:
 
     def read_runs(self, database: Databases) -> list[rows.Run]:
         """Returns all scheduled runs so far. Call it often, because the cleanup deletes their jobs."""
-        for job_id, key, state, error in database.run(
-            "SELECT id, idempotency_key, state, error FROM jobserver.jobs"
+        for job_id, key, state, error, seconds in database.run(
+            "SELECT id, idempotency_key, state, error, TIMESTAMPDIFF(SECOND, ended_at, UTC_TIMESTAMP()) FROM jobserver.jobs"
             f" WHERE context_id = '{self.context.id}' AND idempotency_key LIKE 'schedule:%'"
         ):
             due = datetime.fromisoformat(key.split(":", 2)[2]).timestamp()
-            self._runs[job_id] = rows.Run(job_id, due, state, error or "")
+            now = time.monotonic()
+            is_excused = self._kills.excuse(error, now - (time.time() - due), now - (seconds or 0))
+            self._runs[job_id] = rows.Run(job_id, due, state, error or "", is_excused)
         return list(self._runs.values())
 
     def check(self, database: Databases) -> list[Check]:
@@ -134,7 +137,7 @@ class Clients:
         history, (runs, stored) = self.history, self._settled(database)
         self.context.updates += [one for one in history if one.kind == "update"]
         checks = [
-            checker.answers(history, self.excused),
+            checker.answers(self._kills.others(history), self.excused),
             rows.appends([one for one in history if one.kind == rows.APPEND], stored["appended"]),
             rows.freshness(history, stored["appended"]),
             rows.view(stored["view"], stored["definition"], stored["appended"]),

@@ -142,10 +142,10 @@ class Faults:
     def _outage(self, name: str) -> Iterator[None]:
         site = self.backups.site
         if name == "kill-store":
-            with site.reachable, site.hadoop.killed():
+            with site.without_dependency(), site.hadoop.killed():
                 yield
         elif name == "kill-database":
-            with site.reachable:
+            with site.without_dependency():
                 end_children([site.database.child], grace=0)
                 yield
                 site.restart_database()

@@ -39,6 +39,7 @@ class Run:
     due: float
     state: str
     error: str = ""
+    is_excused: bool = False
 
 
 def appends(history: Sequence[Operation], stored: Sequence[int]) -> Check:
@@ -110,7 +111,7 @@ def scheduled_runs(runs: Sequence[Run], stored: Sequence[str], excused: str) -> 
     failed = [f"two runs are {b - a:g} s apart" for a, b in pairwise(times) if b - a != EVERY]
     for run in runs:
         count = found.pop(run.job_id, 0)
-        if run.state != "FINISHED" and not re.search(excused, run.error):
+        if run.state != "FINISHED" and not (run.is_excused or re.search(excused, run.error)):
             failed.append(f"run {run.job_id} is {run.state}: {run.error}")
         elif count > 1 or (run.state == "FINISHED" and not count):
             failed.append(f"run {run.job_id} has {count} rows")

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import shutil
 import subprocess
 import threading
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -25,6 +27,7 @@ from tests.isolation import users as unix_users
 from tests.isolation.cluster import ADMIN, PASSWORD, ClusterOfUsers
 from tests.isolation.users import SERVICE, Users
 from tests.soak import growth
+from tests.soak.kills import Kills
 
 PATIENCE = 300.0
 SERVERS = 3
@@ -84,6 +87,7 @@ class Site(ClusterOfUsers):
         self.hadoop, self.hdfs_store = hadoop, domains.make_store(hadoop, users, name)
         self.reachable = threading.Lock()
         """Held while a dependency is killed. The test's own measurements wait for it."""
+        self.kills = Kills()
         port = free_row(3 * SERVERS)
         server = {"connect_port": port + SERVERS, "thrift_port": port + 2 * SERVERS}
         settings = {**SETTINGS, **domains.settings(hadoop, users, name), "server": server, **sections}
@@ -107,6 +111,15 @@ class Site(ClusterOfUsers):
             output = f"{done.stdout} {done.stderr[-1000:]}"
             raise RuntimeError(f"`jobserver backup {words[0]}` exited with {done.returncode}: {output}")
         return json.loads(done.stdout)
+
+    @contextlib.contextmanager
+    def without_dependency(self) -> Iterator[None]:
+        """The block kills a dependency and restarts it."""
+        with self.reachable:
+            begun = time.monotonic()
+            self.kills.periods.append((begun, math.inf))
+            yield
+            self.kills.periods[-1] = begun, time.monotonic()
 
     def hand_over(self) -> None:
         """Gives the service user the cluster's files before the first server starts."""

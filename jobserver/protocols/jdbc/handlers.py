@@ -17,7 +17,14 @@ from jobserver.api.auth.expiry import cannot_start, check_expiry
 from jobserver.launch.link import LinkBroken
 from jobserver.model import JobState
 from jobserver.model.clients import dbapi, impyla, pyhive
-from jobserver.model.errors import BadRequest, JobServerError, NotFound, OwnerUnavailable, SessionEnded
+from jobserver.model.errors import (
+    BadRequest,
+    JobServerError,
+    NotFound,
+    OwnerUnavailable,
+    SessionEnded,
+    Unavailable,
+)
 from jobserver.model.jobs.operations import JDBC
 from jobserver.model.sessions import Dialect, Entry, Session
 from jobserver.protocols.jdbc import columns, operation_log, settings, tcli, thrift
@@ -306,7 +313,13 @@ async def _cancel(connection: Connection, message: Message) -> Struct:
 
 async def _close(connection: Connection, message: Message) -> Struct:
     _open_operations(connection).discard(_in_handle(message))
-    with contextlib.suppress(NotFound):  # a retried call finds the operation already closed
+    # Without the database, a finished operation stays until its session ends, or dbt would report its write as failed. That is
+    # not safe with sequence numbers, because a later statement could then be taken for a retry of this one.
+    may_stay = connection.sequence is None and connection.call.results.told(
+        _requester(connection.call, message)
+    )
+    # A retried call finds the operation already closed.
+    with contextlib.suppress(NotFound, *([Unavailable] if may_stay else [])):
         await connection.close(await connection.operation(_in_handle(message)))
     return {}
 

@@ -318,6 +318,18 @@ async def test_open_jdbc_connections_continue(world, fault):
     assert await binary.rest(half) == ROWS[6:]
 
 
+async def test_a_finished_write_is_closed_without_the_database(world):
+    binary = await world.binary(world.second)
+    handle = await binary.start("insert into t values (1)")
+    assert await binary.fetch(handle) == ROWS
+    await binary.call("GetOperationStatus", {1: handle})
+    running = await binary.start("insert slowly")
+    world.fail("down")
+    await binary.call("CloseOperation", {1: handle})
+    with pytest.raises(HiveError, match="the database is down"):
+        await binary.call("CloseOperation", {1: running})
+
+
 async def test_a_jdbc_connection_does_not_continue_with_a_state_that_another_server_has_replaced(world):
     client = await HiveClient(url := f"{world.second.plain.base}/jdbc/ctx").open()
     world.fail("down", "s2")

@@ -1,4 +1,4 @@
-"""The team's tables and its changes to them. Statements have the default options, and only VACUUM is ever repeated."""
+"""The team's tables and its changes to them. Statements have the default options, and are repeated only as the manual advises."""
 
 from __future__ import annotations
 
@@ -131,11 +131,13 @@ class Team:
     @contextmanager
     def _reporting(self, kind: type[Exception]) -> Iterator[None]:
         """The error fails the test at its end. It does not affect the expected tables, so the run continues."""
+        begun = time.monotonic()
         try:
             yield
         except kind as error:
             print(f"{time.strftime('%X')} {error}", flush=True)
-            self._errors.append(str(error))
+            if kind is TimedOut or not self._site.kills.excuse(str(error), begun, time.monotonic()):
+                self._errors.append(str(error))
 
     def _maintain(self) -> None:
         path, team = self._random.choice(PATHS).replace("'", "~"), self._random.randrange(3)
@@ -146,8 +148,7 @@ class Team:
 
     def _insert_bad_refund(self) -> None:
         """Its valid row must not be stored either, which the comparison of the table shows."""
-        work = Work(sql="insert into refunds values (-1, 1), (-2, -1)", context=CONTEXT)
-        job = self._client.run(work, seconds=PATIENCE)
+        job = self._ended("insert into refunds values (-1, 1), (-2, -1)")
         assert job.status == "ERROR", "a negative refund was accepted"
         assert CONSTRAINT in job.error["message"], job.error
 
@@ -171,6 +172,7 @@ class Team:
             self._visitors.campaigns += ["spring", "newsletter"]
             with self._working:
                 self._change("alter table pages add column public boolean default true")
+                self._change("update pages set path = path")  # other engines need the column in every file
 
         return add
 
@@ -190,7 +192,7 @@ class Team:
 
     def _vacuum(self, table: str) -> bool:
         """As the manual says, the caller repeats it until a backup or a reader has ended, and after a failover."""
-        job = self._client.run(Work(sql=f"vacuum {table}", context=CONTEXT), seconds=PATIENCE)
+        job = self._ended(f"vacuum {table}")
         if job.status != "FINISHED":
             assert job.error["errorClass"] == "jobserver.DriverDied", job.error
             raise Unavailable(job.error["message"])
@@ -318,6 +320,20 @@ class Team:
         return self._job(statement, **parameters).value["rows"]
 
     def _job(self, statement: str, **parameters: str) -> EndedJob:
-        job = self._client.run(Work(sql=statement, context=CONTEXT, parameters=parameters), seconds=PATIENCE)
+        job = self._ended(statement, **parameters)
         assert job.status == "FINISHED", f"{statement}: {job.error}"
         return job
+
+    def _ended(self, statement: str, **parameters: str) -> EndedJob:
+        """Repeats a statement that has failed because of a killed dependency. It would show if the first had taken effect."""
+        while True:
+            begun, work = time.monotonic(), Work(sql=statement, context=CONTEXT, parameters=parameters)
+            job = self._client.run(work, seconds=PATIENCE)
+            if not self._site.kills.excuse(job.error and job.error["message"], begun, time.monotonic()):
+                return job
+            print(
+                f"{time.strftime('%X')} repeating `{statement[:40]}` after: {job.error['message'][:200]}",
+                flush=True,
+            )
+            with self._site.reachable:
+                pass

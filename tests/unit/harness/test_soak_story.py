@@ -8,6 +8,7 @@ import pytest
 from checkpoint.stores.local import LocalFiles
 from jobserver.drills.checker import Operation
 from jobserver.model.drills import Verdict
+from tests.soak.kills import Kills
 from tests.soak.story import erasure, oracle
 from tests.soak.story.team import MERGE
 from tests.soak.story.visitors import PROBE, Visit
@@ -83,3 +84,15 @@ def test_an_erased_user_is_found_in_any_column_of_any_parquet_file(tmp_path, era
     pyarrow.parquet.write_table(pyarrow.table({"a": ["user10"], "b": [["user2"]]}), folder / "0.parquet")
     (folder / "incomplete.parquet").write_bytes(b"")
     assert erasure.check(LocalFiles(tmp_path), erased, remaining).verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("error", "begun", "is_excused"),
+    [
+        ("no response from HDFS", 19, True),
+        ("no response from HDFS", 21, False),
+        ("division by zero", 19, False),
+    ],
+)
+def test_a_killed_dependency_excuses_only_errors_that_name_it_during_its_outage(error, begun, is_excused):
+    assert Kills([(10, 20)]).excuse(error, begun, 30) is is_excused
