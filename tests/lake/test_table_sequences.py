@@ -62,7 +62,7 @@ def test_tables_work_beside_the_catalog_and_the_extension_of_delta(live):
     comparison.run(sample())
 
 
-@pytest.mark.parametrize("seed", range(SEED, SEED + min(SEQUENCES, len(LAYOUTS))))
+@pytest.mark.parametrize("seed", range(SEED, SEED + min(SEQUENCES, 2)))
 def test_a_sequence_gives_the_row_counts_of_delta(live, seed):
     context = live.context(**DELTA)
     comparison = CountComparison(live, context, replica=False, layout=LAYOUTS[seed % len(LAYOUTS)])

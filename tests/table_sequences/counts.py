@@ -8,6 +8,8 @@ from tests.table_sequences.statements import EARLIER_VERSION, TABLE, VIEW
 TWIN = "twin"
 _DELTA = "using delta tblproperties ('delta.feature.allowColumnDefaults' = 'supported')"
 _OURS = re.compile(rf"\b{TABLE}\b")
+_ZEROS = re.compile(r"\b(where|on) z ")
+"""Delta Lake skips the files that have -0.0 if a column is compared with zero."""
 _WRITE = re.compile(rf"(insert into|insert overwrite|update|delete from|merge into|truncate table) {TABLE}\b")
 
 
@@ -28,7 +30,7 @@ class CountComparison(Comparison):
             if not is_write or "status" in outcome:
                 is_copied = False
                 continue
-            expected, is_copied = self._on_delta(settings, _OURS.sub(TWIN, text))
+            expected, is_copied = self._on_delta(settings, _ZEROS.sub(r"\1 z + 0 ", _OURS.sub(TWIN, text)))
             print(expected, text[:100])
             assert outcome["result"]["rows"] == []
             assert [
