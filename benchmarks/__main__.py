@@ -73,6 +73,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "small_inserts_sustained": ("small_inserts", {"run": "run_sustained"}),
     "table_dashboard": ("tables", {"run": "run_dashboard"}),
     "stored_queries": ("stored_queries", {}),
+    "constraints": ("constraints", {}),
     "table_changes": ("tables", {"run": "run_changes"}),
     "table_changes_delta": ("tables", {"run": "run_changes", "lake": "delta"}),
     "table_failover": ("tables", {"run": "run_failover"}),

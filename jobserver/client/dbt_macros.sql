@@ -1,5 +1,5 @@
 {#
-  Lets dbt-spark merge into the job server's stored tables, take snapshots in them, and replace them atomically.
+  Lets dbt-spark merge into the job server's stored tables, take snapshots in them, replace them atomically, and enforce contracts.
   Copy this file into the macros folder of your dbt project. Models with another format or a layout keep dbt-spark's behavior.
 #}
 
@@ -48,13 +48,33 @@
   {{ return(columns | map(attribute='col_name' if is_description else 'name') | list) }}
 {% endmacro %}
 
-{# dbt-spark would skip the comments without a message. #}
+{# dbt-spark would skip the comments without a message, except in lake formats. #}
 {% macro spark__alter_column_comment(relation, column_dict) %}
-  {% if config.get('file_format') in ['delta', 'hudi', 'iceberg'] %}
-    {% do dbt.spark__alter_column_comment(relation, column_dict) %}
-  {% elif column_dict %}
-    {% do exceptions.warn('persist_docs did not store the column comments of ' ~ relation ~ ', because dbt-spark stores them '
-                          ~ 'only in Delta Lake, Hudi and Iceberg tables. Use ALTER TABLE ... ALTER COLUMN ... COMMENT in a post-hook.') %}
+  {% for name, column in column_dict.items() %}
+    {% set comment = column.description | replace('\\', '\\\\') | replace("'", "\\'") %}
+    {% do run_query('alter table ' ~ relation ~ ' alter column ' ~ adapter.quote(name) ~ " comment '" ~ comment ~ "'") %}
+  {% endfor %}
+{% endmacro %}
+
+{# dbt-spark would skip the checks of columns, and all constraints of a model whose file_format is jobserver. #}
+{% macro spark__persist_constraints(relation, model) %}
+  {% if config.get('file_format') not in [none, 'jobserver'] %}
+    {% do dbt.spark__persist_constraints(relation, model) %}
+  {% elif config.get('contract').enforced %}
+    {% for owner in [model] + model.columns.values() | list %}
+      {% for constraint in owner.constraints %}
+        {% if constraint.type == 'check' %}
+          {% set name = constraint.name or owner.name ~ '_check_' ~ local_md5(constraint.expression)[:7] %}
+          {% do run_query('alter table ' ~ relation ~ ' add constraint ' ~ adapter.quote(name) ~ ' check (' ~ constraint.expression ~ ')') %}
+        {% elif constraint.type == 'not_null' %}
+          {% for column in constraint.columns or [owner.name] %}
+            {% do run_query('alter table ' ~ relation ~ ' alter column ' ~ adapter.quote(column) ~ ' set not null') %}
+          {% endfor %}
+        {% else %}
+          {% do exceptions.warn(relation ~ ' has no ' ~ constraint.type ~ ' constraint, because stored tables have only check and not_null.') %}
+        {% endif %}
+      {% endfor %}
+    {% endfor %}
   {% endif %}
 {% endmacro %}
 

@@ -177,6 +177,25 @@ def test_errors_have_the_classes_of_the_standard(python: Interpreter) -> None:
         python.run("rows('select 1')")
 
 
+def test_sqlalchemy_creates_check_constraints(python: Interpreter) -> None:
+    python.run("""
+        number, text = sa.Column("n", sa.Integer, sa.CheckConstraint("n > 0")), sa.Column("s", sa.Text)
+        check = sa.CheckConstraint(text.like("a%"), name="begins with a")
+        table = sa.Table("checked", sa.MetaData(), number, text, check, schema="dialect")
+        table.create(engine)
+
+        def insert(n, s):
+            with engine.begin() as connection:
+                connection.execute(table.insert().values(n=n, s=s))
+
+        insert(1, "a1")
+    """)
+    for values in ("0, 'a'", "1, 'b'"):
+        with pytest.raises(ClientError, match="IntegrityError"):
+            python.run(f"insert({values})")
+    assert python.run("rows('table dialect.checked')") == [[1, "a1"]]
+
+
 def test_sqlalchemy_reflects_tables_and_views(python: Interpreter) -> None:
     python.run("""
         cursor.execute('''create table dialect.pages (

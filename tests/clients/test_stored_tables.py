@@ -1,5 +1,6 @@
 """Changes of stored tables from dbt with the shipped macros, from JDBC and from Spark Connect."""
 
+import json
 from importlib.resources import files
 
 import pytest
@@ -57,7 +58,7 @@ def test_dbt_replaces_merges_and_snapshots_what_jdbc_changes(sql, shop, thrift_p
     sql(CREATE)
     sql("create table changes.replaced using parquet as select 'of an earlier release' note")
     assert statuses(shell, tmp_path, "build") == ["success"] * 6
-    assert "did not store the column comments of changes.replaced" in (tmp_path / "logs/dbt.log").read_text()
+    assert "id bigint The key" in sql("describe changes.replaced")
     sql("create materialized view replaced_total as select sum(v) total from changes.replaced")
 
     for statement in (*CHANGES, "alter table changes.source add column note string"):
@@ -78,6 +79,45 @@ def test_dbt_replaces_merges_and_snapshots_what_jdbc_changes(sql, shop, thrift_p
     assert sql("table changes.replaced") == CHANGED
     assert sql("select id, v from changes.merged") == ["2 20", "3 3", "4 -1"]
     assert sql("table replaced_total") == ["27"]
+
+
+def test_dbt_enforces_contracts_and_persists_docs(sql, shop, thrift_port, client, tmp_path):
+    columns = [
+        {"name": "id", "data_type": "bigint", "description": r"It's in C:\temp"}
+        | {"constraints": [{"type": "not_null"}, {"type": "primary_key"}]},
+        {"name": "v", "data_type": "bigint", "constraints": [{"type": "check", "expression": "v > 0"}]},
+    ]
+    documented = {"contract": {"enforced": True}, "persist_docs": {"relation": True, "columns": True}}
+    configs = {
+        "whole": {"materialized": "table"},
+        "grown": {"materialized": "incremental", "file_format": "jobserver", "on_schema_change": "fail"},
+    }
+    model = {"description": "The stock", "columns": columns}
+    model["constraints"] = [{"type": "check", "name": "small", "expression": "id + v < 100"}]
+    models = [model | {"name": name, "config": documented | config} for name, config in configs.items()]
+    project = {path: text for path, text in MODELS.items() if not path.startswith(("models", "snapshots"))}
+    project |= {f"models/{name}.sql": "select id, v from changes.source" for name in configs}
+    project["models/schema.yml"] = json.dumps({"models": models})
+    write_files(tmp_path, thrift_target(thrift_port, shop, "changes"), project)
+    shell = client("dbt", DO_NOT_TRACK="1")
+    shell.run(DBT)
+    sql(CREATE)
+    for _ in range(2):
+        assert statuses(shell, tmp_path, "run") == ["success"] * 2
+    assert "has no primary_key constraint" in (tmp_path / "logs/dbt.log").read_text()
+    for name in configs:
+        described = {row.strip() for row in sql(f"describe extended changes.{name}")}
+        assert {r"id bigint It's in C:\temp", "Comment The stock", "small CHECK (id + v < 100)"} <= described
+        for values, error in {"null, 1": "NOT_NULL", "1, 0": "v > 0", "99, 1": "small"}.items():
+            with pytest.raises(ClientError, match=error):
+                sql(f"insert into changes.{name} values ({values})")
+
+    sql("update changes.source set v = -1 where id = 3")
+    with pytest.raises(ClientError):
+        shell.run("dbt('run')")
+    results = json.loads((tmp_path / "target/run_results.json").read_text())["results"]
+    assert ["CHECK_CONSTRAINT_VIOLATION" in each["message"] for each in results] == [True] * 2
+    assert sql("select count(*), min(v) from changes.grown") == ["6 1"]
 
 
 def test_spark_connect_saves_and_changes_a_table(sql, live, shop, client):

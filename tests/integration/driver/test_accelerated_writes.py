@@ -60,6 +60,21 @@ def test_inserts_have_sparks_casts_and_errors(context):
     assert not scratch_files(context)
 
 
+def test_inserts_meet_check_constraints(context):
+    for name in ("ours", "sparks"):
+        context.sql(
+            f"create or replace table {name} (id bigint, s string)",
+            f"alter table {name} add constraint small check (id between 0 and 11)",
+            f"alter table {name} add constraint named check (s like 's%')",
+        )
+    assert same_as_spark(context, "insert into {} select nullif(id, 3), s from source") == (1, [])
+    assert same_as_spark(context, "insert into {} select max(id), min(s) from source group by k") == (1, [])
+    for query, error in [("id + 1, s from source", " - id : 12"), ("1, 'x' || max(s) from source", "named")]:
+        assert error in context.error(f"insert into ours select {query}")
+    assert context.sql("select count(*) from ours") == [[15]]
+    assert not scratch_files(context)
+
+
 def test_row_changes_rewrite_only_the_files_that_the_accelerator_finds(context):
     for name in ("ours", "sparks"):
         context.sql(f"create or replace table {name} as select id, 0 v from range(0, 20, 1, 5)")

@@ -108,6 +108,20 @@ def test_a_plan_follows_the_table_and_keeps_no_time(context):
     assert context.sql("select count(distinct at) from clocked") == [[3]]
 
 
+def test_a_plan_checks_the_current_constraints(context):
+    def insert(value):
+        return outcome(context, f"insert into limited values ({value})")
+
+    context.sql("create table limited (n int)")
+    stored = [insert(1), insert(2)]
+    context.sql("alter table limited add constraint small check (n between 1 and 8)")
+    assert "CHECK_CONSTRAINT_VIOLATION" in str(insert(9))
+    first, work = insert(3), spark_work(context)
+    assert ([first, insert(4)], spark_work(context)) == (stored, work)
+    assert "CHECK_CONSTRAINT_VIOLATION" in str(insert(9))
+    assert context.sql("table limited") == [[1], [2], [3], [4]]
+
+
 def test_a_jdbc_session_has_plans_with_its_own_settings(context):
     context.sql("create table zoned (at timestamp)")
 
@@ -133,6 +147,21 @@ def test_a_small_appended_load_runs_no_spark_job(context):
         assert context.driver.outcome(job)["error"] is None
     first, second = context.sql("select to_json(struct(*)) from loaded")
     assert (second, spark_work(context, "second-load")[0]) == (first, 0)
+
+
+@pytest.mark.parametrize(
+    ("line", "cause"), [(b'{"id": 0}', "CHECK_CONSTRAINT"), (b'{"id": 1, "new": 1}', "drop them first")]
+)
+def test_a_load_cannot_evade_a_constraint(context, line, cause):
+    job = f"load-{len(line)}"
+    context.sql(
+        "create or replace table filled (id long)", "alter table filled add constraint c check (id > 0)"
+    )
+    context.driver.files.write_new(f"{UPLOADS}/{job}/{UPLOADED_FILE}", line)
+    config = json.dumps({"name": "filled", "file": "rows.jsonl", "upload": job, "options": {"append": True}})
+    context.driver.client.ask("run", job_id=job, attempt=1, binaries=[], main_class=LOAD, config=config)
+    assert cause in context.driver.outcome(job)["error"]["message"]
+    assert context.sql("table filled") == []
 
 
 def test_concurrent_inserts_are_applied_once_across_a_failover(context):

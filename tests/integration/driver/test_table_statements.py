@@ -361,8 +361,6 @@ def test_an_unsupported_statement_names_the_cause_and_changes_nothing(context):
         "alter table t replace columns (id int comment 'key', s struct<a: int>)": "REPLACE COLUMNS is not supported",
         "alter table t add column s.c int default 9": "cannot have a default",
     }
-    if version("pyspark") >= "4.1":
-        causes["alter table t add constraint positive check (id > 0)"] = "constraints other than NOT NULL"
     for statement, cause in causes.items():
         assert cause in context.error(statement)
     assert context.sql("table t") == [[1, [2]]]

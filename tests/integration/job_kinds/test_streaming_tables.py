@@ -141,6 +141,21 @@ def test_files_that_are_written_under_a_hidden_name_and_then_renamed_are_stored_
         site.becomes(query, [[number] for number in range(day * 10 + 10)])
 
 
+def test_a_row_that_violates_a_constraint_stops_the_stream_until_its_query_omits_the_row(site):
+    options = "format => 'json', schema => 'id int'"
+    site.put("a.json", ids(0, 2))
+    site.sql(site.create(options))
+    site.becomes("SELECT count(*) FROM plays", [[2]])
+    site.sql("ALTER TABLE plays ADD CONSTRAINT small CHECK (id < 3)")
+    site.put("b.json", ids(2, 4))
+    site.fact("error", r"(?s)CHECK_CONSTRAINT_VIOLATION.* small .*id : 3")
+    assert site.sql("SELECT count(*) FROM plays") == [[2]]
+    widened = site.create(options.replace("int", "long"), verb="CREATE OR REFRESH")
+    assert "Drop the constraint first" in str(site.ask(widened))
+    site.sql(site.create(options, verb="CREATE OR REFRESH", rest="WHERE id < 3"))
+    site.becomes("SELECT id FROM plays ORDER BY id", [[0], [1], [2]])
+
+
 def test_a_failed_stream_continues_after_the_statement_in_its_error(site):
     site.put("a.csv.bz2", bz2.compress('\ufeffid,name\r\n1,"a ""b"""\r\nx,y\r\n3,c,d\r\n'.encode()))
     site.put("it's 100%.csv.gz", gzip.compress(b"title,code\n5,6\n"))

@@ -91,7 +91,7 @@ public final class DerivedStatements extends scala.runtime.AbstractFunction2 {
                     return this.historyCommand(text, parsed);
                 }
             }
-            return Variables.parse(this.parser, method, given);
+            return ConstraintStatements.parse(this.parser, method, given);
         }
 
         /** After its first element, `parsed` has either a syntax error, or the result's columns and the parts of a name. */

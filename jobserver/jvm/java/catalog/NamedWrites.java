@@ -132,12 +132,9 @@ public final class NamedWrites extends Rule {
         if (write instanceof UnresolvedTableValuedFunction) {
             TableRefusals.checkFunction((UnresolvedTableValuedFunction) write, this.lookup);
         }
-        if (write.nodeName().equals("AddCheckConstraint")) {
-            NamedRelation target =
-                    this.targetOf(ScalaCollections.list(write.collectLeaves()).get(0));
-            if (target != null) {
-                throw TableRefusals.constraint(target);
-            }
+        Object constrained = ConstraintStatements.tableOf(write);
+        if (constrained != null) {
+            return ConstraintStatements.alteration(write, this.targetOf(constrained));
         }
         if (write instanceof CreateTableLikeCommand) {
             return TableCreation.markLike(this.lookup, (CreateTableLikeCommand) write);

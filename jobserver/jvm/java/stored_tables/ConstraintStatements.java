@@ -3,6 +3,7 @@ package jobserver;
 
 import java.lang.reflect.Method;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
@@ -21,8 +22,8 @@ import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.TableSpecBase;
 import org.apache.spark.sql.catalyst.trees.TreeNodeTag;
 import org.apache.spark.sql.connector.catalog.TableChange;
-import org.apache.spark.sql.execution.command.RunnableCommand;
-import org.apache.spark.sql.execution.command.ShowCreateTableCommand;
+import org.apache.spark.sql.connector.catalog.V1Table;
+import org.apache.spark.sql.execution.SparkPlan;
 
 final class ConstraintStatements {
     /** Carries the stored form of a new table's CHECK constraints, in a JSON description, through Spark's analysis. */
@@ -75,7 +76,7 @@ final class ConstraintStatements {
     static LogicalPlan alteration(LogicalPlan plan, NamedRelation target) {
         Object change = SessionParts.orNull(plan.getTagValue(PARSED));
         if (target == null && change != null) {
-            throw Errors.refuse("Only stored tables can have CHECK constraints, and this statement does not name one.");
+            throw TableRefusals.constraint();
         } else if (target == null) {
             return plan;
         }
@@ -146,20 +147,27 @@ final class ConstraintStatements {
 
     /** Replaces SHOW CREATE TABLE or DESCRIBE EXTENDED with its result, if that must get CHECK constraints. */
     static LogicalPlan described(TableCommands rule, LogicalPlan command) {
-        boolean isStatement = command instanceof ShowCreateTableCommand;
+        boolean isStatement = command.nodeName().matches("ShowCreateTable(Command)?");
         if (!isStatement
                 && !(command.nodeName().equals("DescribeTableCommand")
                         && Boolean.TRUE.equals(CaseClasses.get(command, "isExtended")))) {
             return command;
         }
-        TableIdentifier name = (TableIdentifier) CaseClasses.get(command, "table");
-        TableDescription table = name.database().isEmpty()
-                ? null
-                : rule.lookup().find((String) name.database().get(), name.table());
+        Object name = CaseClasses.has(command, "table")
+                ? CaseClasses.get(command, "table")
+                : CaseClasses.getOrNull(CaseClasses.get(command, "child"), "table");
+        name = name instanceof V1Table ? ((V1Table) name).v1Table().identifier() : name;
+        TableDescription table = name instanceof TableIdentifier
+                        && ((TableIdentifier) name).database().isDefined()
+                ? rule.lookup()
+                        .find((String) ((TableIdentifier) name).database().get(), ((TableIdentifier) name).table())
+                : null;
         if (table == null || table.checks().isEmpty()) {
             return command;
         }
-        List<Row> rows = ScalaCollections.list(((RunnableCommand) command).run(rule.session));
+        SparkPlan plan =
+                (SparkPlan) Plans.stateOf(rule.session).planner().plan(command).next();
+        List<Row> rows = new ArrayList<>(Arrays.asList(plan.executeCollectPublic()));
         StringBuilder statement = new StringBuilder(((Row) rows.get(0)).getString(0));
         rows.add(RowFactory.create(new Object[] {"", "", ""}));
         rows.add(RowFactory.create(new Object[] {"# Constraints", "", ""}));

@@ -75,7 +75,7 @@ public final class TableCommands extends Rule {
                 }
                 travels[0] |= TimeTravel.isBound(node);
                 TableEdit edit = rule.editFor(node);
-                return edit == null ? node : edit.command();
+                return edit == null ? ConstraintStatements.described(rule, node) : edit.command();
             }
         });
         for (String key : versions.keySet()) {

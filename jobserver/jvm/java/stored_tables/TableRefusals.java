@@ -3,8 +3,10 @@ package jobserver;
 
 import org.apache.spark.sql.catalyst.FunctionIdentifier;
 import org.apache.spark.sql.catalyst.analysis.UnresolvedTableValuedFunction;
+import org.apache.spark.sql.catalyst.analysis.ResolvedTable;
 import org.apache.spark.sql.catalyst.catalog.CatalogTable;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.connector.catalog.V1Table;
 import org.apache.spark.sql.execution.datasources.LogicalRelation;
 import scala.Option;
 
@@ -20,13 +22,18 @@ final class TableRefusals {
         }
     }
 
-    static RuntimeException constraint(NamedRelation table) {
-        return Errors.refuse(table.name + " is stored by the job server, so it cannot get a location or"
-                + " constraints other than NOT NULL in CREATE TABLE. Copy it to a table USING another format.");
+    static RuntimeException constraint() {
+        return Errors.refuse(
+                "This is not a stored table, so it cannot have a CHECK constraint. To convert a managed table, use"
+                        + " CREATE OR REPLACE TABLE ... USING jobserver AS.");
     }
 
     /** Spark's error for a change of a file table's rows advises to check the catalog's implementation. */
     static void checkResolved(LogicalPlan change) {
+        Object altered = change.nodeName().equals("AlterTableAddConstraint") ? CaseClasses.get(change, "table") : null;
+        if (altered instanceof ResolvedTable && ((ResolvedTable) altered).table() instanceof V1Table) {
+            throw constraint(); // Delta Lake has parsed the statement, and Spark would ignore it
+        }
         if (!change.nodeName().matches("DeleteFromTable|UpdateTable|MergeIntoTable")) {
             return;
         }
