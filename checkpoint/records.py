@@ -44,6 +44,8 @@ _WRITE_RULES = (rb"\"jobserver.partitionedBy\":", rb"\"checks\":[", rb"\"checks\
 """Mark the JSON line of a table with partitions or CHECK constraints, as the JVM or Python writes it. Release 0.5.0 would replace
 all rows in a dynamic overwrite, and store rows that violate a constraint.
 """
+_TRANSACTIONS = b',"transactions":[["'
+"""Marks the JSON line of a table with the versions of applications, which release 0.5.0 cannot parse."""
 
 VIEW = "materialized view"
 """The `Definition.kind` of a materialized view."""
@@ -176,6 +178,7 @@ class TableDetails:
 
     `description` is JSON with the comment, properties and statistics (`TableDescription.java`). `created_by` is a job's ID.
     `former_columns` maps earlier column names, in lower case, to the current ones, or to None for a dropped column.
+    `transactions` has the last `txnVersion` of each `txnAppId`, in the order of their writes.
     """
 
     schema: str
@@ -183,6 +186,7 @@ class TableDetails:
     created_by: str = ""
     former_columns: Mapping[str, str | None] = field(default_factory=dict, hash=False)
     numbers: RowNumbers = RowNumbers()
+    transactions: tuple[tuple[str, int], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -543,8 +547,8 @@ def has_unlisted_files(lines: bytes) -> bool:
 
 
 def has_write_rules(lines: bytes) -> bool:
-    """Whether any table in these lines has partitions or CHECK constraints."""
-    return any(mark in lines for mark in _WRITE_RULES)
+    """Whether any table in these lines has partitions, CHECK constraints or the versions of applications."""
+    return any(mark in lines for mark in (*_WRITE_RULES, _TRANSACTIONS))
 
 
 def text_of(data: bytes | None) -> str | None:
@@ -591,7 +595,10 @@ def _object(plain: Mapping[str, Any]) -> NamedObject:
         positions = {name: Position(*each) for name, each in definition["positions"].items()}
         fields["definition"] = Definition(**{**definition, "positions": positions})
     if (table := fields.get("table")) is not None:
-        fields["table"] = TableDetails(**{**table, "numbers": RowNumbers(**table.get("numbers", {}))})
+        numbers, transactions = RowNumbers(**table.get("numbers", {})), table.get("transactions", ())
+        fields["table"] = TableDetails(
+            **{**table, "numbers": numbers, "transactions": tuple(map(tuple, transactions))}
+        )
     return NamedObject(**fields)
 
 
@@ -617,8 +624,13 @@ def _plain(item: NamedObject) -> dict[str, Any]:
         **({"used": item.used} if item.used else {}),
         **({"live": _plain_live(item)} if _is_live(item) else {}),
         **({"definition": _plain_definition(item.definition)} if item.definition else {}),
-        **({"table": asdict(item.table)} if item.table else {}),
+        **({"table": _plain_table(item.table)} if item.table else {}),
     }
+
+
+def _plain_table(table: TableDetails) -> dict[str, Any]:
+    # Release 0.5.0 rejects unknown keys here.
+    return {key: value for key, value in asdict(table).items() if key != "transactions" or value}
 
 
 def _plain_definition(definition: Definition) -> dict[str, Any]:

@@ -106,8 +106,12 @@ def test_foreach_batch_and_server_side_listeners_run_with_the_client_packages(
         def add_up(rows, number):
             wanted = rows.join(rows.sparkSession.table("wanted"), "id")
             note("sums", wanted.groupBy().sum().first()[0])
+            for _ in range(2):
+                rows.write.saveAsTable("once", mode="append", txnAppId="copy", txnVersion=number)
 
         writer().foreachBatch(add_up).start().awaitTermination()
+        spark.sql("select 9 id, 1 x").write.saveAsTable("once", mode="append", mergeSchema=True)
+        assert spark.sql("select count(*), sum(x) from once").first() == (5, 1)
     """)
     assert numbers_in(tmp_path / "sums") == [2 + 3]
     live.eventually(lambda: numbers_in(tmp_path / "progress"), bool, PATIENCE)

@@ -27,6 +27,7 @@ from jobserver.driver.storage import columns
 from jobserver.driver.storage.live_version import LiveVersion
 from jobserver.driver.tables.commits import WriteRefused
 from jobserver.driver.tables.tables import Alteration, IfExists, NewRows, Tables
+from jobserver.driver.tables.write_options import NO_OPTIONS, WriteOptions
 from jobserver.driver.threads.jobthreads import current
 from jobserver.model import AttemptRef
 from jobserver.model.layouts import EMPTY_PARTITIONS
@@ -53,6 +54,7 @@ class TableEdits:
         once_for: Callable[[], AttemptRef | None],
         forget_lookups: Callable[[], None],
         identity: str | None,
+        options: WriteOptions,
     ) -> None:
         """Applies the JVM's `TableEdit` to the object `name`. `once_for` returns the attempt whose retries must not repeat it.
 
@@ -65,7 +67,12 @@ class TableEdits:
                 job = attempt.ref.job_id if (attempt := current()) else "unknown"
                 details = TableDetails(given["schema"], given["description"], job)
                 tables.create(
-                    name, self._rows(edit), _storable(given["columns"]), details, IfExists(given["if_exists"])
+                    name,
+                    self._rows(edit),
+                    _storable(given["columns"]),
+                    details,
+                    IfExists(given["if_exists"]),
+                    options,
                 )
             case Operation.DROP if cause := given.get("to_file_table"):
                 self.registry.conflicts.convert(name, cause)
@@ -85,8 +92,23 @@ class TableEdits:
                 self.statements.alter_columns(name, partial(self._alteration, edit))
             case _:
                 tables.change_rows(
-                    name, operation, partial(self._new_rows, edit, forget_lookups), once_for(), identity
+                    name,
+                    operation,
+                    partial(self._new_rows, edit, forget_lookups),
+                    once_for(),
+                    identity,
+                    options,
                 )
+
+    def options_of(self, request: Any) -> WriteOptions:
+        """The options of the JVM's `WriteRequest`."""
+
+        def compute(live: LiveVersion, record: NamedObject) -> Alteration:
+            return self._alteration(request.alteration(record.schema), live, record)
+
+        if (text := request.options()) is None:
+            return NO_OPTIONS
+        return WriteOptions(**json.loads(text), evolve=partial(self.tables.evolve, compute))
 
     def execute_history(self, sql: str, call: Any, forget_lookups: Callable[[], None]) -> list[list[Any]]:
         """Executes one of the statements in `history.py`. `call` is the JVM's `DerivedStatements.Call`."""

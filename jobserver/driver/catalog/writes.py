@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from functools import cached_property
 from typing import Any
 from weakref import WeakValueDictionary
@@ -16,7 +17,7 @@ from checkpoint.appends import StreamBatch
 from checkpoint.copies import relocation
 from checkpoint.errors import CheckpointError
 from jobserver.driver.catalog import stream_rules
-from jobserver.driver.catalog.entries import entry
+from jobserver.driver.catalog.entries import details_of, entry
 from jobserver.driver.catalog.statements import Statements
 from jobserver.driver.catalog.table_edits import TableEdits
 from jobserver.driver.jobs.streaming import StreamingJobs
@@ -25,10 +26,11 @@ from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.storage.journal import ContextFolder
 from jobserver.driver.tables.appends import Appends
-from jobserver.driver.tables.commits import Commits, WriteRefused
+from jobserver.driver.tables.commits import LOCK_TIMEOUT, Commits, WriteRefused
 from jobserver.driver.tables.former_columns import current_names
 from jobserver.driver.tables.identity import identity_of
 from jobserver.driver.tables.tables import Tables
+from jobserver.driver.tables.write_options import MAX_APPLICATIONS, AlreadyWritten, WriteOptions
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import AttemptRef
 from jobserver.model.derived import StatementRefused
@@ -106,43 +108,68 @@ class NamedWrites:
                 return  # the job's original run has stored these rows; a table may be a step of the recipe
         if job is not None and job.records_tables and self._in_stream():
             job.streams.record_write()
-        if (edit := request.edit()) is not None:
-            self._edits.execute(
-                name,
-                edit,
-                lambda: self._once_for(job, name) if job else None,
-                forget_lookups,
-                request.identity(),
-            )
-            return
-        self._commits.writable_schema(name)
-        if sink is not None:
-            if sink.queryId() is None:
-                self._for_table(name, sink, rows)  # checks the columns
-                self._prepare_stream(name, sink, job)
-            else:
-                self._store_batch(name, sink, rows, replace=request.replace())
-                self._registry.release_stream_lookups(lambda old: old.name == name)
-            return
-        replace = request.replace()
-        once_for = None if job is None or replace else self._once_for(job, name)
-        frame = DataFrame(rows, self._spark.root)
-        self._appends.append(name, frame, replace=replace, once_for=once_for, identity=request.identity())
+        if sink is None:
+            self._write(name, request, rows, job, forget_lookups)
+        elif sink.queryId() is None:
+            self._for_table(name, sink, rows)  # checks the columns
+            self._prepare_stream(name, sink, job)
+        else:
+            self._store_batch(name, request, sink, rows)
+            self._registry.release_stream_lookups(lambda old: old.name == name)
 
-    def _store_batch(self, name: str, sink: Any, rows: Any, *, replace: bool) -> None:
+    def _write(
+        self,
+        name: str,
+        request: Any,
+        rows: Any,
+        job: RunningAttempt | None,
+        forget_lookups: Callable[[], None],
+    ) -> None:
+        options = self._edits.options_of(request)
+
+        def once_for() -> AttemptRef | None:
+            return self._once_for(job, name) if job and options.application is None else None
+
+        try:
+            if (edit := request.edit()) is not None:
+                self._edits.execute(name, edit, once_for, forget_lookups, request.identity(), options)
+            else:
+                frame, replace = DataFrame(rows, self._spark.root), request.replace()
+                once = None if replace else once_for()
+                self._append(
+                    name, frame, options, replace=replace, once_for=once, identity=request.identity()
+                )
+        except AlreadyWritten as skipped:
+            with self._commits.locked(name, LOCK_TIMEOUT) as record:
+                self._commits.amend(record)  # the acknowledgement must still pass the fence
+            if job is not None:
+                job.warn(str(skipped))
+        if (
+            job
+            and options.application
+            and len(details_of(self._registry.record(name)).transactions) == MAX_APPLICATIONS
+        ):
+            job.warn(
+                f"{name} stores the txnVersion of only {MAX_APPLICATIONS} values of txnAppId. It forgets the one that "
+                "wrote least recently, and then stores a repeated write of that application again."
+            )
+
+    def _append(self, name: str, frame: DataFrame, options: WriteOptions, **details: Any) -> None:
+        with self._tables.turn(name) if options.schema else nullcontext():
+            self._appends.append(name, frame, options=options, **details)
+
+    def _store_batch(self, name: str, request: Any, sink: Any, rows: Any) -> None:
         """Writes the batch again if ALTER TABLE commits first."""
         position = self._spark.context.getLocalProperty("jobserver.stream.position")  # see InputSource.java
-        appends, batch = (
-            self._appends,
-            StreamBatch(sink.key(), sink.queryId(), sink.batch(), position or ""),
-        )
+        batch = StreamBatch(sink.key(), sink.queryId(), sink.batch(), position or "")
         if position is not None and batch in self._batches(name):
             return  # that source repeats a stored batch without its rows, which must not replace the query's state
         while True:
             identity, schema = identity_of(self._registry.record(name)), self._commits.writable_schema(name)
             try:
                 frame = self._for_table(name, sink, rows)
-                appends.append(name, frame, replace=replace, batch=batch, identity=identity)
+                options = self._edits.options_of(request)
+                self._append(name, frame, options, replace=request.replace(), batch=batch, identity=identity)
             except WriteRefused:
                 if (identity_of(self._registry.record(name)), self._commits.writable_schema(name)) == (
                     identity,

@@ -13,7 +13,7 @@ from typing import Any
 
 from checkpoint import appends
 from checkpoint.appends import BatchOutOfOrder, StreamBatch, with_batch
-from checkpoint.contents import Operation
+from checkpoint.contents import Changes, Operation
 from checkpoint.manifest import NamedObject
 from jobserver.driver.storage import columns
 from jobserver.driver.storage.live_version import ObjectStorage, PendingSegment, WrittenSegment
@@ -32,6 +32,7 @@ from jobserver.driver.tables.commits import (
 from jobserver.driver.tables.job_records import JobRecords
 from jobserver.driver.tables.small_appends import SmallAppends
 from jobserver.driver.tables.tracked_writes import count_rows
+from jobserver.driver.tables.write_options import NO_OPTIONS, WriteOptions
 from jobserver.model import AttemptRef
 from jobserver.model.affected_rows import AffectedRows
 from jobserver.model.layouts import Arrangement
@@ -66,13 +67,15 @@ class Appends:
         timeout: float = LOCK_TIMEOUT,
         once_for: AttemptRef | None = None,
         identity: str | None = None,
+        options: WriteOptions = NO_OPTIONS,
     ) -> int | None:
         """Computes the rows of `frame` in the calling thread, and commits them. The columns must match the named DataFrame's."""
         table, given = self._commits.writable_schema(name), self._storage.segments.schema_of(frame)
-        self._check_columns(name, table, given)
+        self._check_columns(name, options.schema or table, given)
         if (
             not replace
             and batch is None
+            and options is NO_OPTIONS
             and (count := self._append_small(name, frame, given, once_for, identity))
         ):
             return count
@@ -95,6 +98,7 @@ class Appends:
             read=read,
             once_for=once_for,
             identity=identity,
+            options=options,
         )
 
     def _append_small(
@@ -130,12 +134,13 @@ class Appends:
         read: Sequence[str] = (),
         once_for: AttemptRef | None = None,
         identity: str | None = None,
+        options: WriteOptions = NO_OPTIONS,
     ) -> int | None:
         """Durably adds a written segment to its DataFrame. If `replace` is set, the segment replaces all existing segments.
 
         If the replacement rows were computed from the DataFrame itself, `read` holds the IDs of the versions that were read.
         An append is recorded for the attempt `once_for`, and is refused if an earlier attempt has appended to the DataFrame.
-        `identity` is as in `require_identity`.
+        `identity` is as in `require_identity`. A write with new columns in `options` requires the table's turn.
 
         Returns the segment's row count, or None if `batch` was already stored. After WriteRefused, TimeoutError or
         ObjectDamaged, nothing has changed. After StoreUnavailable, the rows may or may not appear following a failover.
@@ -147,7 +152,8 @@ class Appends:
                 if pending.for_table:
                     require_table(record)
                 require_identity(record, identity)
-                if columns.difference(record.schema or "", pending.schema):
+                record, evolve = options.versioned(record), options.evolution_of(record)
+                if not evolve and columns.difference(record.schema or "", pending.schema):
                     self._check_columns(pending.name, record.schema or "", pending.schema)
                     written = _revised(written)
                 if batch is not None and _is_repeat(record, batch):
@@ -157,14 +163,20 @@ class Appends:
                 if replace:
                     refuse_history(record.name, self._versions.stored)
                     self._commits.check_unchanged(record, read)
-                    self._commits.overwrite(
-                        with_empty(record, []), written, None if batch else Operation.OVERWRITE
-                    )
-                elif written.segment.rows:
-                    operation = None if batch else Operation.INSERT
+                    record, operation = with_empty(record, []), None if batch else Operation.OVERWRITE
+                    if evolve:
+                        evolve(record, [written.segment], written, Changes(operation=operation))
+                    else:
+                        self._commits.overwrite(record, written, operation)
+                elif written.segment.rows or evolve:
+                    operation = Operation.INSERT if evolve or not batch else None
                     changes = self.job_records.changes(operation, once_for, record.name, written.segment.rows)
-                    self._commits.extend(record, written, changes)
-                elif batch is not None:
+                    if evolve:
+                        segments = appends.segments_of(self._commits.counted(record))
+                        evolve(record, [*segments, written.segment], written, changes)
+                    else:
+                        self._commits.extend(record, written, changes)
+                elif batch is not None or options.application is not None:
                     self._commits.amend(record)
             return written.segment.rows
         finally:

@@ -6,17 +6,17 @@ what was appended since, so it is ordered before those appends. All methods rais
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
-from checkpoint.appends import segments_of, with_files_replaced
+from checkpoint.appends import segments_of, with_files_replaced, with_segments
 from checkpoint.contents import Changes, Operation
 from checkpoint.index import IndexEntry
 from checkpoint.manifest import Created
-from checkpoint.records import VIEW, Definition, Kind, NamedObject, Retention, TableDetails
+from checkpoint.records import VIEW, DataSegment, Definition, Kind, NamedObject, Retention, TableDetails
 from jobserver.driver.storage import columns, retention
 from jobserver.driver.storage.live_version import LiveVersion, ObjectStorage, WrittenSegment
 from jobserver.driver.storage.options import DEFAULT_LEVEL
@@ -41,6 +41,7 @@ from jobserver.driver.tables.derived import DerivedFrames
 from jobserver.driver.tables.indexes import Indexes
 from jobserver.driver.tables.tracked_writes import count_rows
 from jobserver.driver.tables.turns import Turns
+from jobserver.driver.tables.write_options import NO_OPTIONS, Evolve, WriteOptions
 from jobserver.driver.threads.jobthreads import current
 from jobserver.model import AttemptRef
 from jobserver.model.affected_rows import AffectedRows
@@ -116,10 +117,19 @@ class Tables:
         """Whether SQL has created the object. Never waits."""
         return (record := self._versions.stored.get(name)) is not None and record.is_table
 
-    def create(self, name: str, frame: Any, schema: str, table: TableDetails, if_exists: IfExists) -> None:
+    def create(
+        self,
+        name: str,
+        frame: Any,
+        schema: str,
+        table: TableDetails,
+        if_exists: IfExists,
+        options: WriteOptions = NO_OPTIONS,
+    ) -> None:
         """Stores the rows of `frame` as a table with this JSON schema. Streams into a replaced table continue.
 
         If a retried job repeats a creation, the table is replaced. If that could lose rows, it is kept as it is.
+        Otherwise a replaced table keeps the versions of its applications, as in Delta Lake.
         """
         record = NamedObject(
             name, Kind.DATAFRAME, "", "materialize", "sync", DEFAULT_LEVEL, schema, table=table
@@ -130,18 +140,27 @@ class Tables:
         with self._written(name, frame, schema, layout_of(table)) as written, self._commits.lock(name):
             if "." in name and not self.is_table(name):
                 self._claim(record)  # a job's DataFrame of this name is in the schema `default`
-            created, if_exists = self._creation(name, if_exists, written.segment.rows, replaceable=not read)
+            created, attempt = None, current()
+            if options.application is None:  # otherwise the version keeps a retry from repeating it
+                created, if_exists = self._creation(
+                    name, if_exists, written.segment.rows, replaceable=not read
+                )
             if self._versions.known(name) and if_exists is IfExists.KEEP:
                 return
             if (old := self._versions.stored.get(name)) is None or if_exists is not IfExists.REPLACE:
                 self._claim(record)
                 count_rows(AffectedRows.written(written.segment.rows))
-                self._commits.overwrite(record, written, Operation.CREATE, created)
+                self._commits.overwrite(options.versioned(record), written, Operation.CREATE, created)
                 return
             self._commits.writable_schema(name)
             if old.definition is not None:
                 raise WriteRefused(f"{name} is a {old.definition.kind} and cannot be replaced; drop it first")
             refuse_history(name, self._versions.stored)
+            if old.table and not (
+                created and attempt and self._appends.job_records.left_over(name, attempt.ref)
+            ):
+                record = replace(record, table=replace(table, transactions=old.table.transactions))
+            record = options.versioned(record)
             self._commits.check_unchanged(old, read)
             record = replace(record, version=old.version, used=old.used, batches=old.batches)
             count_rows(AffectedRows.written(written.segment.rows, old.rows))
@@ -175,6 +194,7 @@ class Tables:
         compute: Callable[[LiveVersion], NewRows],
         once_for: AttemptRef | None,
         identity: str | None = None,
+        options: WriteOptions = NO_OPTIONS,
     ) -> None:
         """Replaces the files that `compute` chooses from the current version. The last arguments are as in `Appends.commit`."""
         self._commits.writable_schema(name)
@@ -187,20 +207,22 @@ class Tables:
                 require_identity(read, identity)
                 new = compute(live)
                 with (
-                    self._written(name, new.frame, read.schema or "") as written,
+                    self._written(name, new.frame, options.schema or read.schema or "") as written,
                     nullcontext(new.inspect(written.live.frame) if new.inspect else None) as empty,
                     self._indexes.without(read, new.files) as indexes,
                     self._commits.locked(name, LOCK_TIMEOUT) as now,
                 ):
                     now, before = (
-                        self._commits.counted(now),
+                        options.versioned(self._commits.counted(now)),
                         [each for each in segments_of(read) if each.rows],
                     )
                     if now.lineage_id == read.lineage_id and list(segments_of(now)[: len(before)]) == before:
                         changes = self._appends.job_records.changes(
                             operation, once_for, name, written.segment.rows
                         )
-                        self._replace_files(with_empty(now, empty), new, written, indexes, changes)
+                        self._replace_files(
+                            with_empty(now, empty), new, written, indexes, changes, options.evolution_of(now)
+                        )
                         return
         raise WriteRefused(
             f"{name} was overwritten during each of {MAX_TRIES} tries of this statement, which has changed nothing; try again"
@@ -213,6 +235,7 @@ class Tables:
         written: WrittenSegment,
         indexes: Mapping[str, IndexEntry],
         changes: Changes,
+        evolve: Evolve | None,
     ) -> None:
         replaced = sum(rows for files in new.files.values() for rows in files.values())
         if changes.operation is Operation.UPDATE and written.segment.rows != replaced:
@@ -225,12 +248,20 @@ class Tables:
         rows, overwrites = written.segment.rows, changes.operation is Operation.REPLACE_WHERE
         counts = {"kept": rows} if changes.operation is Operation.DELETE else new.counts()
         count_rows(AffectedRows.changed(replaced, rows, counts, overwrites=overwrites))
-        if not (new.files or written.segment.rows):
+        if not (new.files or written.segment.rows or evolve):
             self._commits.amend(record, changes.operation)  # the acknowledgement must still pass the fence
             return
         segments = with_files_replaced(
             segments_of(record), new.files, written.segment, new_revision(), indexes
         )
+        if evolve:
+            evolve(
+                record,
+                segments,
+                written,
+                changes if new.files else replace(changes, operation=Operation.INSERT),
+            )
+            return
         self._commits.publish(
             changed_now(record), segments, [written], extends=not new.files, changes=changes
         )
@@ -254,10 +285,7 @@ class Tables:
             if columns.as_nullable(new.schema) == columns.as_nullable(old.schema or "") and new.frame is None:
                 self._commits.amend(replace(old, table=new.table), Operation.ALTER)
                 return
-            record = replace(old, schema=new.schema, table=new.table, retention=_retention_after(old, new))
-            record = replace(record, definition=new.definition or old.definition)
-            with _refusing():
-                record = carried_over(old, former_columns.noted(old, record, new.renamed), may_rename=True)
+            record = _altered(old, new)
             if new.frame is not None:
                 with self._written(name, new.frame, new.schema, layout_of(new.table)) as written:
                     self._commits.overwrite(record, written, Operation.CHANGE_COLUMNS)
@@ -270,6 +298,56 @@ class Tables:
             self._commits.publish(
                 changed_now(record), segments, (), extends=same, changes=Changes(operation=Operation.ALTER)
             )
+
+    def turn(self, name: str) -> AbstractContextManager[None]:
+        """For an append or an overwrite with new columns, which would make a running change of rows fail."""
+        return self._turns.take(name)
+
+    def evolve(
+        self,
+        compute: ComputeAlteration,
+        old: NamedObject,
+        segments: Sequence[DataSegment],
+        written: WrittenSegment,
+        changes: Changes,
+    ) -> None:
+        """Commits `segments` with the columns that `compute` adds, which only `written` has. Requires the turn and the lock.
+
+        The other segments change as in `alter`. So do the history and the table's readers, if the operation is INSERT.
+        """
+        if old.definition is not None:
+            raise WriteRefused(
+                f"a write cannot add columns to the {old.definition.kind} {old.name}; use ALTER TABLE"
+            )
+        kept = [each for each in segments if each.rows and each.id != written.segment.id]
+        if kept:
+            self._commits.loaded(old)  # raises if the existing data is damaged
+        with ExitStack() as stack:
+            stack.callback(self._commits.journal.release, version := self._commits.journal.next_version())
+            live = self._storage.segments.open(
+                with_segments(old, version, kept or segments_of(self._commits.counted(old)), extends=False)
+            )
+            stack.callback(self._storage.discard, live)
+            new, fresh = compute(live, old), [written]
+            if not columns.is_part_of(self._storage.segments.schema_of(written.live.frame), new.schema):
+                raise WriteRefused(
+                    f"{old.name} got other columns during this write; nothing was changed. Try again"
+                )
+            record, segments = (
+                _altered(old, new),
+                [replace(each, revision=new_revision()) for each in segments],
+            )
+            if new.frame is not None and kept:
+                fresh.append(
+                    stack.enter_context(self._written(old.name, new.frame, new.schema, layout_of(new.table)))
+                )
+                segments = [fresh[1].segment, *(each for each in segments if each.id == written.segment.id)]
+            if changes.operation is Operation.INSERT:
+                changes = replace(
+                    changes, operation=Operation.ALTER if new.frame is None else Operation.CHANGE_COLUMNS
+                )
+            self._storage.segments.write_schema(record, self._commits.journal.last_commit or "")
+            self._commits.publish(changed_now(record), segments, fresh, extends=False, changes=changes)
 
     def rename(self, name: str, new_name: str, schema: str) -> None:
         """Gives a table the name `new_name`, which is in `schema`. No file moves."""
@@ -322,6 +400,13 @@ class Tables:
             anew = replace(reserved, layout=layout or NO_LAYOUT, arrangement=Arrangement.DISTRIBUTED)
             self._storage.segments.write(pending := reserved if layout is None else anew, frame)
             yield self._storage.segments.seal(pending)
+
+
+def _altered(old: NamedObject, new: Alteration) -> NamedObject:
+    record = replace(old, schema=new.schema, table=new.table, retention=_retention_after(old, new))
+    record = replace(record, definition=new.definition or old.definition)
+    with _refusing():
+        return carried_over(old, former_columns.noted(old, record, new.renamed), may_rename=True)
 
 
 def _retention_after(record: NamedObject, new: Alteration) -> Retention | None:

@@ -65,6 +65,7 @@ public final class SparkInternals {
     public static final Name UNCACHE = method(".sql.execution.CacheManager", "uncacheQuery");
     public static final Name HIVE_TEXT = method(".sql.execution.HiveResult", "toHiveString");
     public static final Name NEW_IDENTIFIER = method(".sql.connector.catalog.Identifier", "of");
+    public static final Name ADD_COLUMN = method(".sql.connector.catalog.TableChange", "addColumn");
     public static final Name STREAM_PLAN = method(
             ".sql.execution.streaming.runtime.StreamExecution|.sql.execution.streaming.StreamExecution",
             "analyzedPlan");

@@ -261,12 +261,8 @@ def test_rows_outside_the_condition_of_an_overwrite_are_reported(context):
             "replaceWhere",
         ),
         (f"{ROW}.writeTo('days').option('replaceWhere', 'day = 1').createOrReplace()", "replaceWhere"),
-        (f"{ROW}.write.mode('append').options(txnAppId='a', txnVersion=1).saveAsTable('days')", "txnAppId"),
+        (f"{ROW}.write.mode('append').options(txnAppId='a').saveAsTable('days')", "txnAppId"),
         (f"{ROW}.writeTo('days').option('branch', 'audit').append()", "branch"),
-        (
-            f"{ROW}.selectExpr('*', '1 x').write.saveAsTable('days', mode='append', mergeSchema=True)",
-            "mergeSchema",
-        ),
         ("spark.read.option('readChangeFeed', True).table('days')", "readChangeFeed"),
         ("spark.read.option('snapshot-id', 1).table('days')", "snapshot-id"),
         ("spark.readStream.option('startingVersion', 1).table('days')", "startingVersion"),
@@ -297,7 +293,7 @@ def test_a_file_table_refuses_replace_where_and_ignores_the_other_options_of_ins
     [
         ("option('overwriteSchema', True)", ""),
         ("option('compression', 'zstd')", "The option compression has no effect"),
-        ("option('mergeSchema', True)", "The option mergeSchema has no effect"),
+        ("option('mergeSchema', True)", ""),
         ("bucketBy(2, 'id')", "days stays a stored table, so bucketing"),
         ("partitionBy('day')", ""),
     ],
@@ -330,8 +326,8 @@ def test_a_dynamic_overwrite_keeps_the_other_partitions_of_a_writer(context):
 def test_a_stream_reports_its_ignored_options(context):
     stream = "spark.readStream.option('maxFilesPerTrigger', 9).table('fresh').writeStream.trigger(availableNow=True)"
     assert report(
-        context, code=f"{stream}.option('mergeSchema', True).toTable('sink').awaitTermination()"
-    ) == ("The option mergeSchema has no effect on the stored table sink.")
+        context, code=f"{stream}.option('compression', 'zstd').toTable('sink').awaitTermination()"
+    ) == ("The option compression has no effect on the stored table sink.")
 
 
 def test_a_restore_reports_that_it_removes_the_rows_of_a_stream(context):

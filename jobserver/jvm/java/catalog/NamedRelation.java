@@ -4,8 +4,8 @@ package jobserver;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
-import java.util.Set;
-import java.util.TreeSet;
+import java.util.Map;
+import java.util.TreeMap;
 import org.apache.spark.sql.Dataset;
 import org.apache.spark.sql.SQLContext;
 import org.apache.spark.sql.SparkSession;
@@ -29,11 +29,15 @@ public final class NamedRelation extends BaseRelation implements InsertableRelat
 
     final NamedTables.Lookup lookup;
     final SparkSession session;
-    private final StructType schema;
+    private StructType schema;
     /** Null unless the DataFrame was looked up. */
     TableDescription description;
     /** If set, it gets the rows of an INSERT, and the schema lacks its constant columns. */
     PartitionInsert partitionInsert;
+    /** The table's own columns if the write adds some (SchemaEvolution.java). Otherwise null. */
+    StructType former;
+    /** What the write commits with its rows, as the fields of `WriteOptions` in tables/write_options.py. */
+    final Map<String, Object> options = new TreeMap<>();
 
     NamedRelation(NamedTables.Lookup lookup, SparkSession session, String name, StructType schema) {
         this.lookup = lookup;
@@ -117,7 +121,8 @@ public final class NamedRelation extends BaseRelation implements InsertableRelat
 
     /** For a statement that has waited for its turn, and gets the plan of the current version. */
     void requireColumnsOf(LogicalPlan version) {
-        if (!version.schema().sameType(this.schema)) {
+        if (!version.schema().sameType(this.schema)
+                && !(this.former != null && version.schema().sameType(this.former))) {
             throw Errors.refuse("The columns of " + this.name + " have changed while the statement waited. Try again.");
         }
     }
@@ -164,13 +169,11 @@ public final class NamedRelation extends BaseRelation implements InsertableRelat
         }
     }
 
-    /** Whether the table has a column for each of the resolved `query`. */
-    boolean hasColumnsOf(LogicalPlan query, boolean byName) {
-        Set<String> own = new TreeSet<>(String.CASE_INSENSITIVE_ORDER);
-        own.addAll(Arrays.asList(this.schema.fieldNames()));
-        return byName
-                ? own.containsAll(Arrays.asList(query.schema().fieldNames()))
-                : query.schema().length() <= own.size();
+    /** Makes this the table that a write with new columns leaves. Call it before `plan`. */
+    void evolveTo(StructType columns) {
+        this.former = this.former == null ? this.schema : this.former;
+        this.schema = this.description.declared(columns);
+        this.options.put("schema", columns.json());
     }
 
     TableEdit drop(boolean purge) {

@@ -56,9 +56,14 @@ public final class NamedSink implements Sink {
     private volatile String key;
     private volatile String queryId;
     private volatile long batch;
+    private volatile boolean mergesSchema;
+    /** The table that `cast` has last fitted a batch to. */
+    volatile NamedRelation current;
 
     NamedSink(NamedRelation target, WriteToStreamStatement write) {
         this.target = target;
+        // The options are unknown until the query runs, so only its first batch can refuse new columns.
+        this.mergesSchema = target.description.isTable && !target.description.isDerived();
         this.complete = write.outputMode().equals(OutputMode.Complete());
         this.queryName = (String) SessionParts.orNull(write.userSpecifiedName());
         this.hadoop = write.hadoopConf();
@@ -116,6 +121,7 @@ public final class NamedSink implements Sink {
         Object query = this.queries().get(UUID.fromString(id));
         TableOptions options = new TableOptions(SparkInternals.STREAM_OPTIONS.get(query));
         options.take("checkpointLocation|queryName|txn(AppId|Version)"); // each batch is stored once in any case
+        this.mergesSchema = options.takeFlag(TableOptions.MERGE_SCHEMA);
         options.finishWrite(this.target, this.complete);
     }
 
@@ -168,7 +174,10 @@ public final class NamedSink implements Sink {
         }
         TableDescription current = new TableDescription(this.target.name, entry);
         NamedRelation table = NamedRelation.forWriting(this.target.lookup, session, current, schema);
-        LogicalPlan insert = table.insert(new Project(ScalaCollections.seq(columns), rows), false, true);
+        rows = new Project(ScalaCollections.seq(columns), rows);
+        rows = this.mergesSchema ? SchemaEvolution.fit(table, rows, true) : rows;
+        this.current = table;
+        LogicalPlan insert = table.insert(rows, false, true);
         SessionState state = Plans.stateOf(session);
         LogicalPlan resolved =
                 state.executePlan(insert, state.executePlan$default$2()).analyzed();

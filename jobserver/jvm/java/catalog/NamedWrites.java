@@ -156,12 +156,12 @@ public final class NamedWrites extends Rule {
         target = target == null ? this.behindTemporaryView(insert.table()) : target;
         if (target == null) {
             Object plain = PatchedWriter.withoutOptions(insert.table());
-            if (plain != insert.table() && insert.overwrite()) {
+            if (plain != insert.table()) {
                 List<String> parts = ScalaCollections.list(((UnresolvedRelation) plain).multipartIdentifier());
                 String schema = parts.size() > 1 ? (String) parts.get(parts.size() - 2) : null;
                 TableIdentifier name =
                         new TableIdentifier((String) parts.get(parts.size() - 1), scala.Option.apply(schema));
-                options.checkOverwrite(this.lookup.catalog, name, true);
+                options.checkOtherTable(this.lookup.catalog, name, insert.overwrite(), true);
             }
             return plain == insert.table() ? insert : (LogicalPlan) CaseClasses.with(insert, "table", plain);
         }
@@ -176,7 +176,14 @@ public final class NamedWrites extends Rule {
                 : (Object) target.description.overwriteMode();
         boolean hasPartitions = target.description.hasPartitions();
         boolean isDynamic = insert.overwrite() && hasPartitions && options.takeIsDynamic(mode);
-        options.refuseEvolution(target, insert.query(), insert.byName());
+        // In Delta Lake, overwriteSchema only adds columns here, because the others are matched by position.
+        if (insert.partitionSpec().isEmpty()
+                && insert.userSpecifiedCols().isEmpty()
+                && (options.takeFlag(TableOptions.MERGE_SCHEMA) | SchemaEvolution.hasClause(insert)
+                        || insert.overwrite() && options.takeFlag(TableOptions.OVERWRITE_SCHEMA))) {
+            LogicalPlan rows = SchemaEvolution.fit(target, insert.query(), insert.byName());
+            insert = (InsertIntoStatement) CaseClasses.with(SchemaEvolution.withoutClause(insert), "query", rows);
+        }
         options.finishWrite(target, insert.overwrite());
         if (condition != null) {
             return target.replaceWhere(condition, insert.query(), insert.byName());
@@ -195,20 +202,16 @@ public final class NamedWrites extends Rule {
         LogicalPlan table = (LogicalPlan) CaseClasses.get(change, field);
         NamedRelation target = this.targetOf(table);
         if (target == null) {
-            return change;
-        }
-        if (change instanceof MergeIntoTable
-                && Boolean.TRUE.equals(CaseClasses.getOrNull(change, "withSchemaEvolution"))) {
-            throw Errors.refuse(
-                    "WITH SCHEMA EVOLUTION is not supported for " + target.name + ". Use ALTER TABLE first.");
+            return change instanceof MergeIntoTable ? MergeEvolution.resumed((MergeIntoTable) change) : change;
         }
         TableOptions.of(TableFiles.withoutAliases(table)).finishWrite(target, true);
         List<String> qualifier = Arrays.asList(new String[] {NamedTables.CATALOG, target.description.schema});
         AliasIdentifier name = table instanceof SubqueryAlias
                 ? ((SubqueryAlias) table).identifier()
                 : new AliasIdentifier(target.description.name, ScalaCollections.seq(qualifier));
-        return (LogicalPlan)
+        change = (LogicalPlan)
                 CaseClasses.with(change, field, new SubqueryAlias(name, new StoredTable(target, true).plan()));
+        return SchemaEvolution.hasClause(change) ? MergeEvolution.postponed((MergeIntoTable) change) : change;
     }
 
     /** Leaves the statement to Spark if it names a real table or a global view. */
@@ -239,7 +242,11 @@ public final class NamedWrites extends Rule {
         if (overwrites && !isPartial) {
             options.refuseDynamic(target, target.description.hasPartitions());
         }
-        options.refuseEvolution(target, write.query(), write.isByName());
+        if (options.takeFlag(TableOptions.MERGE_SCHEMA) | SchemaEvolution.hasClause(plan)) {
+            LogicalPlan rows = SchemaEvolution.fit(target, write.query(), write.isByName());
+            plan = (LogicalPlan) CaseClasses.with(SchemaEvolution.withoutClause(plan), "query", rows);
+            write = (V2WriteCommand) plan;
+        }
         options.finishWrite(target, overwrites);
         if (isPartial) {
             return (LogicalPlan) CaseClasses.with(plan, "table", new StoredTable(target, true).plan());
@@ -260,13 +267,17 @@ public final class NamedWrites extends Rule {
                 this.lookup.find(schema == null ? this.lookup.catalog.getCurrentDatabase() : schema, name);
         TableOptions options = new TableOptions(table.storage().properties());
         boolean overwrites = CaseClasses.get(write, "mode") == SaveMode.Overwrite;
-        if (overwrites && found == null) {
-            options.checkOverwrite(this.lookup.catalog, table.identifier(), false);
+        if (found == null) {
+            options.checkOtherTable(this.lookup.catalog, table.identifier(), overwrites, false);
         }
         String condition = overwrites ? options.take(TableOptions.REPLACE_WHERE) : null;
-        boolean keepsRows =
-                overwrites ? condition != null : !"append".equals(TableCreation.leftOver(this.lookup, found));
-        NamedRelation target = found != null && query != null && keepsRows
+        String leftOver = TableCreation.leftOver(this.lookup, found);
+        boolean keepsRows = overwrites ? condition != null : !"append".equals(leftOver);
+        boolean keepsColumns = overwrites
+                && !"replace".equals(leftOver)
+                && TableCreation.staysStored(found, (String) table.provider().get())
+                && options.takeKeepsColumns();
+        NamedRelation target = found != null && query != null && (keepsRows || keepsColumns)
                 ? NamedRelation.find(this.lookup, this.session, found.key)
                 : null;
         if (target == null) {
@@ -279,10 +290,19 @@ public final class NamedWrites extends Rule {
                     + ", which does not have the partitions, clustering, buckets or path of this writer."
                     + " Remove these options from the writer.");
         }
-        options.refuseEvolution(target, query, true);
+        boolean merges = options.takeFlag(TableOptions.MERGE_SCHEMA);
+        query = merges || keepsColumns ? SchemaEvolution.fit(target, query, true) : query;
+        if (!merges && target.former != null) {
+            throw Errors.refuse(
+                    "The rows have columns or fields that " + name + " lacks. Set mergeSchema to true to add"
+                            + " them, or overwriteSchema to replace the table's columns.");
+        }
+        if (!keepsRows) {
+            options.refuseDynamic(target, found.hasPartitions());
+        }
         options.finishWrite(target, overwrites);
         target.checkSameColumns(query);
-        return overwrites ? target.replaceWhere(condition, query, true) : target.insert(query, false, true);
+        return condition == null ? target.insert(query, overwrites, true) : target.replaceWhere(condition, query, true);
     }
 
     /** The named DataFrame that a query would read under the name of `table`; null if the name means something else. */

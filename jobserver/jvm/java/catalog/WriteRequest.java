@@ -97,6 +97,20 @@ public final class WriteRequest {
         return this.replace;
     }
 
+    /** `NamedRelation.options` as JSON, or null if there are none. */
+    public String options() {
+        return this.written().options.isEmpty() ? null : NamedTables.json(this.written().options);
+    }
+
+    /** What adds the write's new columns to a table with this JSON schema. */
+    public TableAlteration alteration(String schema) {
+        return SchemaEvolution.alteration(this.written(), schema);
+    }
+
+    private NamedRelation written() {
+        return this.sink == null ? this.target : this.sink.current;
+    }
+
     public TableEdit edit() {
         return this.edit;
     }

@@ -65,7 +65,8 @@ public final class PatchedWriter extends ClassVisitor {
 
     /** Before Spark 4.1, `saveAsTable` drops the old table before the analyzer runs. The patched code calls this first. */
     public static void beforeDrop(Object catalog, Object name, Object writer) {
-        new TableOptions(optionsOf(writer)).checkOverwrite((SessionCatalog) catalog, (TableIdentifier) name, false);
+        new TableOptions(optionsOf(writer))
+                .checkOtherTable((SessionCatalog) catalog, (TableIdentifier) name, true, false);
     }
 
     private static Map<String, String> optionsOf(Object writer) {

@@ -319,9 +319,15 @@ public final class RowChange extends TableEdit {
         files.setAnalyzed();
         List<Attribute> stored = ScalaCollections.list(files.output());
         List<Alias> padded = new ArrayList<>();
-        for (Object wanted : ScalaCollections.list(columns)) {
-            padded.add(ViewSources.alias(
-                    CharVarcharUtils.addPaddingForScan((Attribute) stored.get(padded.size())), wanted));
+        List<Attribute> all = ScalaCollections.list(columns);
+        for (Attribute wanted : all) { // a write may add columns and fields that the files lack
+            Attribute column = all.size() == stored.size()
+                    ? (Attribute) stored.get(padded.size())
+                    : Plans.column(files, wanted.name());
+            Expression value = column == null
+                    ? SchemaEvolution.nullOf(wanted.dataType())
+                    : SchemaEvolution.fitted(CharVarcharUtils.addPaddingForScan(column), wanted.dataType(), true, null);
+            padded.add(ViewSources.alias(value, wanted));
         }
         return new Project(ScalaCollections.seq(padded), files);
     }

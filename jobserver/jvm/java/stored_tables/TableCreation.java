@@ -151,6 +151,7 @@ public final class TableCreation extends TableEdit {
             if (table.properties().contains(ConstraintStatements.PROPERTY)) {
                 throw unconstrained(table.identifier().table());
             }
+            new TableOptions(table.storage().properties()).refuseTransaction(table);
             boolean declaresNotNull =
                     plan.query().isEmpty() && !NotNull.pathsIn(table.schema()).isEmpty();
             if (declaresNotNull && TableRefusals.isFileTable(table) && !checksFileTables(SQLConf.get())) {
@@ -298,8 +299,10 @@ public final class TableCreation extends TableEdit {
     }
 
     /** Whatever the session's settings are, only a named format changes the kind of an existing table. */
-    private static boolean staysStored(TableDescription existing, String format) {
-        return existing != null && existing.isTable && isUnnamed(format);
+    static boolean staysStored(TableDescription existing, String format) {
+        return existing != null
+                && existing.isTable
+                && (isUnnamed(format) || DefaultSource.NAME.equalsIgnoreCase(format));
     }
 
     private static boolean isUnnamed(String format) {
@@ -448,8 +451,12 @@ public final class TableCreation extends TableEdit {
                     this.target.name + " stays a stored table, so " + layout + " does not apply to its files."
                             + " To replace it with a file table, name a format such as parquet.");
         }
-        options.take(exists ? "" : TableOptions.REPLACE_WHERE);
-        options.takeIfTrue("overwriteSchema");
+        options.take(
+                exists
+                        ? ""
+                        : TableOptions.REPLACE_WHERE + "|" + TableOptions.MERGE_SCHEMA + "|"
+                                + TableOptions.OVERWRITE_SCHEMA);
+        options.takeIfTrue(TableOptions.OVERWRITE_SCHEMA);
         boolean isPartitioned = !TableLayout.of(this.table).partitions.isEmpty();
         if (isPartitioned && !(overwrites && exists)) {
             this.overwriteMode = options.takeOverwriteMode();

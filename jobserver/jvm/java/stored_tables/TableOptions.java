@@ -18,8 +18,10 @@ import scala.collection.JavaConverters;
 
 final class TableOptions {
     static final String REPLACE_WHERE = "replaceWhere";
+    static final String MERGE_SCHEMA = "mergeSchema|merge-schema", OVERWRITE_SCHEMA = "overwriteSchema";
 
-    private static final String REPLACING = "replace(Where|Using|On)", EVOLVING = "mergeSchema|merge-schema";
+    private static final String REPLACING = "replace(Where|Using|On)";
+    private static final int MAX_APPLICATION_LENGTH = 256;
     private static final String PARTITION_MODE = "partitionOverwriteMode|overwrite-mode";
     private static final String VERSIONS = "(version|timestamp)AsOf|(starting|ending)(Version|Timestamp)|branch|tag"
             + "|((start|end|validate-from)-)?snapshot-id|(as-of|start|end|stream-from)-timestamp";
@@ -38,7 +40,6 @@ final class TableOptions {
 
     private static final String[][] REFUSED_IN_WRITES = {
         {VERSIONS, NO_VERSIONS},
-        {"txn(AppId|Version)", "A repeated write would be stored twice. Use MERGE, or writeStream.toTable."},
         {"replace(Using|On)|targetAlias|.*scan-task-set-id", "Use MERGE, or the option replaceWhere."}
     };
 
@@ -50,7 +51,7 @@ final class TableOptions {
     };
 
     /** These options say nothing about files, so they do not ask for a file table. */
-    private static final String WITHOUT_FILES = REPLACING + "|" + EVOLVING + "|" + PARTITION_MODE
+    private static final String WITHOUT_FILES = REPLACING + "|" + MERGE_SCHEMA + "|" + PARTITION_MODE
             + "|overwriteSchema|targetAlias|txn(AppId|Version)|userMetadata|optimizeWrite|dataChange|snapshot-property\\..*";
 
     /** Properties that control a table elsewhere. Others are only labels. */
@@ -102,6 +103,34 @@ final class TableOptions {
         return (String) value;
     }
 
+    /** Null if the option is absent. */
+    Boolean flag(String pattern) {
+        for (String name : this.named(pattern)) {
+            String value = (String) this.options.get(name);
+            if (!String.valueOf(value).matches("(?i)true|false")) {
+                throw invalid(name, "true or false", value);
+            }
+            return Boolean.valueOf(value);
+        }
+        return null;
+    }
+
+    /** False if the option is absent. */
+    boolean takeFlag(String pattern) {
+        boolean isOn = Boolean.TRUE.equals(this.flag(pattern));
+        this.take(pattern);
+        return isOn;
+    }
+
+    /** Whether an overwrite by `saveAsTable` keeps the table's columns. Without either option, it replaces them. */
+    boolean takeKeepsColumns() {
+        boolean keeps = this.flag(OVERWRITE_SCHEMA) == null
+                ? Boolean.TRUE.equals(this.flag(MERGE_SCHEMA))
+                : this.isOff(OVERWRITE_SCHEMA);
+        this.take(keeps ? OVERWRITE_SCHEMA : "");
+        return keeps;
+    }
+
     void takeIfTrue(String name) {
         if (!this.isOff(name)) {
             this.options.remove(name);
@@ -140,6 +169,7 @@ final class TableOptions {
         if (overwrites && this.options.containsKey(REPLACE_WHERE)) {
             throw refusal(table, REPLACE_WHERE, "This write has its own condition, or replaces the whole table.");
         }
+        this.takeTransaction(table);
         this.finish(table, REFUSED_IN_WRITES);
         for (String name : SESSION_OPTIONS) { // the session may have set them for its other tables
             if (!Plans.stateOf(table.session)
@@ -151,25 +181,42 @@ final class TableOptions {
         }
     }
 
-    /** Spark's error would name only the columns. */
-    void refuseEvolution(NamedRelation table, LogicalPlan rows, boolean byName) {
-        for (String name : this.named(EVOLVING)) {
-            if (!this.isOff(name) && rows.resolved() && !table.hasColumnsOf(rows, byName)) {
-                throw refusal(table, name, "Add the new columns with ALTER TABLE first.");
-            }
+    private void takeTransaction(NamedRelation table) {
+        String application = this.take("txnAppId"), version = this.take("txnVersion");
+        if (application == null && version == null) {
+            return;
+        } else if (application == null || version == null) {
+            throw Errors.refuse("The option txnAppId needs txnVersion, and the reverse. Set both, or neither.");
+        } else if (application.length() > MAX_APPLICATION_LENGTH) {
+            throw invalid("txnAppId", "at most " + MAX_APPLICATION_LENGTH + " characters long", application);
+        } else if (!version.matches("\\d{1,19}") || Long.parseUnsignedLong(version) < 0) {
+            throw invalid("txnVersion", "a bigint that is not negative", version);
+        }
+        table.options.put("application", application);
+        table.options.put("version", Long.valueOf(version));
+    }
+
+    /** For a write to another kind of table. */
+    void refuseTransaction(CatalogTable table) {
+        List<String> given = this.named("txn(AppId|Version)");
+        if (!given.isEmpty() && TableRefusals.isFileTable(table)) {
+            throw Errors.refuse("Spark would ignore the option " + given.get(0) + " for the file table "
+                    + table.identifier().table() + ", and store a repeated write twice. Use a stored table.");
         }
     }
 
-    /** For an overwrite of another kind of table, in which Spark would ignore the options that keep some of its rows. */
-    void checkOverwrite(SessionCatalog catalog, TableIdentifier name, boolean isInsert) {
+    /** For another kind of table, whose overwrite would ignore the options that keep some of its rows. */
+    void checkOtherTable(SessionCatalog catalog, TableIdentifier name, boolean overwrites, boolean isInsert) {
         CatalogTable table = this.isEmpty() || !catalog.tableExists(name)
                 ? null
                 : catalog.getTempViewOrPermanentTableMetadata(catalog.qualifyIdentifier(name));
         if (table == null || DefaultSource.NAME.equals(SessionParts.orNull(table.provider()))) {
             return;
         }
+        this.refuseTransaction(table);
         List<String> ignored = this.named(REPLACING);
-        if (TableRefusals.isFileTable(table)
+        if (overwrites
+                && TableRefusals.isFileTable(table)
                 && table.partitionColumnNames().nonEmpty()
                 && this.takeIsDynamic("static")) {
             Object session = SQLConf.get().partitionOverwriteMode();
@@ -177,7 +224,7 @@ final class TableOptions {
                 ignored.add("partitionOverwriteMode");
             }
         }
-        if (!ignored.isEmpty()) {
+        if (overwrites && !ignored.isEmpty()) {
             throw Errors.refuse("Spark would ignore the option " + ignored.get(0) + " and replace all rows of "
                     + name.table() + ". For a file table, set spark.sql.sources.partitionOverwriteMode=dynamic and use"
                     + " insertInto. For a Delta Lake table, add format('delta').");

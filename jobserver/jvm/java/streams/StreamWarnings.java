@@ -71,7 +71,8 @@ final class StreamWarnings extends Thread {
                     && !commits.containsKey(offsets.lastKey())) {
                 this.repetition =
                         "Batch " + offsets.lastKey() + " was interrupted, so foreachBatch gets it again. Any rows"
-                                + " that the function had already appended are then stored twice.";
+                                + " that the function had already appended are then stored twice, unless it sets the"
+                                + " options txnAppId and txnVersion.";
             }
             if (copyId != null && !this.checkpoint.toString().contains("/" + copyId + "/") && !commits.isEmpty()) {
                 this.found.add(

@@ -1,0 +1,54 @@
+"""What a write commits together with its rows: the version of its application, and new columns. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+
+from checkpoint.contents import Changes
+from checkpoint.records import DataSegment, NamedObject, TableDetails
+from jobserver.driver.storage import columns
+from jobserver.driver.storage.live_version import WrittenSegment
+
+MAX_APPLICATIONS = 100
+"""How many values of `txnAppId` a table stores. Beyond this, the application that wrote least recently is forgotten."""
+
+Evolve = Callable[[NamedObject, Sequence[DataSegment], WrittenSegment, Changes], None]
+"""`Tables.evolve` for one write."""
+
+
+class AlreadyWritten(Exception):
+    """The table has this or a later version of the write's application. Nothing was changed."""
+
+
+@dataclass(frozen=True, slots=True)
+class WriteOptions:
+    """`application` and `version` are `txnAppId` and `txnVersion`. `schema` is the JSON schema of rows that have new columns."""
+
+    application: str | None = None
+    version: int = 0
+    schema: str | None = None
+    evolve: Evolve | None = None
+
+    def versioned(self, record: NamedObject) -> NamedObject:
+        """The record with the write's version. Raises AlreadyWritten."""
+        if self.application is None:
+            return record
+        details = record.table or TableDetails("default", "{}")
+        stored = dict(details.transactions)
+        if (last := stored.pop(self.application, -1)) >= self.version:
+            raise AlreadyWritten(
+                f"A write to {record.name} was skipped, because the txnAppId {self.application!r} has already "
+                f"written txnVersion {last}."
+            )
+        kept = (*stored.items(), (self.application, self.version))[-MAX_APPLICATIONS:]
+        return replace(record, table=replace(details, transactions=kept))
+
+    def evolution_of(self, record: NamedObject) -> Evolve | None:
+        """None unless the table still lacks some of the columns."""
+        return (
+            None if not self.schema or columns.is_part_of(self.schema, record.schema or "") else self.evolve
+        )
+
+
+NO_OPTIONS = WriteOptions()

@@ -1,0 +1,37 @@
+"""The versions of applications that a table stores."""
+
+import json
+
+import pytest
+
+from checkpoint.records import Kind, NamedObject, Records, TableDetails, has_unlisted_files, line_of
+from jobserver.driver.tables.write_options import MAX_APPLICATIONS, AlreadyWritten, WriteOptions
+
+TABLE = NamedObject(
+    "t", Kind.DATAFRAME, "1", "materialize", "sync", table=TableDetails("default", "{}", "job")
+)
+
+
+def test_only_a_greater_version_is_written():
+    table = WriteOptions("a", 5).versioned(WriteOptions("a", 0).versioned(TABLE))
+    for version in (4, 5):
+        with pytest.raises(AlreadyWritten):
+            WriteOptions("a", version).versioned(table)
+    assert WriteOptions("A", 0).versioned(table).table.transactions == (("a", 5), ("A", 0))
+
+
+def test_the_application_that_wrote_least_recently_is_forgotten():
+    table = TABLE
+    for version, application in enumerate([*range(MAX_APPLICATIONS), 0, "new"]):
+        table = WriteOptions(str(application), version).versioned(table)
+    assert dict(table.table.transactions).keys() == {"0", "new", *map(str, range(2, MAX_APPLICATIONS))}
+
+
+def test_only_a_table_with_versions_needs_the_new_manifest_format():
+    table = WriteOptions("b", 1).versioned(WriteOptions('"', 2**63 - 1).versioned(TABLE))
+    line = line_of(table)
+    assert json.loads(line)["table"]["transactions"] == [['"', 2**63 - 1], ["b", 1]]
+    assert Records({"t": line})["t"] == table
+    assert has_unlisted_files(line)
+    assert b"transactions" not in line_of(TABLE)
+    assert not has_unlisted_files(line_of(TABLE))
