@@ -65,7 +65,7 @@ def test_tables_work_beside_the_catalog_and_the_extension_of_delta(live):
 @pytest.mark.parametrize("seed", range(SEED, SEED + min(SEQUENCES, 2)))
 def test_a_sequence_gives_the_row_counts_of_delta(live, seed):
     context = live.context(**DELTA)
-    comparison = CountComparison(live, context, replica=False, layout=LAYOUTS[seed % len(LAYOUTS)])
+    comparison = CountComparison(live, context, replica=False, layout=LAYOUTS[seed % 2])
     assert comparison.run(generate(seed, merges_fields=False)) > 20
     live.ask("DELETE", f"/contexts/{context}")
 
