@@ -12,6 +12,7 @@ from checkpoint.follow import resume
 from checkpoint.writer import CheckpointWriter
 from jobserver.driver.active_context import ActiveContext
 from jobserver.driver.binding import BindingRefused
+from jobserver.driver.catalog.inventory import Inventory
 from jobserver.driver.catalog.relative_paths import RelativePaths
 from jobserver.driver.catalog.saved import Catalog
 from jobserver.driver.catalog.statements import Statements
@@ -22,6 +23,7 @@ from jobserver.driver.job_services import JobServices
 from jobserver.driver.jobs.environment import JobNamedObjects
 from jobserver.driver.jobs.python_jobs import facts_of
 from jobserver.driver.jobs.rebuilding import ProcessRebuilder, Rebuilds
+from jobserver.driver.jvm import java_classes
 from jobserver.driver.objects.assembly import ObjectParts, assemble_objects
 from jobserver.driver.objects.undo import Undo
 from jobserver.driver.queries.inputs import ActiveInputs
@@ -42,6 +44,7 @@ from jobserver.model.contexts.settings import ContextSettings
 from jobserver.model.derived import DerivedKind
 from jobserver.model.messages.requests import Activate
 from jobserver.model.protocol import Refused
+from jobserver.pyspark_compat import handles
 
 
 def assemble_context(
@@ -119,6 +122,14 @@ def assemble_context(
         spark, registry, commits, parts.appends, tables, folder, runtime.streaming, statements, edits
     )
     runtime.names.relative_paths = RelativePaths(config.dir, journal)
+    runtime.names.inventory = Inventory(
+        lambda: java_classes.new(
+            spark.context, "JdbcCatalog", handles.java_session(spark.root).sessionState()
+        ),
+        registry,
+        statements.describe,
+        lambda: services.stream_monitor.report[0],
+    )
     runtime.names.serve(
         registry,
         parts.job_records,

@@ -54,7 +54,7 @@ class Description:
 
     * `created_by`: the ID of the job that created it.
     * `mode`: `incremental`, `groups`, `full` or `snapshot` for a view, and `streaming` for a table. `reason` explains the mode.
-    * `stream`: identifies the run of a table's stream. Each new token gets one job.
+    * `stream`: identifies the run of a table's stream. Each new token gets one job. `origin` describes its files or topics.
     * `last_refresh`: whether a view's last refresh was `incremental`, `groups` or `full`.
     """
 
@@ -71,6 +71,7 @@ class Description:
     stream: str | None = None
     last_refresh: str | None = None
     problems: Problems | None = None
+    origin: str | None = None
 
     def shown(self) -> dict[str, Any]:
         """The value of the key `derived` in the description of a named object."""

@@ -18,8 +18,9 @@ from py4j.protocol import Py4JError
 from pyspark.sql import DataFrame
 
 from checkpoint.errors import CheckpointError
-from jobserver.driver.catalog import entries, requests, table_source, time_travel
+from jobserver.driver.catalog import entries, information_schema, requests, table_source, time_travel
 from jobserver.driver.catalog.foreign_tables import ForeignTables, UnknownContext
+from jobserver.driver.catalog.inventory import Inventory
 from jobserver.driver.catalog.relative_paths import RelativePaths
 from jobserver.driver.catalog.requests import Caller, Request
 from jobserver.driver.catalog.saved import Catalog
@@ -88,6 +89,7 @@ class Names:
         self._journal: Journal | None
         self.relative_paths: RelativePaths
         self.foreign_tables: ForeignTables
+        self.inventory: Inventory
         self._serving = False
         self._global: str
         self.java: Any
@@ -133,10 +135,6 @@ class Names:
     def relocated(self, state: Any) -> Any:
         """A client session's JSON state, with its URLs rewritten if this context is a copy of another one."""
         return self._catalog.relocation.rewrite_json(state) if self._serving else state
-
-    def remarks(self, name: str) -> str | None:
-        """Describes a materialized view or a streaming table. None for any other name."""
-        return self._writes.statements.remarks(name.lower())
 
     def save_tables(self) -> None:
         """Save the catalog to the checkpoint after a statement has created or dropped tables or schemas. Raises JobFailed."""
@@ -244,6 +242,8 @@ class Names:
                 if not self._serving or any(one.restricted or one.query.on_replica for one in attempts):
                     raise StatementRefused("The access level query does not allow time travel.")
                 return time_travel.plan(self._spark, self._registry, self._journal, request)
+            case requests.GetInformation():
+                return self._information(request, caller, attempts)
             case _ if not self._serving:
                 return None
             case requests.DefinitionsChanged(changes):
@@ -312,6 +312,18 @@ class Names:
             return _plan_for(attempts, version)
         known = None if needs_plan else self._registry.frame_columns(name)
         return known[1] if known else None
+
+    def _information(
+        self, request: requests.GetInformation, caller: Caller, attempts: list[RunningAttempt]
+    ) -> str | None:
+        if not self._serving or confined_versions(attempts) is not None:
+            raise RuntimeError("A replica cannot read information_schema.")
+        if not request.rows:
+            return information_schema.columns_of(request.name)
+        if not attempts and caller.session is None:  # the grants would be unknown
+            raise RuntimeError("Only a running job or statement can read information_schema.")
+        self._catalog.use()
+        return information_schema.rows_of(request.name, self.inventory, attempts)
 
     def _before_access(self, request: requests.TableAccess, attempts: list[RunningAttempt]) -> None:
         if (checksums := self._catalog.checksums) is None:

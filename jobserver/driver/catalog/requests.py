@@ -63,6 +63,14 @@ class GetForeignTable:
 
 
 @dataclass(frozen=True, slots=True)
+class GetInformation:
+    """Returns the columns of a table of `information_schema` in DDL, or else the `rows` that the caller may see."""
+
+    name: str
+    rows: bool
+
+
+@dataclass(frozen=True, slots=True)
 class DefinitionsChanged:
     """`changes` is a JSON object with the fields of each `SqlDefinition` by its key, or null for one that was dropped."""
 
@@ -232,6 +240,7 @@ Request = (
     | FrameLookup
     | StreamRead
     | GetForeignTable
+    | GetInformation
     | GetVersion
     | GetLeftOver
     | IsUpdating

@@ -137,11 +137,6 @@ class Statements:
         found = self.describe(shown["name"])
         return shown if found is None else {**shown, "derived": _masked(found).shown()}
 
-    def remarks(self, lower_name: str) -> str | None:
-        """The kind and the comment of a derived DataFrame, for JDBC's catalog."""
-        found = self.describe(self._spelling(lower_name))
-        return ": ".join(filter(None, (found.kind.capitalize(), found.comment))) if found else None
-
     def execute(self, sql: str, session: Any, tables: Tables | None) -> Rows:
         """Returns the statement's result. `tables` restricts SHOW and DESCRIBE. Raises StatementRefused or Spark's errors."""
         statement, attempt = parse(sql), current()

@@ -100,6 +100,7 @@ class StreamingTables:
         return Description(
             DerivedKind.TABLE, read.masked, table.created_by, table.comment, mode="streaming", reason=reason,
             error=error, properties=table.properties(record.retention), stream=table.stream, problems=problems,
+            origin=str(read),
         )  # fmt: skip
 
     def report(self) -> tuple[StreamInfo, ...] | None:

@@ -127,6 +127,7 @@ class ActiveInputs:
     def admit(self, attempt: RunningAttempt, order: RunOrder) -> None:
         if (query := _query_in(order)) is None:
             return
+        attempt.query.record_grant(query.tables)
         if order.unrecorded:
             self._confirm_in_store()
         find = self._derived.sql_definitions.get

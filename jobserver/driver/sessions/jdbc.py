@@ -26,7 +26,7 @@ from jobserver.driver.orders import JobFailed
 from jobserver.driver.queries.planned_inserts import Insert
 from jobserver.driver.queries.query_check import check_session
 from jobserver.driver.queries.router import QueryRouter
-from jobserver.driver.sessions.jdbc_metadata import catalog_listing, listing
+from jobserver.driver.sessions.jdbc_metadata import catalog_listing, detailed_listing, listing
 from jobserver.driver.sessions.jdbc_session import JdbcSession
 from jobserver.driver.sessions.session_cache import SessionCache
 from jobserver.driver.sessions.state import SPARK_ERRORS, without_plan
@@ -137,7 +137,9 @@ class JdbcEndpoint:
                 self._sessions.keep(_LISTING, session)
             session_upkeep.refresh(self._spark, session.java)
             granted = None if request["granted"] is None else tuple(request["granted"])
-            return catalog_listing(session.catalog, request.get("table"), granted)
+            if request.get("details"):
+                return detailed_listing(session.catalog, granted, self._names.inventory)
+            return catalog_listing(session.catalog, request.get("table"), granted, self._names.inventory)
 
     def run(self, attempt: RunningAttempt, operation: Operation, *, accelerate: bool) -> Iterator[Any]:
         """The pieces of the operation's result. Those of Arrow and Parquet follow their `Columns`. Raises JobFailed."""
@@ -198,7 +200,7 @@ class JdbcEndpoint:
             session.catalog,
             operation.details["patterns"],
             operation.tables,
-            self._names.remarks,
+            self._names.inventory,
         )
         return within_limit(first_line(head), (f",\n{json.dumps(row)}" for row in rows), self._result_limit)
 

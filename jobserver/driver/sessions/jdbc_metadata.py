@@ -12,8 +12,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from jobserver.driver.catalog.inventory import Inventory
 from jobserver.driver.sessions.state import SPARK_ERRORS, message_of
 from jobserver.model.access.table_names import SESSION_CATALOG, Tables, covers, covers_part_of
+from jobserver.model.derived import DerivedKind
 from jobserver.model.jdbc import TYPES, column_type
 
 log = logging.getLogger(__name__)
@@ -21,12 +23,10 @@ log = logging.getLogger(__name__)
 Row = dict[str, Any]
 Patterns = Mapping[str, Any]
 """LIKE patterns for `catalog`, `schema`, `name` and `column`, and a list of `types`. None matches everything."""
-Remarks = Callable[[str], str | None]
-"""Returns the remarks on a named DataFrame, if it has any."""
 
 
 def listing(
-    call: str, java: Any, patterns: Patterns, tables: Tables | None, remarks: Remarks
+    call: str, java: Any, patterns: Patterns, tables: Tables | None, inventory: Inventory
 ) -> tuple[Row, list[list[Any]]]:
     """Returns the header and the rows of a metadata call's result. `java` is the session's JdbcCatalog object in the JVM.
 
@@ -35,32 +35,48 @@ def listing(
     find, names = _LISTINGS[call]
     columns = [column.partition(":") for column in names.split()]
     schema = [{"name": name, "type": kind or "string", "nullable": True} for name, _, kind in columns]
-    search = _Search(java, patterns, tables, remarks)
+    search = _Search(java, patterns, tables, inventory)
     rows = [[row.get(name) for name, _, _ in columns] for row in find(search)]
     return {"schema": schema, **({"warnings": search.warnings} if search.warnings else {})}, rows
 
 
-def catalog_listing(java: Any, table: list[str] | None, granted: Tables | None) -> Row:
+def catalog_listing(java: Any, table: list[str] | None, granted: Tables | None, inventory: Inventory) -> Row:
     """The tables and functions, or the columns of one `table` (catalog, schema, name), for `editor_routes.py`."""
     catalog, schema, name = [re.sub(r"(\W|_)", r"\\\1", part) for part in table] if table else ["", "", ""]
     search = _Search(
         java,
         {"catalog": table and (catalog or SESSION_CATALOG), "schema": schema, "name": name, "types": None},
         granted,
+        inventory,
     )
     found: Row = {"columns": []} if table else {"tables": [], "functions": []}
     with search.skipping("table" if table else "session catalog", unless=False):
         for row in _tables(search, with_columns=table is not None):
-            place = [row["TABLE_CAT"], row["TABLE_SCHEM"], row["TABLE_NAME"]]
             if table is None:
-                keys = ("catalog", "schema", "name", "type")
-                found["tables"].append(dict(zip(keys, [*place, row["TABLE_TYPE"]], strict=True)))
-            elif place == table:
+                found["tables"].append(_listed(row))
+            elif [row["TABLE_CAT"], row["TABLE_SCHEM"], row["TABLE_NAME"]] == table:
                 found["columns"] = row["columns"]
                 break
         if table is None:
             found["functions"] = json.loads(java.functions())
     return {**found, "warnings": search.warnings}
+
+
+def detailed_listing(java: Any, granted: Tables | None, inventory: Inventory) -> Row:
+    """The tables with what `information_schema` has about them. Those of other catalogs have only their names."""
+    search = _Search(java, {"schema": None, "name": None, "types": None}, granted, inventory)
+    relations = inventory.granted(granted, search.warnings.append, columns=True)
+    tables = [relation.shown(granted) for relation in relations]
+    for catalog in (name for name in search.catalogs() if name != SESSION_CATALOG):
+        with search.skipping(f"catalog {catalog}", unless=False):
+            tables += map(_listed, _other_tables(search, catalog, with_columns=False))
+    dependencies = inventory.dependencies(relations, granted, search.warnings.append)
+    return {"tables": tables, "functions": [], "dependencies": dependencies, "warnings": search.warnings}
+
+
+def _listed(row: Row) -> Row:
+    keys = {"catalog": "TABLE_CAT", "schema": "TABLE_SCHEM", "name": "TABLE_NAME", "type": "TABLE_TYPE"}
+    return {key: row[column] for key, column in keys.items()}
 
 
 def matches(name: str, pattern: str | None) -> bool:
@@ -83,7 +99,7 @@ class _Search:
     java: Any
     patterns: Patterns
     tables: Tables | None
-    remarks: Remarks = lambda name: None
+    inventory: Inventory
     warnings: list[str] = field(default_factory=list)
 
     def catalogs(self) -> list[str]:
@@ -150,19 +166,24 @@ def _tables(search: _Search, *, with_columns: bool = False) -> Iterator[Row]:
 def _session_tables(search: _Search, *, with_columns: bool) -> Iterator[Row]:
     """Lists the tables and views of the session catalog. Temporary views are listed with neither a catalog nor a schema."""
     temporary = [""] if matches("", search.patterns["schema"]) else []
-    for schema in [*temporary, *search.namespaces(SESSION_CATALOG)]:
-        for name in _matching(search.java.names(schema), search.patterns["name"]):
-            is_granted = covers(search.tables, name, schema or "default")
-            if is_granted and (table := json.loads(search.java.table(schema, name, with_columns))):
-                kind, comment, columns = table
-                comment = comment or (schema == "default" and search.remarks(name))
-                if search.wants(kind := "VIEW" if kind == "VIEW" else "TABLE"):
-                    where = {
-                        "TABLE_CAT": schema and SESSION_CATALOG,
-                        "TABLE_SCHEM": schema,
-                        "TABLE_NAME": name,
-                    }
-                    yield {**where, "TABLE_TYPE": kind, "REMARKS": comment or "", "columns": columns}
+    schemas, pattern = [*temporary, *search.namespaces(SESSION_CATALOG)], search.patterns["name"]
+
+    def wanted(schema: str, name: str) -> bool:
+        return matches(name, pattern) and covers(search.tables, name, schema or "default")
+
+    for one in search.inventory.find(
+        search.java, schemas, wanted, search.warnings.append, columns=with_columns
+    ):
+        if search.wants(one.type):
+            kind = one.kind.capitalize() if one.kind in tuple(DerivedKind) else None
+            yield {
+                "TABLE_CAT": one.schema and SESSION_CATALOG,
+                "TABLE_SCHEM": one.schema,
+                "TABLE_NAME": one.name,
+                "TABLE_TYPE": one.type,
+                "REMARKS": ": ".join(filter(None, (kind, one.comment))),
+                "columns": one.columns,
+            }
 
 
 def _other_tables(search: _Search, catalog: str, *, with_columns: bool) -> Iterator[Row]:

@@ -37,12 +37,17 @@ def check_schema(spark: Spark, schema: Any, java_session: Any) -> None:
 def detach(spark: Spark, live: LiveVersion, settings: Settings) -> None:
     """Move a DataFrame to a separate session with `settings`, so that resetting the job's session does not affect it.
 
-    Raises ValueError if it reads a table of another context.
+    Raises ValueError if it reads `information_schema` or a table of another context.
     """
     if table := java_classes.named(spark.context, "ForeignReads").firstIn(plan_of(live.value)):
         raise ValueError(
             f"use strategy 'materialize' and durability 'sync' for {live.name!r}, because it reads the table {table} "
             "of another context, whose files are kept only for an hour"
+        )
+    if java_classes.named(spark.context, "InformationSchema").isIn(plan_of(live.value)):
+        raise ValueError(
+            f"use strategy 'materialize' and durability 'sync' for {live.name!r}, because it reads information_schema, "
+            "whose rows depend on the time and the user of a query"
         )
     plan = java_classes.named(spark.context, "Plans").withoutViews(plan_of(live.value))
     java_frame = spark.java.rows_of(session_with(spark, settings), plan)

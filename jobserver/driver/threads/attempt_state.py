@@ -21,6 +21,8 @@ class QueryState:
     """The versions of other contexts' tables that its statement has loaded, each with the time until which it is reused."""
     foreign_read: str = ""
     """The name of another context's table that it has loaded, if any."""
+    granted: Tables | None = None
+    """The tables of its `query` grant. None if it is not restricted, or runs on a replica."""
     on_replica: bool = False
     """It is a replica's query, and may read only `frames`."""
     manifest: str = ""
@@ -41,6 +43,9 @@ class QueryState:
     """Its statement ran with the plan of an earlier INSERT (`queries/planned_inserts.py`)."""
     engine: EngineUse | None = None
     """Its use of the accelerator, which is stored in the job's record."""
+
+    def record_grant(self, tables: Tables | None) -> None:
+        self.granted = tables
 
     def record_foreign_read(self, table: str) -> None:
         self.foreign_read = table

@@ -18,11 +18,11 @@ from jobserver.api.envelopes import HttpResponse, StreamedResponse, json_respons
 from jobserver.api.headers import preferred_wait, submitted_format
 from jobserver.api.job_views import valued
 from jobserver.api.openapi.responses import COLUMNAR, Response
-from jobserver.api.openapi.schemas import SUCCESS, TEXT, array, posted, record, ref
+from jobserver.api.openapi.schemas import ANY, SUCCESS, TEXT, array, posted, record, ref
 from jobserver.api.requests.bodies import configuration, refuse
 from jobserver.api.requests.calls import Call, found_name, renaming_in_errors
 from jobserver.api.requests.names import check_key
-from jobserver.api.requests.parameters import StringParameter
+from jobserver.api.requests.parameters import Flag, StringParameter
 from jobserver.api.requests.statements import ARGS, LIMIT, check_posted, sql_query
 from jobserver.api.requests.submissions import ACCELERATE, request_digest
 from jobserver.api.routing import Route
@@ -45,9 +45,14 @@ SESSION = StringParameter("session", "ID of a SQL session whose temporary views 
 CATALOG = StringParameter("catalog", "The table's catalog, as the list of tables returns it.")
 SCHEMA = StringParameter("schema", "The table's schema. Omit it for a temporary view.")
 TABLE = StringParameter("table", "Name of the table or view.", needed=True)
+DETAILS = Flag(
+    "details",
+    "Adds `dependencies`, and each table's kind, comment, size, times, layout, columns, checks and definition, as in "
+    "`information_schema`. Omits functions and temporary views.",
+)
 _WARNINGS = {"warnings": array(TEXT)}
 _TABLE = record({"catalog": TEXT, "schema": TEXT, "name": TEXT, "type": {"enum": ["TABLE", "VIEW"]}})
-_CATALOG = record({"tables": array(_TABLE), "functions": array(TEXT), **_WARNINGS})
+_CATALOG = record({"tables": array(_TABLE), "functions": array(TEXT), **_WARNINGS}, dependencies=array(ANY))
 _COLUMNS = record({"columns": array(record({"name": TEXT, "type": TEXT})), **_WARNINGS})
 _ID = re.compile(r"jdbc-([0-9]{1,18})")
 _route = partial(Route, permission=PERMISSION, access=Uses(Kind.CONTEXT, Level.QUERY), tag="SQL editor")
@@ -74,11 +79,11 @@ class _RestConnection(Connection):
     "GET",
     "/contexts/{name}/catalog",
     responses=[Response(200, "The catalog. Temporary views have an empty catalog and schema.", _CATALOG)],
-    parameters=[SESSION],
+    parameters=[SESSION, DETAILS],
 )
 async def get_catalog(call: Call) -> HttpResponse:
     """Lists the tables, views and functions of a context, without running a job. Wakes a sleeping context."""
-    return json_response(await _call_driver(call, do="tables"))
+    return json_response(await _call_driver(call, do="tables", details=DETAILS.read(call.query)))
 
 
 @_route(

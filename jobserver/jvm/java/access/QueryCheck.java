@@ -308,7 +308,11 @@ public final class QueryCheck {
         private void checkName(List<String> name) {
             List<String> full = this.qualified(name);
             QueryCheck.require(!QueryCheck.PATH.matcher(full.toString()).find(), "paths");
-            this.requireGranted(full);
+            if (full.size() != 3
+                    || !NamedTables.CATALOG.equalsIgnoreCase((String) full.get(0))
+                    || !InformationSchema.isMeantBy((String) full.get(1), this.state.catalog())) {
+                this.requireGranted(full);
+            }
             // If there is no table `text`.`logs`, Spark reads the folder `logs` as text.
             if (name.size() == 2 && this.isDataSource((String) name.get(0))) {
                 TableIdentifier table = new TableIdentifier((String) name.get(1), Option.apply((String) name.get(0)));
@@ -359,7 +363,9 @@ public final class QueryCheck {
         /** Returns whether a node of an analyzed plan is a granted table or view. A granted view may read any current rows. */
         private boolean checkRelation(Object node) {
             Object table = null;
-            if (ForeignTable.of(node) != null) {
+            if (InformationSchema.isReadBy(node)) { // its scan applies the grants
+                return true;
+            } else if (ForeignTable.of(node) != null) {
                 this.requireGranted(ForeignTable.of(node).parts);
                 return true;
             } else if (node instanceof View) {

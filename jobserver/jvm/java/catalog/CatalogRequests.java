@@ -20,6 +20,7 @@ public final class CatalogRequests {
         GetEntry,
         GetDefinition,
         GetForeignTable,
+        GetInformation,
         DefinitionsChanged,
         HasObject,
         GetOffset,
@@ -82,6 +83,11 @@ public final class CatalogRequests {
                 .put("schema", schema)
                 .put("table", table);
         return (ForeignTable) this.send(caller, request);
+    }
+
+    String getInformation(String caller, String name, boolean rows) {
+        return (String)
+                this.send(caller, request(Type.GetInformation).put("name", name).put("rows", rows));
     }
 
     void definitionsChanged(String changes) {

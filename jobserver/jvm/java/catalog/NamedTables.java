@@ -86,6 +86,7 @@ public final class NamedTables {
         TableCommands.install(this, extensions);
         WriteTargets.install(this, extensions);
         RestoredStreams.install(extensions);
+        InformationSchema.install(extensions);
         RelativeWrites.install(this, extensions);
         DerivedStatements.install(this, extensions);
         this.tableAccess = new TableAccess(this, extensions);

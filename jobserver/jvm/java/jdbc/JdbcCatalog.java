@@ -7,7 +7,11 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import java.util.*;
 import org.apache.spark.sql.catalyst.FunctionIdentifier;
 import org.apache.spark.sql.catalyst.TableIdentifier;
+import org.apache.spark.sql.catalyst.analysis.UnresolvedRelation;
 import org.apache.spark.sql.catalyst.catalog.*;
+import org.apache.spark.sql.catalyst.parser.CatalystSqlParser$;
+import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
+import org.apache.spark.sql.catalyst.plans.logical.UnresolvedWith;
 import org.apache.spark.sql.connector.catalog.CatalogExtension;
 import org.apache.spark.sql.connector.catalog.CatalogPlugin;
 import org.apache.spark.sql.connector.catalog.Identifier;
@@ -129,18 +133,94 @@ public final class JdbcCatalog {
         return NamedTables.json(ScalaCollections.list(this.catalog.externalCatalog().listTables(schema)));
     }
 
-    /** Its type, its comment and, if wanted, its columns; null if it is gone. */
-    public String table(String schema, String name, boolean withColumns) {
-        TableIdentifier which = new TableIdentifier(name, Option.apply(schema.isEmpty() ? null : schema));
-        try {
-            CatalogTable table = this.catalog.getTempViewOrPermanentTableMetadata(which);
-            List columns = withColumns ? described(this.schemaOf(table), true) : null;
-            return NamedTables.json(new Object[] {table.tableType().name(), orNull(table.comment()), columns});
-        } catch (Exception error) {
-            if (error instanceof org.apache.spark.sql.catalyst.analysis.NoSuchTableException) {
-                return "null";
+    /** Like `names`, without the stored tables and the named DataFrames. */
+    public String namesBelow(String schema) {
+        return schema.isEmpty() ? this.names(schema) : NamedTables.json(ScalaCollections.list(this.below().listTables(schema)));
+    }
+
+    public String schemaComments() {
+        Map comments = new TreeMap();
+        for (Object name : ScalaCollections.list(this.catalog.listDatabases())) {
+            String comment = this.below().getDatabase((String) name).description();
+            comments.put(name, comment == null || comment.isEmpty() ? null : comment);
+        }
+        return NamedTables.json(comments);
+    }
+
+    /** The fields of a `Relation` (catalog/inventory.py) for those of `namesBelow` that are in a JSON list and still exist. */
+    public String entries(String schema, String names, boolean withColumns) {
+        List found = new ArrayList();
+        for (String name : NamedTables.strings(names)) {
+            try {
+                CatalogTable table = schema.isEmpty()
+                    ? this.catalog.getTempViewOrPermanentTableMetadata(new TableIdentifier(name))
+                    : this.below().getTable(schema, name);
+                found.add(this.entry(name, table, withColumns));
+            } catch (Exception error) {
+                if (!(error instanceof org.apache.spark.sql.catalyst.analysis.NoSuchTableException)) {
+                    throw new IllegalStateException(error.getMessage(), error);
+                }
             }
-            throw new IllegalStateException(error.getMessage(), error);
+        }
+        return NamedTables.json(found);
+    }
+
+    private Map entry(String name, CatalogTable table, boolean withColumns) {
+        boolean isView = table.tableType().equals(CatalogTableType.VIEW());
+        Map entry = new HashMap();
+        entry.put("name", name);
+        entry.put("type", isView ? "VIEW" : "TABLE");
+        entry.put("kind", isView ? "view" : "file table");
+        entry.put("comment", orNull(table.comment()));
+        entry.put("format", isView ? null : orNull(table.provider()));
+        entry.put("created_at", java.time.Instant.ofEpochMilli(table.createTime()).toString());
+        entry.put("columns", withColumns ? described(this.schemaOf(table), true) : new ArrayList());
+        entry.put("definition", orNull(table.viewText()));
+        entry.put("search_path", ScalaCollections.list(table.viewCatalogAndNamespace()));
+        entry.put("partitions", ScalaCollections.list(table.partitionColumnNames()));
+        return entry;
+    }
+
+    private ExternalCatalog below() {
+        return ((ExternalCatalogWithListener) this.catalog.externalCatalog()).unwrapped();
+    }
+
+    /** The columns of each line's JSON schema. */
+    public String columnsIn(String schemas) {
+        List found = new ArrayList();
+        for (String schema : schemas.isEmpty() ? new String[0] : schemas.split("\n")) {
+            found.add(described((StructType) DataType.fromJson(schema), true));
+        }
+        return NamedTables.json(found);
+    }
+
+    /** The names of the tables and views in a query, each as a list of its parts. It looks none of them up. */
+    public String namesIn(String query) throws Exception {
+        Set found = new HashSet();
+        addNames(CatalystSqlParser$.MODULE$.parsePlan(query), new HashSet(), found);
+        return NamedTables.json(found);
+    }
+
+    /** `local` has the names that WITH clauses have defined at this point, in lower case. */
+    private static void addNames(LogicalPlan plan, Set local, Set found) {
+        if (plan instanceof UnresolvedRelation) {
+            List name = ScalaCollections.list(((UnresolvedRelation) plan).multipartIdentifier());
+            if (name.size() > 1 || !local.contains(((String) name.get(0)).toLowerCase(Locale.ROOT))) {
+                found.add(name);
+            }
+        } else if (plan instanceof UnresolvedWith) {
+            local = new HashSet(local);
+            for (Object each : ScalaCollections.list(((UnresolvedWith) plan).cteRelations())) {
+                Set before = new HashSet(local);
+                local.add(((String) ((scala.Product) each).productElement(0)).toLowerCase(Locale.ROOT));
+                boolean isRecursive = Boolean.TRUE.equals(CaseClasses.getOrNull(plan, "allowRecursion"));
+                addNames((LogicalPlan) ((scala.Product) each).productElement(1), isRecursive ? local : before, found);
+            }
+        }
+        List parts = ScalaCollections.list(plan.children());
+        parts.addAll(ScalaCollections.list(plan.subqueries()));
+        for (Object part : parts) {
+            addNames((LogicalPlan) part, local, found);
         }
     }
 
@@ -172,6 +252,9 @@ public final class JdbcCatalog {
             column.put("type", field.dataType() instanceof UserDefinedType ? "string" : field.dataType().catalogString());
             if (asDeclared && field.metadata().contains(DECLARED_TYPE)) {
                 column.put("type", field.metadata().getString(DECLARED_TYPE));
+            }
+            if (asDeclared && field.getCurrentDefaultValue().isDefined()) {
+                column.put("default", field.getCurrentDefaultValue().get());
             }
             column.put("nullable", Boolean.valueOf(field.nullable()));
             if (field.getComment().isDefined()) {

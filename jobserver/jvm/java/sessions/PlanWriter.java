@@ -131,6 +131,8 @@ public final class PlanWriter {
                 throw new IOException("it is based on a Spark checkpoint");
             } else if (value instanceof HadoopFsRelation && is(((HadoopFsRelation) value).location(), DELTA_FILES)) {
                 return delta((HadoopFsRelation) value);
+            } else if (value instanceof InformationSchema) {
+                return made(value.getClass(), new Object[] {((InformationSchema) value).table, ((Table) value).schema()});
             } else if (value instanceof CatalogPlugin) {
                 return new StandIn("catalog", new Object[] {((CatalogPlugin) value).name()});
             } else if (arguments != null) {

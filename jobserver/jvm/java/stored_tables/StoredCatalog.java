@@ -49,6 +49,10 @@ final class StoredCatalog extends V2SessionCatalog {
             return ForeignReads.resolve(this.lookup, name, new V2SessionCatalog(this.lookup.catalog));
         }
         NamedRelation found = this.find(name);
+        Table information = found == null ? InformationSchema.find(this.lookup, name) : null;
+        if (information != null) {
+            return information;
+        }
         boolean onlyDescribes = found != null && this.lookup.names.responses().containsKey(ONLY_DESCRIBES);
         if ((onlyDescribes || found != null && TableCreation.isDescribing())
                 && TableCreation.leftOver(this.lookup, found.description) != null) {

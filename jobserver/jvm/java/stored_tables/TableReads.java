@@ -57,6 +57,9 @@ public final class TableReads extends Rule {
                 if (ForeignTable.of(node) != null) {
                     return ForeignReads.detached((DataSourceV2Relation) node);
                 }
+                if (InformationSchema.isReadBy(node)) {
+                    return InformationSchema.detached((DataSourceV2Relation) node);
+                }
                 TableSource.refuseLocation(node);
                 return node instanceof Command ? TableReads.describing(node) : TableFiles.resolveMetadata(node);
             }

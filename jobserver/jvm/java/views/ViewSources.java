@@ -93,6 +93,9 @@ final class ViewSources {
             this.note(
                     true, "reads the view " + ((View) plan).desc().identifier().table() + ", which can be replaced");
         }
+        if (InformationSchema.isReadBy(plan)) {
+            throw InformationSchema.refusal("A materialized view");
+        }
         if (ForeignTable.of(plan) != null) {
             this.note(true, "reads the table " + ForeignTable.of(plan) + " of another context");
         }
