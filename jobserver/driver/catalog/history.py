@@ -40,8 +40,10 @@ def outline(sql: str) -> list[str] | None:
     """What `Parser.historyCommand` expects, or `Parser.command` if Delta Lake has no such statement. None for other SQL."""
     if unsupported.is_transaction(sql):
         return [unsupported.NO_TRANSACTIONS]
+    if kind := unsupported.clone_in(sql):
+        return [_KIND, unsupported.NO_CLONES] if kind == "shallow clone" else [unsupported.NO_CLONES]
     if not is_about_history(sql):
-        return [_KIND, unsupported.NO_CLONES] if unsupported.is_clone(sql) else None
+        return None
     try:
         statement = parse(sql)
     except StatementRefused as refusal:

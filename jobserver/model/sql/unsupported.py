@@ -18,7 +18,7 @@ _TRANSACTION = re.compile(
     r"(\w+ : )?begin atomic |begin( work)?( ;)* $|((begin|start) transaction|commit|rollback) (?!:)"
 )
 _CLONE = re.compile(
-    rf"(create|(create or )?replace) table (if not exists )?{_NAME}( \. {_NAME})* (shallow |deep )?clone "
+    rf"(create|(create or )?replace) table (if not exists )?{_NAME}( \. {_NAME})* (?P<kind>(shallow |deep )?clone) "
 )
 
 
@@ -27,8 +27,10 @@ def is_transaction(sql: str) -> bool:
     return _TRANSACTION.match(_head(sql)) is not None
 
 
-def is_clone(sql: str) -> bool:
-    return _CLONE.match(_head(sql)) is not None
+def clone_in(sql: str) -> str | None:
+    """The keywords of a statement that clones a table, in lower case."""
+    found = _CLONE.match(_head(sql))
+    return found["kind"] if found else None
 
 
 def _head(sql: str) -> str:

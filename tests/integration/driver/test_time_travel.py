@@ -6,6 +6,7 @@ from importlib.metadata import version
 
 import pytest
 
+from tests.integration.driver.test_limited_sql import REFUSAL, jdbc, message, rest, rows
 from tests.integration.driver.test_undo import files_with
 
 pytestmark = [pytest.mark.spark35, pytest.mark.sample]
@@ -95,6 +96,24 @@ def test_vacuum_retains_recent_versions_and_spares_a_reader_of_an_old_one(contex
     assert "has no version" in context.error(old)
     assert context.sql("vacuum gone") == [["gone", True, None]]
     assert not files_with(context.checkpoint, "gone-1")
+
+
+@pytest.mark.parametrize("run", [rest, jdbc])
+def test_the_level_query_reads_no_old_version(context, run):
+    context.sql("create or replace table t as select 1 id", "delete from t")
+    number = versions(context, "t")["DELETE"]
+    old = f"select * from t version as of {number}"
+    context.sql(f"create or replace view past as select ({old}) id")
+    context.python("\n    spark.sql(config['old']).createOrReplaceGlobalTempView('past')", old=old)
+    allowed = [old, "table past", "table global_temp.past", "describe detail t", "show tables dropped"]
+    others = [f"select * from identifier('t') version as of {number}", "explain table past"]
+    if version("pyspark") >= "4":
+        allowed.append(f"select * from t with (versionAsOf = {number})")
+    for text in allowed:
+        rows(run(context.driver, text, None))
+    for text in allowed + others:
+        assert REFUSAL in message(run(context.driver, text, ("*",))), text
+    context.sql("drop view global_temp.past", "drop view past")
 
 
 def test_details_and_dropped_tables_are_listed(context):

@@ -41,6 +41,13 @@ del ml, vectors
 lines = spark.read.text(f"{here}/lines.csv")
 lines.write.option("compression", "none").saveAsTable("copied")
 first_sales = spark.read.table("sales")
+spark.sql("create table prices as select id from range(0, 3, 1, 3)")
+spark.sql("delete from prices where id = 0")
+number = spark.sql("describe history prices").first().version
+old_prices = spark.read.option("versionAsOf", number).table("prices")
+old_prices.createTempView("as_frame")
+spark.sql(f"create temporary view as_text as select * from prices version as of {number}")
+spark.sql("delete from prices where id = 1")
 chance = spark.range(1).select(F.rand())
 drawn = chance.first()
 shared, counted = sc.broadcast({"k": 2}), sc.accumulator(3)
@@ -150,6 +157,10 @@ def sessions(tmp_path_factory):
         ("uploaded.collect()", "[Row(n=6)]"),
         ("round(model.coefficients().apply(0)), model.hasSummary()", "(1, False)"),
         ("len(lines.union(spark.table('copied')).collect())", "4"),
+        (
+            "old_prices.count(), [spark.table(name).count() for name in ('as_frame', 'as_text', 'prices')]",
+            "(2, [2, 2, 1])",
+        ),
         ("chance.first() == drawn", "True"),
         ("words.foreach(lambda pair: counted.add(pair[1] * shared.value['k'])); counted.value", "7"),
         ("spark.sql('select plus(max(id)) as n from more').select(plus('n')).first()[0]", "17"),

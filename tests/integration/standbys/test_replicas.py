@@ -287,6 +287,23 @@ def test_a_replica_passes_on_a_query_that_needs_the_catalog(live):
     assert live.eventually(ask, lambda job: "returnedAttempts" in job)["returnedAttempts"] == [1]
 
 
+def test_no_replica_cache_or_accelerator_takes_an_old_version_for_the_current_one(live, busy_owner):
+    sql(live, "create table prices as select id from range(4)")
+    total = "select sum(id) from {} where id > -{}".format
+    until_on_replica(live, total("prices", 1), [[6]])
+    sql(live, "delete from prices where id = 3")
+    current, old = (f"prices version as of {row[0]}" for row in rows(sql(live, "describe history prices")))
+    sql(live, f"create view old_prices as select * from {old}")
+    for bound in (1, 1, 2, 3, 4, 1):  # repetitions fill the result cache, and new values make planned shapes
+        for table, expected in (("prices", 3), (old, 6), (current, 3), ("old_prices", 6)):
+            reply = submit(live, total(table, bound))
+            assert rows(reply.json) == [[expected]]
+            assert table == "prices" or not ("replica" in reply.json or "X-Reused" in reply.headers)
+    assert rows(sql(live, f"select sum(id) from {old} anti join prices using (id)")) == [[3]]
+    live.eventually(lambda: rows(sql(live, "vacuum prices")), lambda found: found[0][1])
+    assert "has no version" in str(submit(live, total(old, 1)).json)
+
+
 def test_a_table_with_the_name_of_a_dataframe_keeps_its_rows(live):
     sql(live, "create table twin using parquet as select 1L as id")
     load(live, "twin", 5)

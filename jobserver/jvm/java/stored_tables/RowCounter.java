@@ -66,7 +66,8 @@ public final class RowCounter implements Serializable {
 
     /** For Spark's plan that computes each column as `if(condition, new, old)`. The count shares one evaluation with them. */
     LogicalPlan updateWhere(final Expression condition, LogicalPlan query) {
-        final Alias matches = Plans.named(this.call("once", new EqualNullSafe(condition, Literal.TrueLiteral())), "matches");
+        final Alias matches =
+                Plans.named(this.call("once", new EqualNullSafe(condition, Literal.TrueLiteral())), "matches");
         final RowCounter counter = this;
         return (LogicalPlan) query.transformUp(new Plans.Rewrite() {
             LogicalPlan rewrite(LogicalPlan node) {

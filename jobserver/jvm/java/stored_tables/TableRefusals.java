@@ -16,6 +16,9 @@ final class TableRefusals {
     /** Delta Lake or a user may have defined the function. */
     static void checkFunction(UnresolvedTableValuedFunction call, NamedTables.Lookup lookup) {
         if (call.name().mkString(".").equalsIgnoreCase("table_changes")
+                && lookup.catalog
+                        .lookupBuiltinOrTempTableFunction("table_changes")
+                        .isEmpty()
                 && !lookup.catalog.functionExists(new FunctionIdentifier("table_changes"))) {
             throw Errors.refuse("table_changes is not supported, because stored tables have no change feed. Compare"
                     + " two versions with VERSION AS OF and EXCEPT ALL, or read the appended rows as a stream.");
