@@ -63,7 +63,7 @@ def test_a_generated_sequence_gives_the_columns_and_rows_of_delta_lake(context):
 
 @SAMPLE
 def test_a_failed_write_adds_no_column(context):
-    context.sql("create or replace table t (id int not null, p struct<a int>, s varchar(2) default 'd')")
+    context.sql("create or replace table t (id int not null, p struct<a int>, s varchar(2), d int default 7)")
     assert report(context, "evolve('1 id')") == ""
     for query, error in [
         ("2 id, int(raise_error('broken')) x", "broken"),
@@ -75,8 +75,8 @@ def test_a_failed_write_adds_no_column(context):
         assert error in report(context, f"evolve({query!r})")
     assert "Set mergeSchema" in report(context, "add('2 id, 5 x', 'overwrite', overwriteSchema=False)")
     assert "true or false" in report(context, "add('2 id', mergeSchema='yes')")
-    assert columns(context) == "id:int p:struct<a:int> s:string"
-    assert context.sql("table t") == [[1, None, "d"]]
+    assert columns(context) == "id:int p:struct<a:int> s:string d:int"
+    assert context.sql("table t") == [[1, None, None, 7]]
 
 
 def test_a_write_with_new_columns_meets_the_constraints(context):
