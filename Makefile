@@ -385,7 +385,7 @@ settings: setup
 # cluster.png is not updated: it is a screenshot of `jobserver up`, because the test clusters have an unrealistic memory budget.
 pictures: setup
 	PAGE_PICTURES=build/pictures $(PYTEST) tests/integration/web_ui
-	cp $(addprefix build/pictures/,ask.png load.png operators.png job.png profile.png streams.png) docs/pictures
+	cp $(addprefix build/pictures/,ask.png catalog.png load.png operators.png job.png profile.png streams.png) docs/pictures
 
 clean:
 	rm -rf build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

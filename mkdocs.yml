@@ -105,6 +105,7 @@ nav:
       - reference/server-settings.md
       - reference/tables.md
       - reference/views.md
+      - reference/information-schema.md
       - reference/backups.md
       - reference/streaming-tables.md
       - reference/differences.md

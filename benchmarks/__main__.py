@@ -80,6 +80,7 @@ NAMES: dict[str, tuple[str, dict[str, str]]] = {
     "large_table": ("large_tables", {}),
     "large_table_delta": ("large_tables", {"other": "delta"}),
     "many_files": ("large_tables", {"run": "run_many"}),
+    "catalog": ("catalog", {}),
     "bulk_load": ("large_tables", {"run": "run_load"}),
     "open_tables": ("open_tables", {}),
     "open_tables_load": ("open_tables", {"run": "run_load"}),

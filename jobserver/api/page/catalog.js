@@ -8,6 +8,7 @@ import { age, bytes, count, moment, path, withQuery } from "./format.js";
 import { runQuery } from "./queries.js";
 import { get, request } from "./requests.js";
 import { streamsLink } from "./streams.js";
+import { tableAddress } from "./table.js";
 import { may } from "./user.js";
 import { button, card, code, nothing, pill, row, soft } from "./widgets.js";
 
@@ -83,6 +84,7 @@ export function catalogTree({ open, insert }) {
       item.object && factsOf(item.object),
       row(
         type && button("Select", select, { "aria-label": `Select from ${name}` }),
+        item.schema ? h("a.button", { href: tableAddress(source.context, item), "aria-label": `Details of ${name}` }, "Details") : null,
         may(item.object ? "contexts:delete" : "jobs:start") && button("Drop", drop, { "aria-label": `Drop ${name}` }),
       ),
     ]);
@@ -154,7 +156,10 @@ async function read({ context, session }, wake) {
 function askDrop({ context, session }, { catalog, schema, name, type, object }, dropped) {
   confirm({
     title: `Drop ${name}?`,
-    body: h("p", `${name} is deleted ${schema === "" ? "from this tab's session" : `for all users of ${context}`}.`),
+    body: [
+      h("p", `${name} is deleted ${schema === "" ? "from this tab's session" : `for all users of ${context}`}.`),
+      object?.is_table && h("p", "Until the context's undo period ends, UNDROP TABLE or the Catalog view can restore it."),
+    ],
     verb: "Drop",
     danger: true,
     async act() {

@@ -32,6 +32,7 @@ export function confirm({ title, body, verb, danger = false, act }) {
 
 export function tell(title, ...body) {
   const dialog = open(title, h("div.stack", body, row(button("Close", () => dialog.close()))));
+  return dialog;
 }
 
 /** A button for an action that needs no question. It rests until `act` is done. */

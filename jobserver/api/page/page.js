@@ -3,6 +3,7 @@
 
 import { askView } from "./ask.js";
 import { auditView } from "./audit.js";
+import { catalogView } from "./browse.js";
 import { clusterView } from "./cluster.js";
 import { check, connection, HOME } from "./connection.js";
 import { driverLogView, sparkUiView } from "./diagnostics.js";
@@ -25,6 +26,7 @@ import { button, nothing, pill, row, warning } from "./widgets.js";
 const VIEWS = [
   { name: "cluster", title: "Cluster", needs: ["cluster:read", "contexts:read"], show: clusterView },
   { name: "ask", title: "Query", needs: ["jobs:start", "jobs:query"], show: askView },
+  { name: "catalog", title: "Catalog", needs: ["jobs:start", "jobs:query"], show: catalogView },
   { name: "run", title: "Run", needs: ["jobs:start", "binaries:read", "binaries:upload"], show: runView },
   { name: "jobs", title: "Jobs", needs: ["jobs:read"], show: (place) => (place.id ? jobView(place) : jobsView(place)) },
   { name: "schedules", title: "Schedules", needs: ["jobs:read"], show: schedulesView },

@@ -1,6 +1,7 @@
 """A tab of the browser as a person uses it: by what things are called."""
 
 import os
+import shutil
 from pathlib import Path
 
 from playwright.async_api import expect
@@ -8,6 +9,16 @@ from playwright.async_api import expect
 PASSWORD = "sésame: 1"
 PATIENCE = 120_000
 """Milliseconds for everything that is waited for."""
+OFFLINE = [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+]
 _MARKED = """element => {
     const { session } = ace.edit(element);
     const marker = Object.values(session.getMarkers()).find(({ clazz }) => clazz === "sql-error");
@@ -17,6 +28,10 @@ _DRAWN = """canvas => {
     const { scales, data } = Chart.getChart(canvas);
     return [scales.x.type, Object.fromEntries(data.datasets.map((one) => [one.label, one.data.map(({ y }) => y)]))];
 }"""
+
+
+def find_chromium():
+    return next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 
 
 async def shows(place, *texts):

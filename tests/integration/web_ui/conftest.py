@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 from base64 import b64encode
 from pathlib import Path
 
@@ -15,20 +14,10 @@ from tests.fakes import known_jobs
 from tests.fakes.one_server import one_server
 from tests.integration.harness.leftovers import no_process_left
 from tests.integration.harness.live_cluster import Live
-from tests.integration.harness.tab import PASSWORD, PATIENCE, Tab
+from tests.integration.harness.tab import OFFLINE, PASSWORD, PATIENCE, Tab, find_chromium
 
 USERS = {"admin": ["*"], "reader": ["jobs:read"], "watcher": ["cluster:read"], "analyst": ["jobs:start"]}
 USERS["viewer"] = ["jobs:query", "jobs:read", "contexts:read"]
-OFFLINE = [
-    "--disable-gpu",
-    "--disable-quic",
-    "--no-first-run",
-    "--disable-background-networking",
-    "--disable-component-update",
-    "--disable-sync",
-    "--no-proxy-server",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
-]
 
 
 class AsAdmin(Live):
@@ -39,7 +28,7 @@ class AsAdmin(Live):
 
 @pytest.fixture(scope="package")
 async def browser():
-    program = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
+    program = find_chromium()
     if program is None:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(
             "the tests of the page need chromium on the PATH"
