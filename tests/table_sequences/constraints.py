@@ -5,7 +5,7 @@ from random import Random
 JOB = """
 import re
 
-REFUSED = "VIOLAT|[Cc]onstraint|CONSTRAINT|value appeared in non-nullable"
+REFUSED = "VIOLAT|ALREADY_EXISTS|DOES_NOT_EXIST|DELTA_CONSTRAINT_D|Drop the constraint first|value appeared in non-nullable"
 
 def run(spark, env, config):
     table, results = f"constrained_{config['format']}", []

@@ -43,6 +43,7 @@ def test_every_kind_of_write_is_checked(context):
     for code in [
         f"{BAD}.write.mode('append').saveAsTable('stock')",
         f"{BAD}.writeTo('stock').overwritePartitions()",
+        f"{BAD}.selectExpr('*', '1 more').write.saveAsTable('stock', mode='append', mergeSchema=True)",
         f"env.named_objects.append('stock', {BAD})",
         f"{STREAM}.toTable('stock').awaitTermination()",
     ]:
