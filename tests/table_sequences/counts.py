@@ -6,7 +6,10 @@ from tests.table_sequences.comparison import Comparison
 from tests.table_sequences.statements import EARLIER_VERSION, TABLE, VIEW
 
 TWIN = "twin"
-_DELTA = "using delta tblproperties ('delta.feature.allowColumnDefaults' = 'supported')"
+_FEATURES = ", ".join(
+    f"'delta.feature.{name}' = 'supported'" for name in ("allowColumnDefaults", "timestampNtz")
+)
+_DELTA = f"using delta tblproperties ({_FEATURES})"
 _OURS = re.compile(rf"\b{TABLE}\b")
 _ZEROS = re.compile(r"\b(where|on) z ")
 """Delta Lake skips the files that have -0.0 if a column is compared with zero."""
