@@ -277,8 +277,8 @@ def show_end(job: EndedJob, *, as_json: bool) -> None:
     _show_warnings(job)
     engines.show(job)
     if as_json:
-        end = {"jobId": job.id, "status": job.status, **({"warnings": job.warnings} if job.warnings else {})}
-        end |= {"affectedRows": job.affected_rows} if job.affected_rows else {}
+        given = {"warnings": job.warnings, "affectedRows": job.affected_rows}
+        end = {"jobId": job.id, "status": job.status, **{key: one for key, one in given.items() if one}}
         print(
             json.dumps(
                 {**end, **engines.field(job), "result": job.value if job.error is None else dict(job.error)}

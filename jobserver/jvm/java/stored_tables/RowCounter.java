@@ -81,7 +81,7 @@ public final class RowCounter implements Serializable {
                         if (!(value instanceof If && condition.semanticEquals(((If) value).predicate()))) {
                             return column;
                         }
-                        Object shared = CaseClasses.with(value, "predicate", matches.toAttribute());
+                        If shared = new If(matches.toAttribute(), ((If) value).trueValue(), ((If) value).falseValue());
                         return (Expression) column.withNewChildren(ScalaCollections.seq(Collections.singleton(shared)));
                     }
                 });
@@ -93,15 +93,16 @@ public final class RowCounter implements Serializable {
     static MergeRows marked(MergeRows merge) {
         Object result =
                 MergeOrder.withOutput(merge, Plans.named(literal(KEPT), "kind").toAttribute());
-        for (String rows : new String[] {"matched", "notMatched", "notMatchedBySource"}) {
-            List<Object> clauses = ScalaCollections.list(CaseClasses.get(merge, rows + "Instructions"));
+        for (String rows :
+                new String[] {"matchedInstructions", "notMatchedInstructions", "notMatchedBySourceInstructions"}) {
+            List<Object> clauses = ScalaCollections.list(CaseClasses.get(merge, rows));
             for (int i = 0; i < clauses.size(); i++) {
-                int kind = rows.equals("notMatched") ? INSERTED : i == clauses.size() - 1 ? KEPT : UPDATED;
+                int kind = rows.equals("notMatchedInstructions") ? INSERTED : i == clauses.size() - 1 ? KEPT : UPDATED;
                 if (clauses.get(i) instanceof MergeRows.Keep) {
                     clauses.set(i, MergeOrder.withOutput(clauses.get(i), literal(kind)));
                 }
             }
-            result = CaseClasses.with(result, rows + "Instructions", ScalaCollections.seq(clauses));
+            result = CaseClasses.with(result, rows, ScalaCollections.seq(clauses));
         }
         return (MergeRows) result;
     }

@@ -14,7 +14,9 @@ import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.V2WriteCommand;
 import org.apache.spark.sql.catalyst.plans.logical.WithCTE;
 import org.apache.spark.sql.connector.catalog.TableCatalog;
+import org.apache.spark.sql.execution.command.AlterTableDropPartitionCommand;
 import org.apache.spark.sql.execution.command.CreateTableLikeCommand;
+import org.apache.spark.sql.execution.command.TruncateTableCommand;
 import org.apache.spark.sql.execution.datasources.LogicalRelation;
 
 public final class WriteTargets extends scala.runtime.AbstractFunction1 {
@@ -84,7 +86,7 @@ public final class WriteTargets extends scala.runtime.AbstractFunction1 {
             return DefaultSource.NAME.equalsIgnoreCase((String) SessionParts.orNull(format))
                     && like.fileFormat().locationUri().isEmpty();
         }
-        if (plan.nodeName().matches("(TruncateTable|AlterTableDropPartition)Command")) {
+        if (plan instanceof TruncateTableCommand || plan instanceof AlterTableDropPartitionCommand) {
             return PartitionCommands.of(new TableCommands(this.names, this.session), plan) != null;
         }
         Object target = plan instanceof Command && plan.productArity() > 0 ? plan.productElement(0) : null;
