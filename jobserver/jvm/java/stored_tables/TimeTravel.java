@@ -44,7 +44,11 @@ final class TimeTravel implements Table {
         if (version == null && time == null) {
             return read;
         }
-        LogicalPlan plain = (LogicalPlan) CaseClasses.with(read, "options", CaseInsensitiveStringMap.empty());
+        LogicalPlan plain = new UnresolvedRelation(
+                ScalaCollections.seq(ScalaCollections.list(read.multipartIdentifier())),
+                CaseInsensitiveStringMap.empty(),
+                false);
+        plain.copyTagsFrom(read); // Spark Connect finds a DataFrame's columns by a tag
         return new RelationTimeTravel(
                 plain, Option.apply(time == null ? null : Literal$.MODULE$.apply(time)), Option.apply(version));
     }
