@@ -19,7 +19,7 @@ def catalog(context):
     """)
     context.sql(
         "create schema shop comment 'Sales'",
-        "create table shop.orders (id bigint not null comment 'The key', code varchar(5) default 'new', price decimal(9, 2),"
+        "create table shop.orders (id bigint not null comment 'The key', code varchar(5), price decimal(9, 2) default 5,"
         " tags array<string>, day date) partitioned by (day) comment 'All orders'",
         "insert into shop.orders values (1, 'a', 2, null, date'2024-01-01')",
         "create table logs (line string, hour int) using parquet partitioned by (hour)",
@@ -50,8 +50,8 @@ def test_every_kind_of_table_is_listed_with_its_columns(context):
     ]
     assert columns == [
         [1, "id", "bigint", "NO", None, None, 19, 0, "The key"],
-        [2, "code", "varchar(5)", "YES", "'new'", 5, None, None, None],
-        [3, "price", "decimal(9,2)", "YES", None, None, 9, 2, None],
+        [2, "code", "varchar(5)", "YES", None, 5, None, None, None],
+        [3, "price", "decimal(9,2)", "YES", "5", None, 9, 2, None],
         [4, "tags", "array<string>", "YES", None, None, None, None, None],
         [5, "day", "date", "YES", None, None, None, None, None],
     ]
@@ -196,3 +196,12 @@ def test_a_schema_of_that_name_replaces_the_built_in_one(context):
     finally:
         context.sql("drop schema information_schema cascade")
     assert context.sql(NAMES) == [[name] for name in ALL]
+
+
+def test_a_new_driver_lists_the_same_rows(context):
+    queries = [
+        f"table information_schema.{name}" for name in ("columns", "dependencies", "check_constraints")
+    ]
+    before = context.results(*queries)
+    context.fail_over()
+    assert context.results(*queries) == before

@@ -151,3 +151,12 @@ async def test_a_shape_reads_the_table_of_the_current_schema(live, context):
                 found, is_shaped = await result_of(client, "select max(n) n from t")
                 assert found[2] == repr({"n": [number]})
         await client.run(f"drop schema {schema} cascade")
+
+
+@pytest.mark.skipif(version("pyspark").startswith("3."), reason="Spark Connect needs pyspark 4")
+async def test_a_session_reads_the_information_schema(live, context):
+    client = Client(next(iter(live.cluster.connect_ports.values())), context=context)
+    await client.run("select table_kind from information_schema.tables where table_name = 'amounts'")
+    batch = [answer[ROWS] for answer in client.answers if ROWS in answer][-1]
+    assert pa.ipc.open_stream(batch.data(2)).read_all().to_pylist() == [{"table_kind": "named DataFrame"}]
+    await client.call(messages.CLOSE, b"")

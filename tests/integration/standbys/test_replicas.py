@@ -265,6 +265,13 @@ def test_the_owner_refreshes_a_view_that_is_far_behind(live, busy_owner):
     until_on_replica(live, "select n from total", [[100_002]])
 
 
+def test_only_the_owner_reads_the_information_schema(live, busy_owner):
+    until_on_replica(live, "select count(*) from sales", [[1000]])
+    text = "select count(*) from sales, information_schema.tables where table_name = 'sales'"
+    replies = [sql(live, text) for _ in range(3)]
+    assert [(rows(reply), reply.get("replica")) for reply in replies] == [([[1000]], None)] * 3
+
+
 def test_only_the_owner_reads_a_dataframe_after_an_async_update(live):
     load(live, "prices", 5)
     until_on_replica(live, "select count(*) from prices", [[5]])

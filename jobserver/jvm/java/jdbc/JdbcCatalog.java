@@ -18,6 +18,7 @@ import org.apache.spark.sql.connector.catalog.Identifier;
 import org.apache.spark.sql.connector.catalog.SupportsNamespaces;
 import org.apache.spark.sql.connector.catalog.TableCatalog;
 import org.apache.spark.sql.connector.catalog.ViewCatalog;
+import org.apache.spark.sql.internal.SQLConf;
 import org.apache.spark.sql.internal.SessionState;
 import org.apache.spark.sql.types.*;
 import scala.Option;
@@ -62,7 +63,7 @@ public final class JdbcCatalog {
 
     /** The schemas of a catalog other than the session catalog, at all levels, each as a list of its parts. */
     public String namespaces(String catalog) throws Exception {
-        CatalogPlugin plugin = this.state.catalogManager().catalog(catalog);
+        CatalogPlugin plugin = this.plugin(catalog);
         List found = new ArrayList();
         if (plugin instanceof SupportsNamespaces) {
             SupportsNamespaces tree = (SupportsNamespaces) plugin;
@@ -84,7 +85,7 @@ public final class JdbcCatalog {
 
     /** By name: TABLE or VIEW. `namespace` is one of `namespaces`. Nothing is loaded, because each load can be a remote call. */
     public String relations(String catalog, String namespace) throws Exception {
-        CatalogPlugin plugin = this.state.catalogManager().catalog(catalog);
+        CatalogPlugin plugin = this.plugin(catalog);
         Map found = new TreeMap();
         if (plugin instanceof TableCatalog) {
             for (Identifier table : ((TableCatalog) plugin).listTables(parts(namespace))) {
@@ -101,12 +102,22 @@ public final class JdbcCatalog {
 
     /** The columns of one of `relations`. */
     public String relationColumns(String catalog, String namespace, String name, String type) throws Exception {
-        CatalogPlugin plugin = this.state.catalogManager().catalog(catalog);
+        CatalogPlugin plugin = this.plugin(catalog);
         Identifier which = SessionParts.identifier(parts(namespace), name);
         StructType schema = type.equals("VIEW")
             ? ((ViewCatalog) plugin).loadView(which).schema()
             : ((TableCatalog) plugin).loadTable(which).schema();
         return NamedTables.json(described(schema, true));
+    }
+
+    /** The catalog manager reads the active session's settings, and the threads that only list tables have none. */
+    private CatalogPlugin plugin(final String name) {
+        final SessionState own = this.state;
+        return (CatalogPlugin) SQLConf.withExistingConf(own.conf(), new scala.runtime.AbstractFunction0() {
+            public Object apply() {
+                return own.catalogManager().catalog(name);
+            }
+        });
     }
 
     private static String[] parts(String namespace) throws Exception {
@@ -212,9 +223,12 @@ public final class JdbcCatalog {
             local = new HashSet(local);
             for (Object each : ScalaCollections.list(((UnresolvedWith) plan).cteRelations())) {
                 Set before = new HashSet(local);
-                local.add(((String) ((scala.Product) each).productElement(0)).toLowerCase(Locale.ROOT));
+                boolean isPair = each instanceof scala.Tuple2; // a triple in later releases
+                Object name = isPair ? ((scala.Tuple2) each)._1() : ((scala.Tuple3) each)._1();
+                Object query = isPair ? ((scala.Tuple2) each)._2() : ((scala.Tuple3) each)._2();
+                local.add(((String) name).toLowerCase(Locale.ROOT));
                 boolean isRecursive = Boolean.TRUE.equals(CaseClasses.getOrNull(plan, "allowRecursion"));
-                addNames((LogicalPlan) ((scala.Product) each).productElement(1), isRecursive ? local : before, found);
+                addNames((LogicalPlan) query, isRecursive ? local : before, found);
             }
         }
         List parts = ScalaCollections.list(plan.children());
@@ -226,7 +240,7 @@ public final class JdbcCatalog {
 
     /** Formats such as Delta keep the schema with the data, where only their replacement of the session catalog finds it. */
     private StructType schemaOf(CatalogTable table) {
-        Object current = this.state.catalogManager().catalog("spark_catalog");
+        Object current = this.plugin("spark_catalog");
         if (!(current instanceof CatalogExtension) || table.tableType().equals(CatalogTableType.VIEW())) {
             return table.schema();
         }
