@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import re
 import warnings
 from typing import Any
 
-from sqlalchemy import exc, types
+from sqlalchemy import exc, types, util
 from sqlalchemy.engine import URL, default, reflection
 
 from jobserver.client import dbapi, dialect_sql
@@ -17,6 +18,9 @@ _SESSION_CATALOG = "spark_catalog"
 _LOST_ZONE = (
     "A value with a time zone is used for a column without one, and becomes a time in the session's zone. "
     "Use DateTime(timezone=True), or pandas.to_datetime(column, utc=True)."
+)
+_NOT_COUNTED = (
+    "The changed rows were not counted, so the ORM cannot detect a missing or stale row of this table."
 )
 _TYPES: dict[str, Any] = {
     "boolean": types.BOOLEAN,
@@ -62,6 +66,21 @@ class _DateTime(types.DateTime):
         return None if self.timezone else checked
 
 
+class _Execution(default.DefaultExecutionContext):
+    """Whether rows are counted depends on the table. The ORM would take -1 for a conflict, after the write has committed."""
+
+    def post_exec(self) -> None:
+        cursor: Any = self.cursor
+        if cursor.rowcount != -1 or not (self.isupdate or self.isdelete):
+            return
+        self.dialect = copy.copy(self.dialect)  # for this result only, which a many-to-many relationship asks
+        self.dialect.supports_sane_rowcount = self.dialect.supports_sane_multi_rowcount = False
+        # The flush of a mapped class has already asked the engine's dialect. It passes its mapper's cache.
+        if isinstance(self.execution_options.get("compiled_cache"), util.LRUCache):
+            warnings.warn(_NOT_COUNTED, dbapi.Warning, 2)
+            cursor.rowcount = len(self.parameters)
+
+
 class JobServerDialect(default.DefaultDialect):
     """Runs each statement through `jobserver.client.dbapi`."""
 
@@ -71,6 +90,7 @@ class JobServerDialect(default.DefaultDialect):
     type_compiler_cls = dialect_sql.Types
     statement_compiler = dialect_sql.Statements
     ddl_compiler = dialect_sql.Definitions
+    execution_ctx_cls = _Execution
 
     colspecs: Any = {types.DateTime: _DateTime}  # noqa: RUF012 - SQLAlchemy declares it for instances
     supports_statement_cache = True

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import sqlalchemy as sa
+from sqlalchemy import orm
 
 from jobserver.client import Credentials, JobClient, Token, dbapi, parameters
 from jobserver.client.bundles import packed
@@ -133,6 +134,37 @@ def test_rowcount_is_the_sum_of_the_counts_unless_one_is_unknown() -> None:
     for expected in (5, -1):
         cursor.executemany("update t set n = 0 where id = ?", [[1], [2]])
         assert cursor.rowcount == expected
+
+
+def test_the_orm_takes_only_a_known_count_for_a_conflict() -> None:
+    registry = orm.registry()
+    links = sa.Table("links", registry.metadata, *(sa.Column(n, sa.ForeignKey("pages.id")) for n in "ab"))
+
+    @registry.mapped
+    class Page:
+        __tablename__ = "pages"
+        id = sa.Column(sa.Integer, primary_key=True, autoincrement=False)
+        hits = sa.Column(sa.Integer)
+        linked = orm.relationship("Page", links, primaryjoin=id == links.c.a, secondaryjoin=id == links.c.b)
+
+    client = Scripted(*job(EMPTY) * 7, *job(EMPTY, affectedRows={"total": 0}))
+    sa.dialects.registry.register("jobserver", JobServerDialect.__module__, JobServerDialect.__name__)
+    engine = sa.create_engine("jobserver://one/shop", creator=lambda: dbapi.Connection(client, "shop"))
+    with orm.Session(engine.execution_options(isolation_level="AUTOCOMMIT")) as session:
+        first, second = Page(id=1, hits=0, linked=[]), Page(id=2, hits=0, linked=[])
+        first.linked.append(second)
+        session.add(first)
+        session.flush()
+        first.hits = second.hits = 5
+        first.linked.clear()
+        with pytest.warns(dbapi.Warning, match="cannot detect a missing or stale row"):
+            session.flush()
+        for statement in (sa.update(Page).values(hits=5), sa.delete(links)):
+            assert session.execute(statement).rowcount == -1
+        first.hits = 6
+        with pytest.raises(orm.exc.StaleDataError):
+            session.flush()
+    assert not client.replies
 
 
 def test_a_query_asks_for_all_rows_and_keeps_their_types() -> None:
