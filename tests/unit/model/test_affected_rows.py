@@ -5,8 +5,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from checkpoint import layout, manifest
 from jobserver.model import SqlQuery
 from jobserver.model.affected_rows import AffectedRows, counts_and_result, with_counts
+from tests.fakes.segments import SECRET
+from tests.frozen import FOLDER
 
 NO_ROWS = '{"schema":[],"rows":[],"truncated":false}'
 
@@ -45,3 +48,15 @@ def test_only_the_result_of_a_statement_is_split():
         NO_ROWS,
     )
     assert counts_and_result(job(stored)) == (None, stored)
+
+
+def test_stored_counts_stay_readable():
+    data = (FOLDER / "manifest_row_counts_1.json").read_bytes()
+    progress = manifest.decode(data, SECRET, layout.manifest_name(1, 0)).progress
+    assert {name: AffectedRows.unpacked(each.appended[0].rows) for name, each in progress.items()} == {
+        "merge": AffectedRows(4, 3, 2, 9),
+        "overwrite": AffectedRows(7, 0, None, 7),
+    }
+    result = (FOLDER / "row_counts_result_1.json").read_text().strip()
+    counts = {"inserted": 4, "updated": 3, "deleted": 2, "total": 9}
+    assert counts_and_result(job(result, SqlQuery("x"))) == (counts, NO_ROWS)
