@@ -113,6 +113,19 @@ def overtaken(listing: Listing, to: Mapping[str, Position]) -> list[str]:
     ]
 
 
+def outrun(listing: Listing, to: Mapping[str, Position], objects: Iterable[NamedObject]) -> list[str]:
+    """The queries that may have written a `txnVersion` in a batch after their positions in `to`.
+
+    Rewound, they would put other rows into a batch of that number, and the table would skip them.
+    """
+    versions = {version for item in objects if item.table for _, version in item.table.transactions}
+    return [
+        location
+        for location, now in positions(listing).items()
+        if any(to.get(location, Position()).offsets < version <= now.offsets for version in versions)
+    ]
+
+
 def unsettled_tables(earlier: Listing, now: Listing) -> list[str]:
     """The folders of the tables that Spark may be overwriting, judged from two listings that are a moment apart.
 

@@ -110,6 +110,10 @@ class Capturer:
         problems += [
             f"Spark deleted the offsets in {one}" for one in spark_files.overtaken(streams, positions)
         ]
+        problems += [
+            f"the stream in {one} wrote a txnVersion while its offsets were listed"
+            for one in spark_files.outrun(streams, positions, base.objects.values())
+        ]
         states, stored = context.states(base), context.listing("cells")
         # A file of a saved state is either damaged, which the caller finds, or has been replaced by a later commit.
         if (gone := states.keys() - stored.keys()) and not gone <= context.states(self._newest()).keys():

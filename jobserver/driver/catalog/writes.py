@@ -17,7 +17,7 @@ from checkpoint.appends import StreamBatch
 from checkpoint.copies import relocation
 from checkpoint.errors import CheckpointError
 from jobserver.driver.catalog import stream_rules
-from jobserver.driver.catalog.entries import details_of, entry
+from jobserver.driver.catalog.entries import entry
 from jobserver.driver.catalog.statements import Statements
 from jobserver.driver.catalog.table_edits import TableEdits
 from jobserver.driver.jobs.streaming import StreamingJobs
@@ -30,7 +30,7 @@ from jobserver.driver.tables.commits import LOCK_TIMEOUT, Commits, WriteRefused
 from jobserver.driver.tables.former_columns import current_names
 from jobserver.driver.tables.identity import identity_of
 from jobserver.driver.tables.tables import Tables
-from jobserver.driver.tables.write_options import MAX_APPLICATIONS, AlreadyWritten, WriteOptions
+from jobserver.driver.tables.write_options import AlreadyWritten, WriteOptions
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import AttemptRef
 from jobserver.model.derived import StatementRefused
@@ -142,17 +142,7 @@ class NamedWrites:
         except AlreadyWritten as skipped:
             with self._commits.locked(name, LOCK_TIMEOUT) as record:
                 self._commits.amend(record)  # the acknowledgement must still pass the fence
-            if job is not None:
-                job.warn(str(skipped))
-        if (
-            job
-            and options.application
-            and len(details_of(self._registry.record(name)).transactions) == MAX_APPLICATIONS
-        ):
-            job.warn(
-                f"{name} stores the txnVersion of only {MAX_APPLICATIONS} values of txnAppId. It forgets the one that "
-                "wrote least recently, and then stores a repeated write of that application again."
-            )
+            request.warn(str(skipped))
 
     def _append(self, name: str, frame: DataFrame, options: WriteOptions, **details: Any) -> None:
         with self._tables.turn(name) if options.schema else nullcontext():
@@ -184,7 +174,7 @@ class NamedWrites:
         record, given = self._registry.record(name), json.loads(rows.schema().json())["fields"]
         names, schema = [field["name"] for field in given], self._commits.writable_schema(name)
         if record is not None and record.table is not None:
-            names, schema = current_names(record, names), record.schema or schema
+            names, schema = current_names(record, names, adds=sink.mergesSchema()), record.schema or schema
         return DataFrame(sink.cast(rows, json.dumps(names), schema, entry(record, None)), self._spark.root)
 
     def _in_stream(self) -> bool:

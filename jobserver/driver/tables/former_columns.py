@@ -10,11 +10,14 @@ from checkpoint.records import NamedObject, TableDetails
 from jobserver.driver.storage import columns
 
 
-def current_names(table: NamedObject, given: Sequence[str]) -> list[str | None]:
-    """The table's name for each of a stream's columns, or None if it was dropped. A name that is in use again is kept."""
+def current_names(table: NamedObject, given: Sequence[str], *, adds: bool = False) -> list[str | None]:
+    """The table's name for each of a stream's columns, or None if it was dropped. A name that is in use again is kept.
+
+    So is that of a dropped column, if the stream `adds` new columns.
+    """
     former = table.table.former_columns if table.table else {}
-    present = _names(table)
-    moved = {name: former[name.lower()] for name in given if name.lower() in former.keys() - present}
+    kept = _names(table) | {name for name, now in former.items() if adds and now is None}
+    moved = {name: former[name.lower()] for name in given if name.lower() in former.keys() - kept}
     taken = {name.lower() for name in moved.values() if name and former.get(name.lower(), name) is None}
     return [moved.get(name, None if name.lower() in taken else name) for name in given]
 

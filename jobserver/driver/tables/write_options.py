@@ -9,9 +9,10 @@ from checkpoint.contents import Changes
 from checkpoint.records import DataSegment, NamedObject, TableDetails
 from jobserver.driver.storage import columns
 from jobserver.driver.storage.live_version import WrittenSegment
+from jobserver.model.derived import StatementRefused
 
-MAX_APPLICATIONS = 100
-"""How many values of `txnAppId` a table stores. Beyond this, the application that wrote least recently is forgotten."""
+MAX_APPLICATIONS = 1000
+"""How many values of `txnAppId` a table stores. Each of its commits repeats them. Forgetting one could store rows twice."""
 
 Evolve = Callable[[NamedObject, Sequence[DataSegment], WrittenSegment, Changes], None]
 """`Tables.evolve` for one write."""
@@ -31,7 +32,7 @@ class WriteOptions:
     evolve: Evolve | None = None
 
     def versioned(self, record: NamedObject) -> NamedObject:
-        """The record with the write's version. Raises AlreadyWritten."""
+        """The record with the write's version. Raises AlreadyWritten or StatementRefused."""
         if self.application is None:
             return record
         details = record.table or TableDetails("default", "{}")
@@ -41,7 +42,12 @@ class WriteOptions:
                 f"A write to {record.name} was skipped, because the txnAppId {self.application!r} has already "
                 f"written txnVersion {last}."
             )
-        kept = (*stored.items(), (self.application, self.version))[-MAX_APPLICATIONS:]
+        if len(stored) >= MAX_APPLICATIONS:
+            raise StatementRefused(
+                f"{record.name} already has the versions of {MAX_APPLICATIONS} values of txnAppId, which is the limit. "
+                "Reuse one of them with a greater txnVersion, or copy the rows to a new table."
+            )
+        kept = (*stored.items(), (self.application, self.version))
         return replace(record, table=replace(details, transactions=kept))
 
     def evolution_of(self, record: NamedObject) -> Evolve | None:

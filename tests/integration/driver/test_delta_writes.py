@@ -74,9 +74,20 @@ def test_a_failed_write_adds_no_column(context):
     ]:
         assert error in report(context, f"evolve({query!r})")
     assert "Set mergeSchema" in report(context, "add('2 id, 5 x', 'overwrite', overwriteSchema=False)")
+    by_position = (
+        "sql('select 2, struct(1 b, 2 a), null, 3').write.option('mergeSchema', True).insertInto('t')"
+    )
+    assert "name of an existing one" in report(context, by_position)
+    assert "cannot hold all values of double" in report(context, "evolve('2.5D id', 'overwrite')")
     assert "true or false" in report(context, "add('2 id', mergeSchema='yes')")
     assert columns(context) == "id:int p:struct<a:int> s:string d:int"
     assert context.sql("table t") == [[1, None, None, 7]]
+
+
+def test_a_missing_column_gets_a_default_that_calls_a_function(context):
+    context.sql("create or replace table t (id int, s string default upper('a'), at timestamp default now())")
+    assert report(context, "evolve('1 id', 'overwrite'); evolve('2 id, 5 x')") == ""
+    assert context.sql("select id, s, at <= now(), x from t") == [[1, "A", True, None], [2, "A", True, 5]]
 
 
 def test_a_write_with_new_columns_meets_the_constraints(context):
@@ -208,6 +219,10 @@ def test_a_stream_adds_columns_and_the_readers_of_its_table_continue(context, tm
     assert "INSERT_COLUMN_ARITY_MISMATCH" in report(context, body, folder=str(tmp_path), merges=False)
     assert report(context, body, folder=str(tmp_path), merges=True) == ""
     assert context.results("table t", "table ids") == [[[1, [1, None], None], [2, [None, 2], 5]], [[1], [2]]]
+    context.sql("alter table t drop column x", "insert into news values (3, 6, null)")
+    body = body.replace('copy(spark.readStream.table("t").select("id"), "ids")', "")
+    assert report(context, body, folder=str(tmp_path), merges=True) == ""
+    assert context.sql("select id, x from t") == [[1, None], [2, None], [3, 6]]
 
 
 @SAMPLE

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from checkpoint import layout
+from checkpoint import layout, spark_files
 from checkpoint.cleanup import removal
 from checkpoint.contents import Changes
 from checkpoint.copies import incarnations, repair
@@ -18,6 +18,7 @@ from jobserver.backup.repository import Repository
 from jobserver.backup.restoration import Restoration
 from jobserver.backup.targets import open_target
 from jobserver.driver.catalog.state_store import StateStore
+from jobserver.driver.tables.write_options import WriteOptions
 from jobserver.model import ContextState
 from jobserver.model.access.grants import Kind, Ownership
 from jobserver.model.access.tokens import TokenRecord, token_bytes
@@ -48,6 +49,25 @@ def test_a_checkpoint_that_is_kept_during_the_backup_is_restored(old, new, targe
     assert not old.back_up(target).problems
     new.restore(target)
     assert Table(new.files, 2).rows() == ROWS
+
+
+def test_restored_offsets_include_each_batch_whose_version_a_table_has(old, new, target, monkeypatch):
+    positions, folder, batches = spark_files.positions, f"{CONTEXT}/streaming/copy", [1]
+    for name in ("metadata", "offsets/0"):
+        old.files.write_new(f"{folder}/{name}", b"0")
+
+    def write_after_the_listing(listing):
+        if batches:
+            for name in ("commits/0", "offsets/1"):
+                old.files.write_new(f"{folder}/{name}", b"0")
+            old.table.append([7], options=WriteOptions("copy", batches.pop()))
+        return positions(listing)
+
+    monkeypatch.setattr(spark_files, "positions", write_after_the_listing)
+    assert not old.back_up(target).problems
+    restored = new.restore(target).contexts["ctx"]
+    assert Table(new.files, 2, context_id=restored).record.table.transactions == (("copy", 1),)
+    assert new.files.names(f"{restored}/streaming/copy/offsets") == ["0", "1"]
 
 
 def test_an_empty_database_does_not_replace_the_backups_that_it_waits_for(old, new, target):

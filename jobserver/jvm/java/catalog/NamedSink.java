@@ -184,6 +184,10 @@ public final class NamedSink implements Sink {
         return Plans.frame(session, ((InsertIntoDataSourceCommand) resolved).query());
     }
 
+    public boolean mergesSchema() {
+        return this.mergesSchema;
+    }
+
     /** Null if the query has no name. */
     public String queryName() {
         return this.queryName;

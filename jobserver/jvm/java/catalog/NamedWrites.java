@@ -299,6 +299,7 @@ public final class NamedWrites extends Rule {
         }
         if (!keepsRows) {
             options.refuseDynamic(target, found.hasPartitions());
+            SchemaEvolution.refuseNarrowing(target, query);
         }
         options.finishWrite(target, overwrites);
         target.checkSameColumns(query);

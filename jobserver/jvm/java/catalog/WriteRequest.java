@@ -23,6 +23,7 @@ public final class WriteRequest {
     private final ClassLoader loader = Thread.currentThread().getContextClassLoader();
     private final AcceleratedWrites.Cancellation cancellation = new AcceleratedWrites.Cancellation();
     private volatile Throwable failure;
+    private volatile String warning;
     /** Set if the request is a statement for a materialized view or a streaming table. */
     DerivedStatements.Call statement;
 
@@ -63,6 +64,9 @@ public final class WriteRequest {
         }
         if (this.failure != null) {
             throw Errors.rethrow(this.failure);
+        }
+        if (this.warning != null) {
+            this.target.lookup.warn(this.warning);
         }
         TableCaches.refresh(this.target.lookup.names, this.target.session, this.target.name, null);
     }
@@ -121,6 +125,11 @@ public final class WriteRequest {
 
     public NamedSink sink() {
         return this.sink;
+    }
+
+    /** Warns the sender's job, also in a client's session. */
+    public void warn(String text) {
+        this.warning = text;
     }
 
     /** Makes the sender throw this exception. */

@@ -32,9 +32,7 @@ final class SchemaEvolution {
 
     /** Gives `table` the new columns of `query`. Returns the rows with all columns, or a query that Spark will refuse. */
     static LogicalPlan fit(NamedRelation table, LogicalPlan query, boolean byName) {
-        LogicalPlan rows = query.resolved()
-                ? query
-                : Plans.stateOf(table.session).analyzer().execute(query);
+        LogicalPlan rows = resolved(table, query);
         if (!rows.resolved()
                 || !byName && rows.schema().length() < table.schema().length()) {
             return query;
@@ -55,7 +53,24 @@ final class SchemaEvolution {
                     : fitted((Expression) given.get(at), field.dataType(), byName, null);
             columns.add(Plans.named(value, field.name()));
         }
-        return new Project(ScalaCollections.seq(columns), rows);
+        return resolved(table, new Project(ScalaCollections.seq(columns), rows)); // a default may call a function
+    }
+
+    /** For an overwrite whose `rows` come from `fit`. Without its options, it would keep their types and values. */
+    static void refuseNarrowing(NamedRelation table, LogicalPlan rows) {
+        for (StructField column : table.schema().asNullable().fields()) {
+            DataType given = rows.schema().apply(column.name()).dataType();
+            if (!Cast.canUpCast(given, column.dataType())) {
+                throw Errors.refuse("The column " + column.name() + " of " + table.name + " cannot hold all values of "
+                        + given.catalogString() + ". Cast them, or set overwriteSchema to true.");
+            }
+        }
+    }
+
+    private static LogicalPlan resolved(NamedRelation table, LogicalPlan query) {
+        return query.resolved()
+                ? query
+                : Plans.stateOf(table.session).analyzer().execute(query);
     }
 
     /** Gives `table` the columns and nested fields of `given` that it lacks. */
@@ -143,7 +158,10 @@ final class SchemaEvolution {
         for (int i = 0; i < ((StructType) given).length(); i++) {
             StructField field = ((StructType) given).apply(i);
             int at = indexIn((StructType) own, field, i, byName);
-            if (at < 0) {
+            if (at < 0 && indexIn((StructType) own, field, i, true) >= 0) {
+                throw Errors.refuse("The new column or field " + field.name() + " has the name of an existing one."
+                        + " Rename it, or match the columns by name.");
+            } else if (at < 0) {
                 DataType type = field.dataType().asNullable();
                 fields.add(new StructField(field.name(), type, true, Metadata.empty()));
                 added.add(addition(below(path, field.name()), type));

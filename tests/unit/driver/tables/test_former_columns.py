@@ -52,3 +52,10 @@ def test_the_nested_fields_of_a_streaming_table_are_fixed():
     old, new = (replace(TABLE, schema=struct("a", struct(name)).json()) for name in "xy")
     with pytest.raises(ValueError, match="nested fields"):
         noted(old, new, {})
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"), [("a", ["A", "b"]), ("cb c", ["c", "b"]), ("a b", ["b", None])]
+)
+def test_a_stream_that_adds_columns_keeps_the_values_of_a_dropped_one(steps, expected):
+    assert current_names(altered(steps), ["A", "b"], adds=True) == expected

@@ -4,8 +4,11 @@ import json
 
 import pytest
 
+from checkpoint import layout, manifest
 from checkpoint.records import Kind, NamedObject, Records, TableDetails, has_unlisted_files, line_of
 from jobserver.driver.tables.write_options import MAX_APPLICATIONS, AlreadyWritten, WriteOptions
+from jobserver.model.derived import StatementRefused
+from tests.frozen import FOLDER
 
 TABLE = NamedObject(
     "t", Kind.DATAFRAME, "1", "materialize", "sync", table=TableDetails("default", "{}", "job")
@@ -20,11 +23,21 @@ def test_only_a_greater_version_is_written():
     assert WriteOptions("A", 0).versioned(table).table.transactions == (("a", 5), ("A", 0))
 
 
-def test_the_application_that_wrote_least_recently_is_forgotten():
+def test_a_table_at_its_limit_refuses_new_applications_and_forgets_none():
     table = TABLE
-    for version, application in enumerate([*range(MAX_APPLICATIONS), 0, "new"]):
+    for version, application in enumerate([*range(MAX_APPLICATIONS), 0]):
         table = WriteOptions(str(application), version).versioned(table)
-    assert dict(table.table.transactions).keys() == {"0", "new", *map(str, range(2, MAX_APPLICATIONS))}
+    with pytest.raises(StatementRefused, match="Reuse one"):
+        WriteOptions("new", 0).versioned(table)
+    with pytest.raises(AlreadyWritten):
+        WriteOptions("1", 1).versioned(table)
+
+
+def test_the_frozen_sample_has_its_versions():
+    data = (FOLDER / "manifest_transactions_1.json").read_bytes()
+    stored = manifest.decode(data, b"frozen", layout.manifest_name(1, 9))
+    assert stored.objects["shop.orders"].table.transactions == (("copy", 0), ('é"', 2**63 - 1))
+    assert (json.loads(data)["format"], manifest.encode(stored, b"frozen")) == (7, data)
 
 
 def test_only_a_table_with_versions_needs_the_new_manifest_format():
