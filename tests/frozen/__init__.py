@@ -50,6 +50,7 @@ Parquet files with their index, which has the checksums of their blocks and boun
 The name and the content of a lease are in `lease_1.txt`.
 A manifest that records a job's appends is in `manifest_appended_1.json`.
 One with statements and created tables is in `manifest_retries_1.json`, and a SQL write's spec in `job_spec_write_once_1.json`.
+One with the row counts of statements is in `manifest_row_counts_1.json`, and a result with them in `row_counts_result_1.json`.
 One with the receipts of jobs is in `manifest_receipts_1.json`, and the file of an audited operation in `operation_1.json`.
 The spec of a restricted SQL job, a `query` grant, and that job as it is forwarded to its owner are in `query_level_1.jsonl`.
 The spec of a job that may repeat its appends is in `job_spec_rerun_1.json`, and that of a CSV export in `job_spec_csv_1.json`.

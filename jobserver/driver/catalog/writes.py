@@ -30,9 +30,11 @@ from jobserver.driver.tables.commits import LOCK_TIMEOUT, Commits, WriteRefused
 from jobserver.driver.tables.former_columns import current_names
 from jobserver.driver.tables.identity import identity_of
 from jobserver.driver.tables.tables import Tables
+from jobserver.driver.tables.tracked_writes import count_rows
 from jobserver.driver.tables.write_options import AlreadyWritten, WriteOptions
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model import AttemptRef
+from jobserver.model.affected_rows import AffectedRows
 from jobserver.model.derived import StatementRefused
 from jobserver.model.sql.history_statements import is_about_history
 
@@ -140,6 +142,7 @@ class NamedWrites:
                     name, frame, options, replace=replace, once_for=once, identity=request.identity()
                 )
         except AlreadyWritten as skipped:
+            count_rows(AffectedRows())
             with self._commits.locked(name, LOCK_TIMEOUT) as record:
                 self._commits.amend(record)  # the acknowledgement must still pass the fence
             request.warn(str(skipped))

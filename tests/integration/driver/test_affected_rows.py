@@ -5,6 +5,7 @@ from uuid import uuid4
 
 import pytest
 
+from tests.integration.driver.test_delta_writes import NEEDS_SPARK_4
 from tests.integration.driver.test_retried_writes import send
 
 pytestmark = [pytest.mark.spark35, pytest.mark.sample]
@@ -107,3 +108,16 @@ def test_an_update_and_its_count_share_one_evaluation_of_the_condition(context):
     spark.sql("update asked set n = 5, id = -id where is_low(id)")
     return calls.value"""
     assert context.python(body) == 200
+
+
+@NEEDS_SPARK_4
+def test_writes_with_new_columns_or_a_version_are_counted(context):
+    context.sql("create table grown as select id from range(0, 10, 1, 1)")
+    insert = "insert into grown with (txnAppId 'a', txnVersion 1) values (20)"
+    assert [counts(context, insert) for _ in range(2)] == [(1, 0, 0, 1), (0, 0, 0, 0)]
+    merge = (
+        "merge with schema evolution into grown t using (select id, 'new' kind from range(8, 13)) s on t.id = s.id"
+        " when matched and s.id = 8 then delete when matched then update set * when not matched then insert *"
+    )
+    assert counts(context, merge) == (3, 1, 1, 5)
+    assert context.sql("select count(*), count(kind) from grown") == [[13, 4]]
