@@ -18,7 +18,7 @@ def run(spark, env, config):
         results.append([outcome, sorted(str(tuple(row)) for row in spark.table(table).collect())])
     return results
 """
-_CONDITIONS = ["v < 9", "v + k > 0", "s in ('s0', 's1', 's2')", "p.a between 0 and 4", "id % 7 < 6 or k = 1"]
+_CONDITIONS = ["v < 9", "v + k > 0", "s in ('s0', 's1', 's2')", "p.a < 5", "id % 7 < 6 or k = 1"]
 _DELTA = "delta tblproperties ('delta.columnMapping.mode' = 'name', 'delta.enableTypeWidening' = 'true')"
 
 
