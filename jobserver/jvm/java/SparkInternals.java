@@ -109,6 +109,8 @@ public final class SparkInternals {
     public static final Name FUNCTION_LOOKUP = field(".sql.catalyst.analysis.Analyzer", "LookupFunctions$module");
     public static final Name INLINE_FUNCTIONS =
             type(".sql.catalyst.optimizer.EliminateSQLFunctionNode$").since("4.0");
+    public static final Name BUILT_IN_ANALYZER =
+            type(".sql.catalyst.util.ResolveDefaultColumns$DefaultColumnAnalyzer$");
     public static final Name TEMP_VIEWS = field(".sql.catalyst.catalog.SessionCatalog", "tempViews");
     public static final Name SETTING_CONVERTER = field(".internal.config.ConfigEntry", "valueConverter");
     public static final Name RELATION_CACHE = field(".sql.catalyst.catalog.SessionCatalog", "tableRelationCache");

@@ -21,7 +21,6 @@ import org.apache.spark.sql.catalyst.plans.logical.Filter;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.Project;
 import org.apache.spark.sql.catalyst.trees.TreePattern;
-import org.apache.spark.sql.catalyst.util.ResolveDefaultColumns;
 import org.apache.spark.sql.execution.datasources.ApplyCharTypePadding$;
 import org.apache.spark.sql.internal.SQLConf;
 import org.apache.spark.sql.types.DataType;
@@ -60,9 +59,8 @@ final class Check {
         if (parsed.containsPattern(TreePattern.PLAN_EXPRESSION())) {
             throw Errors.refuse("It has a subquery.");
         }
-        Analyzer builtIn = (Analyzer) Class.forName(ResolveDefaultColumns.class.getName() + "$DefaultColumnAnalyzer$")
-                .getField("MODULE$")
-                .get(null);
+        Analyzer builtIn = (Analyzer)
+                SparkInternals.BUILT_IN_ANALYZER.load().getField("MODULE$").get(null);
         LogicalPlan plan = ApplyCharTypePadding$.MODULE$.apply(builtIn.execute(new Filter(parsed, this.columns)));
         plan = ReplaceExpressions$.MODULE$.apply(
                 builtIn.executeAndCheck(plan, new QueryPlanningTracker(Option.empty())));
