@@ -16,6 +16,7 @@ from jobserver.drills.checker import Operation
 from jobserver.drills.workload import Task
 from jobserver.model.drills import CONTEXT
 from tests.clients import environments, offline_duckdb
+from tests.clients.iceberg_readers import OFFLINE
 from tests.clients.interpreter import Interpreter
 from tests.clients.test_dbt import PROJECT, thrift_target, write_files
 from tests.clients.test_jdbc import talking
@@ -84,7 +85,7 @@ def tables_in_duckdb(site: Site, server: str, names: Iterable[str]) -> dict[str,
         .ask("POST", f"/tokens/duckdb{time.time_ns()}?permissions=jobs:query")
         .json()["token"]
     )
-    python = Interpreter(environments.program("iceberg"), site.users.folder, {})
+    python = Interpreter(environments.program("iceberg"), site.users.folder, OFFLINE)
     try:
         python.run(Path(offline_duckdb.__file__).read_text())
         python.run(
