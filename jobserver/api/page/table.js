@@ -19,7 +19,10 @@ const MOST_NEIGHBORS = 12;
 const WITH_HISTORY = ["stored table", "streaming table", "named DataFrame"];
 const FOR_ICEBERG = [...WITH_HISTORY, "materialized view"];
 
-const partsOf = ({ catalog = OWN, schema, name }) => [catalog, ...schema.split("."), name];
+// The listing quotes those parts of a schema's name that contain a dot.
+const PARTS = /`((?:[^`.]|``)*\.(?:[^`]|``)*)`(?=\.|$)|[^.]+/g;
+const schemaParts = (schema) => [...schema.matchAll(PARTS)].map(([part, inner]) => inner?.replaceAll("``", "`") ?? part);
+const partsOf = ({ catalog = OWN, schema, name }) => [catalog, ...schemaParts(schema), name];
 const isSame = (one, other) => ["catalog", "schema", "name"].every((key) => one[key] === other[key]);
 export const sqlNameOf = (table) => partsOf(table).map(quoted).join(".");
 export const titleOf = ({ catalog = OWN, schema, name }) => [catalog !== OWN && catalog, schema, name].filter(Boolean).join(".");

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
 from typing import Any
 
 from jobserver.driver.catalog.inventory import Inventory, Relation
@@ -42,7 +43,9 @@ def rows_of(table: str, inventory: Inventory, attempts: Sequence[RunningAttempt]
         for attempt in attempts:
             attempt.warn(text)
 
-    return json.dumps(list(_rows(table, inventory, granted, warn)), separators=(",", ":"))
+    return json.dumps(
+        list(_rows(table, inventory, granted, warn)), separators=(",", ":"), check_circular=False
+    )
 
 
 def _rows(
@@ -78,10 +81,15 @@ def _rows_about(table: str, one: Relation, granted: Tables | None) -> list[Seque
 
 
 def _facts_of(column: dict[str, Any]) -> tuple[Any, ...]:
-    kind = column_type(name := column["type"])
+    nullable = "YES" if column["nullable"] else "NO"
+    return column.get("default"), nullable, *_facts_of_type(column["type"]), column.get("comment")
+
+
+@lru_cache(256)
+def _facts_of_type(name: str) -> tuple[Any, ...]:
+    kind = column_type(name)
     length = kind.precision if name.startswith(("char(", "varchar(")) else None
     digits = (
         (kind.precision, kind.scale) if name.endswith("int") or name.startswith("decimal") else (None, None)
     )
-    nullable = "YES" if column["nullable"] else "NO"
-    return column.get("default"), nullable, name, length, *digits, column.get("comment")
+    return name, length, *digits

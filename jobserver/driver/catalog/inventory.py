@@ -22,7 +22,7 @@ from jobserver.driver.catalog.entries import details_of
 from jobserver.driver.masking import SECRETS
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.model.access.table_names import SESSION_CATALOG, Tables, covers, covers_part_of
-from jobserver.model.constraints import constraints_in
+from jobserver.model.constraints import Constraints, constraints_in
 from jobserver.model.derived import DerivedKind, Description
 from jobserver.model.layouts import IDENTITY, Layout, layout_in
 from jobserver.model.sql.names import object_name
@@ -155,22 +155,27 @@ class Inventory:
 
     def _named(
         self, wanted: Wanted, warn: Callable[[str], None]
-    ) -> Iterator[tuple[Relation, str | None, str]]:
-        """Also yields the JSON schema and the stored description. Only a record tells whether a dot ends a schema's name."""
+    ) -> Iterator[tuple[Relation, str | None, Constraints]]:
+        """Also yields the JSON schema and the constraints. Only a record tells whether a dot ends a schema's name."""
         for key in {name.lower() for name in self._registry.names()}:
-            if not (wanted("default", key) or ("." in key and wanted(*key.split(".", 1)))):
+            places = [("default", key), *([key.split(".", 1)] if "." in key else [])]
+            if not any(is_wanted := [wanted(*place) for place in places]):
                 continue
             try:
                 known = self._registry.frame_columns(key)
-                shown = known and self._registry.show(known[0])
+                shown = known and self._registry.show(known[0], with_schema=False)
             except Damaged:
-                warn(f"The table {key} is missing from the listing, because its record is damaged.")
+                table = f"The table {key}" if all(is_wanted) else "A table"  # it may not be granted
+                warn(f"{table} is missing from the listing, because its record is damaged.")
                 continue
             if known and shown:
                 record = self._registry.record(known[0])
-                relation = _relation(key, shown, record, self._describe(known[0]))
+                derived = self._describe(known[0]) if record and record.definition else None
+                relation = _relation(key, shown, record, derived)
+                constraints = constraints_in(details_of(record).description)
+                relation.checks = {check.name: check.condition for check in constraints.checks}
                 if wanted(relation.schema, relation.name):
-                    yield relation, known[1], details_of(record).description
+                    yield relation, known[1], constraints
 
 
 def _relation(key: str, shown: Row, record: NamedObject | None, derived: Description | None) -> Relation:
@@ -183,28 +188,37 @@ def _relation(key: str, shown: Row, record: NamedObject | None, derived: Descrip
         "TABLE" if is_table else "VIEW",
         derived.kind.value if derived else "stored table" if is_table else "named DataFrame",
         comment=stored.get("comment") or (derived.comment if derived else None),
-        layout=layout_in(details.description).clause() or None,
+        layout=(layout_in(details.description).clause() or None) if stored.get("properties") else None,
         rows=shown["rows"],
         bytes=shown["bytes"],
         created_at=created and datetime.fromtimestamp(created / 1000, UTC).isoformat(timespec="milliseconds"),
         changed_at=shown["changed_at"],
-        checks={check.name: check.condition for check in constraints_in(details.description).checks},
         definition=derived.query if derived else None,
         search_path=view.current_schema if view else (),
         origin=derived.origin if derived else None,
     )
 
 
-def _add_columns(java: Any, named: Sequence[tuple[Relation, str | None, str]]) -> None:
-    """Has Spark spell the types of all schemas in one call. Only a NOT NULL constraint keeps a column from accepting nulls."""
-    schemas = list({schema for _, schema, _ in named if schema})
-    described = dict(zip(schemas, json.loads(java.columnsIn("\n".join(schemas))), strict=True))
-    for relation, schema, description in named:
-        not_null = constraints_in(description).not_null
-        relation.columns = [
-            {**column, "nullable": (column["name"],) not in not_null}
-            for column in described.get(schema or "", ())
-        ]
+def _add_columns(java: Any, named: Sequence[tuple[Relation, str | None, Constraints]]) -> None:
+    """Only a NOT NULL constraint keeps a column from accepting nulls.
+
+    Spark parses schemas slowly, so it describes only one of the fields that have the same type and metadata.
+    """
+    alike: dict[str, tuple[Row, list[Row]]] = {}
+    for relation, schema, constraints in named:
+        for each in json.loads(schema)["fields"] if schema else ():
+            name, kind, metadata = each["name"], each["type"], each.get("metadata", {})
+            column = {"name": name, "type": None, "nullable": (name,) not in constraints.not_null}
+            if (comment := metadata.pop("comment", None)) is not None:
+                column["comment"] = str(comment)
+            relation.columns.append(column)
+            key = kind if isinstance(kind, str) and not metadata else repr((kind, metadata))
+            (alike.get(key) or alike.setdefault(key, (each, [])))[1].append(column)
+    samples = json.dumps({"type": "struct", "fields": [each for each, _ in alike.values()]})
+    for (_, columns), described in zip(alike.values(), json.loads(java.columnsIn(samples)), strict=True):
+        del described["name"], described["nullable"]
+        for column in columns:
+            column.update(described)
 
 
 def _qualified(parts: Sequence[str], search_path: Sequence[str]) -> tuple[str, str, str]:

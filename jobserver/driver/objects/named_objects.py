@@ -390,15 +390,15 @@ class Registry:
         with self._versions.lock:
             return [self._shown(name) for name in self._versions.names()]
 
-    def show(self, name: str) -> dict[str, Any] | None:
-        """Describe one object for clients, including its schema. Returns None if there is no such object."""
+    def show(self, name: str, *, with_schema: bool = True) -> dict[str, Any] | None:
+        """Describe one object for clients. Returns None if there is no such object."""
         self._versions.read_with_sources(name)
         with self._versions.lock:
             live, record = self._versions.live(name), self._versions.stored.get(name)
             if live is None and record is None:
                 return None
             schema = live.schema if live is not None else record.schema if record is not None else None
-            return {**self._shown(name), "schema": shown_schema(schema)}
+            return {**self._shown(name), "schema": shown_schema(schema if with_schema else None)}
 
     def record(self, name: str) -> NamedObject | None:
         return self._versions.stored.get(name)

@@ -80,6 +80,40 @@ def test_the_columns_are_those_that_spark_describes(context):
         assert set(map(tuple, listed)) == {(row[0], row[1]) for row in described if row[0][0] != "#"}
 
 
+def test_columns_of_the_same_type_keep_their_own_details(context):
+    context.sql(
+        "create table alike (a int default 1 comment 'x', b int not null default 2, c int, d int default 1,"
+        " e char(2), f string, g struct<x: varchar(3)>, h struct<x: string>)"
+    )
+    try:
+        assert context.sql(
+            "select column_name, data_type, column_default, is_nullable, comment from information_schema.columns"
+            " where table_name = 'alike'"
+        ) == [
+            ["a", "int", "1", "YES", "x"],
+            ["b", "int", "2", "NO", None],
+            ["c", "int", None, "YES", None],
+            ["d", "int", "1", "YES", None],
+            ["e", "char(2)", None, "YES", None],
+            ["f", "string", None, "YES", None],
+            ["g", "struct<x:varchar(3)>", None, "YES", None],
+            ["h", "struct<x:string>", None, "YES", None],
+        ]
+    finally:
+        context.sql("drop table alike")
+
+
+def test_a_view_of_an_old_version_depends_on_its_table(context):
+    version = context.sql("describe history shop.orders")[-1][0]
+    context.sql(f"create view earlier as select id from shop.orders version as of {version}")
+    try:
+        assert context.sql(f"{EDGES} where dependent_name = 'earlier'") == [
+            ["earlier", "view", "shop", "orders", "stored table"]
+        ]
+    finally:
+        context.sql("drop view earlier")
+
+
 def test_dependencies_name_the_direct_sources_of_views_and_streams(context, tmp_path):
     found = context.python(
         """

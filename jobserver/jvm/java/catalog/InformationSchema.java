@@ -4,8 +4,11 @@
  */
 package jobserver;
 
-import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.core.JsonParser;
+import com.fasterxml.jackson.core.JsonToken;
+import java.io.IOException;
 import java.time.OffsetDateTime;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
@@ -25,6 +28,7 @@ import org.apache.spark.sql.connector.read.ScanBuilder;
 import org.apache.spark.sql.execution.datasources.v2.DataSourceV2Relation;
 import org.apache.spark.sql.types.DataType;
 import org.apache.spark.sql.types.DataTypes;
+import org.apache.spark.sql.types.StructField;
 import org.apache.spark.sql.types.StructType;
 import org.apache.spark.sql.util.CaseInsensitiveStringMap;
 import org.apache.spark.unsafe.types.UTF8String;
@@ -149,38 +153,36 @@ public final class InformationSchema implements SupportsRead {
         }
 
         private InternalRow[] parse(String json) {
-            JsonNode given = (JsonNode) Rows.tree(json);
-            InternalRow[] parsed = new InternalRow[given.size()];
-            for (int i = 0; i < parsed.length; i++) {
-                Object[] values = new Object[this.readSchema().length()];
-                for (int at = 0; at < values.length; at++) {
-                    values[at] = valueOf(
-                            given.required(i).required(at),
-                            this.readSchema().fields()[at].dataType());
-                }
-                parsed[i] = new GenericInternalRow(values);
-            }
-            return parsed;
-        }
-
-        private static Object tree(String json) {
+            StructField[] fields = this.readSchema().fields();
+            List<InternalRow> parsed = new ArrayList<>();
             try {
-                return NamedTables.JSON.readTree(json);
-            } catch (java.io.IOException error) {
+                JsonParser parser = NamedTables.JSON.getFactory().createParser(json);
+                parser.nextToken();
+                while (parser.nextToken() == JsonToken.START_ARRAY) {
+                    Object[] values = new Object[fields.length];
+                    for (int at = 0; parser.nextToken() != JsonToken.END_ARRAY; at++) {
+                        values[at] = valueOf(parser, fields[at].dataType());
+                    }
+                    parsed.add(new GenericInternalRow(values));
+                }
+            } catch (IOException error) {
                 throw new IllegalStateException(error);
             }
+            return (InternalRow[]) parsed.toArray(new InternalRow[0]);
         }
 
-        private static Object valueOf(JsonNode value, DataType type) {
-            if (value.isNull()) {
+        private static Object valueOf(JsonParser value, DataType type) throws IOException {
+            if (value.currentToken() == JsonToken.VALUE_NULL) {
                 return null;
             } else if (type == DataTypes.TimestampType) {
                 return Long.valueOf(
-                        OffsetDateTime.parse(value.asText()).toInstant().toEpochMilli() * 1000);
+                        OffsetDateTime.parse(value.getText()).toInstant().toEpochMilli() * 1000);
             } else if (type == DataTypes.IntegerType) {
-                return Integer.valueOf(value.asInt());
+                return Integer.valueOf(value.getIntValue());
+            } else if (type == DataTypes.LongType) {
+                return Long.valueOf(value.getLongValue());
             }
-            return value.isNumber() ? (Object) Long.valueOf(value.asLong()) : UTF8String.fromString(value.asText());
+            return UTF8String.fromString(value.getText());
         }
     }
 }

@@ -7,6 +7,7 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import java.util.*;
 import org.apache.spark.sql.catalyst.FunctionIdentifier;
 import org.apache.spark.sql.catalyst.TableIdentifier;
+import org.apache.spark.sql.catalyst.analysis.RelationTimeTravel;
 import org.apache.spark.sql.catalyst.analysis.UnresolvedRelation;
 import org.apache.spark.sql.catalyst.catalog.*;
 import org.apache.spark.sql.catalyst.parser.CatalystSqlParser$;
@@ -196,13 +197,8 @@ public final class JdbcCatalog {
         return ((ExternalCatalogWithListener) this.catalog.externalCatalog()).unwrapped();
     }
 
-    /** The columns of each line's JSON schema. */
-    public String columnsIn(String schemas) {
-        List found = new ArrayList();
-        for (String schema : schemas.isEmpty() ? new String[0] : schemas.split("\n")) {
-            found.add(described((StructType) DataType.fromJson(schema), true));
-        }
-        return NamedTables.json(found);
+    public String columnsIn(String jsonSchema) {
+        return NamedTables.json(described((StructType) DataType.fromJson(jsonSchema), true));
     }
 
     /** The names of the tables and views in a query, each as a list of its parts. It looks none of them up. */
@@ -219,6 +215,8 @@ public final class JdbcCatalog {
             if (name.size() > 1 || !local.contains(((String) name.get(0)).toLowerCase(Locale.ROOT))) {
                 found.add(name);
             }
+        } else if (plan instanceof RelationTimeTravel) { // its table is not a child
+            addNames(((RelationTimeTravel) plan).relation(), local, found);
         } else if (plan instanceof UnresolvedWith) {
             local = new HashSet(local);
             for (Object each : ScalaCollections.list(((UnresolvedWith) plan).cteRelations())) {
