@@ -142,3 +142,31 @@ def test_spark_connect_saves_and_changes_a_table(sql, live, shop, client):
     )
     assert sql("select id, v from changes.source") == ["1 1", *CHANGED]
     assert set() < set(found[0]) <= {path.rpartition("/")[2] for path in found[1]}
+
+
+def test_spark_connect_reads_old_versions(live, shop, client):
+    python, port = client("connect"), live.cluster.connect_ports[live.owner(shop)]
+    found = python.run(
+        """
+        from datetime import datetime, timezone
+        from pyspark.sql import SparkSession
+
+        spark = SparkSession.builder.remote(address).getOrCreate()
+        spark.sql("create table prices as select id from range(4)")
+        number, at = spark.sql("describe detail prices").first().version, datetime.now(timezone.utc).isoformat()
+        spark.sql("delete from prices where id = 3")
+        new = spark.table("prices")
+        olds = [
+            spark.read.option("versionAsOf", number).table("prices"),
+            spark.read.option("timestampAsOf", at).table("prices"),
+            spark.sql(f"select * from prices version as of {number}"),
+            spark.sql("select * from prices timestamp as of :at", args={"at": at}),
+        ]
+        gone = [[row.id for row in old.join(new, old.id == new.id, "anti").select(old.id).collect()] for old in olds]
+        erased = spark.sql("vacuum prices").first().erased  # the client's DataFrames keep no files
+        spark.sql("drop table prices")
+        [gone, erased]
+        """,
+        address=f"sc://localhost:{port}/;context={shop};token={live.token('ann')}",
+    )
+    assert found == [[[3]] * 4, True]

@@ -27,6 +27,7 @@ Plans over Delta and Iceberg tables are in `cells_delta_plan.xz` and `cells_iceb
 The states of JDBC connections are in `jdbc_states.json`, and the origin of a source with its settings in `source_origin_1.json`.
 The settings in which a session saves its search path are in `search_path_1.json`.
 The origin of a DataFrame whose job chose the default storage level is in `level_origin_1.json`.
+An origin with the time from which its version answers for time travel is in `dated_origin_1.json`.
 A JDBC result that was truncated at the size limit is in `jdbc_truncated_result.json`.
 A Spark Connect step with captured changes is in `connect_step_changes_1.json`.
 A checkpoint of manifest format 4, with segments, a stream batch and a retention period, is in `appends_1.tar.xz`.

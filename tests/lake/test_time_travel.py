@@ -106,3 +106,20 @@ def test_delta_keeps_its_own_statements(run):
     assert (lake, stored, changes, dropped) == (["delta"], ["jobserver"], ["1"], ["default"])
     refusals = run("statements", statements=["create table other deep clone lake", "begin"])
     assert all("not supported" in each for each in refusals), refusals
+
+
+def test_the_cluster_by_of_deltas_parser_clusters_a_stored_table(run):
+    texts = [
+        "create table grouped as select 1 id, 2 k",
+        "create or replace table grouped cluster by (k, id) as select 3 id, 4 k",
+        "create or replace table grouped cluster by (absent) as select 5 id",
+        "select id from grouped",
+        "show create table grouped",
+        "create table fresh cluster by (id) as select 6 id",
+        "select id from fresh",
+    ]
+    _, created, refusal, rows, (definition,), _, others = run("statements", statements=texts)
+    assert (created, rows, others) == ([], ["3"], ["6"])
+    assert "absent" in refusal
+    assert "USING jobserver" in definition
+    assert '[["k"],["id"]]' in definition

@@ -34,7 +34,7 @@ from jobserver.driver.spark.masters import standalone_masters
 from jobserver.driver.spark.standalone import StandaloneExecutors
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.model.contexts.packages import PACKAGES
-from jobserver.pyspark_compat import handles, java_lookups
+from jobserver.pyspark_compat import catalog_errors, handles, java_lookups
 
 log = logging.getLogger(__name__)
 
@@ -117,6 +117,7 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     os.environ["PYSPARK_GATEWAY_PORT"], os.environ["PYSPARK_GATEWAY_SECRET"] = str(port), secret
     set_environment(config)
     java_lookups.install()
+    catalog_errors.keep_refusals()
     isolation = isolate_jobs(patched=bytecode_patches.are_enabled(config.spark_conf))
     others = {key: value for key, value in config.spark_conf.items() if not key.startswith("spark.")}
     if PACKAGES in config.spark_conf:  # SparkSubmit did not receive `spark.jars.packages`, so add it here

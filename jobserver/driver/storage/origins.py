@@ -72,7 +72,7 @@ class Origin:
     """How an object was created. `rebuilt` means that its data was recomputed, and may differ from the lost data.
 
     `changed_at` is when its value or its rows last changed, in Unix seconds. Release 0.2.0 does not store it, and ignores it.
-    `current_since` is a later time from which these have been its rows: that of an expiry, a rollback or an update's commit.
+    `current_since` has a lineage, and the time from which that has had these rows (`timeline.py`).
     `level_chosen` tells a job's choice of the default storage level from no choice. Releases up to 0.5.0 ignore both.
     """
 
@@ -82,7 +82,7 @@ class Origin:
     jvm: JvmOrigin | None = None
     changed_at: float | None = None
     level_chosen: bool = False
-    current_since: float | None = None
+    current_since: tuple[str, float] | None = None
 
     def text(self) -> str | None:
         """The JSON text for the manifest, or None if the origin is empty."""
@@ -113,7 +113,7 @@ class Origin:
         if self.changed_at is not None:
             plain["changed_at"] = round(self.changed_at, 3)
         if self.current_since is not None:
-            plain["current_since"] = round(self.current_since, 3)
+            plain["current_since"] = [self.current_since[0], round(self.current_since[1], 3)]
         return json.dumps(plain, separators=(",", ":"), sort_keys=True) if plain else None
 
 
@@ -152,7 +152,7 @@ def origin_of(text: str | None) -> Origin:
             _jvm(plain["jvm"]) if "jvm" in plain else None,
             plain.get("changed_at"),
             bool(plain.get("level_chosen")),
-            plain.get("current_since"),
+            tuple(plain.get("current_since", ())) or None,
         )
     except (AttributeError, KeyError, TypeError, ValueError):
         return Origin()

@@ -134,6 +134,7 @@ class Seals:
             record = inherit(
                 record, versions.stored.get(live.name), sets_retention=live.options.retention is not None
             )
+            record = current_since(record, time.time())
             self._journal.commit(Changes(put=[record], keep=Keep.TABLES))
             with versions.lock:
                 versions.keep([(live, record)])

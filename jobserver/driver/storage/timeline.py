@@ -2,6 +2,9 @@
 
 The history omits appends and expiries. So a version answers only for the times from its own last change of rows until it was
 replaced, and no version answers for the times in between.
+
+Releases up to 0.5.0 keep `changed_at` through an expiry or a rollback, so only `current_since` counts. Their writes remove it,
+and their expiries begin another lineage than the one that it names.
 """
 
 from __future__ import annotations
@@ -49,15 +52,21 @@ def by_time(current: NamedObject, history: Sequence[PastVersion], at: float, now
 
 
 def current_since(record: NamedObject, at: float) -> NamedObject:
-    """Notes that a stored DataFrame has had these rows only since `at`, which is after its last write."""
+    """Notes that a stored DataFrame has had these rows since `at`."""
     if record.kind is not Kind.DATAFRAME or not record.paths:
         return record
-    return replace(record, origin=replace(origin_of(record.origin), current_since=at).text())
+    origin = replace(origin_of(record.origin), current_since=(record.lineage_id, at))
+    return replace(record, origin=origin.text())
+
+
+def dated(record: NamedObject, at: float) -> NamedObject:
+    """Like `current_since`, but keeps a time that is still valid, as after a compaction."""
+    return current_since(record, at) if _start_of(record) is None else record
 
 
 def _start_of(record: NamedObject) -> float | None:
-    origin = origin_of(record.origin)
-    return max(filter(None, (origin.changed_at, origin.current_since)), default=None)
+    since = origin_of(record.origin).current_since
+    return since[1] if since and since[0] == record.lineage_id else None
 
 
 def _text(at: float) -> str:

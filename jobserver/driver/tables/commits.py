@@ -30,6 +30,7 @@ from jobserver.driver.storage.live_version import LiveVersion, ObjectStorage, Pe
 from jobserver.driver.storage.origins import Origin, origin_of
 from jobserver.driver.storage.restoration import Restoration
 from jobserver.driver.storage.seals import Seals, refuse_if_killed
+from jobserver.driver.storage.timeline import dated
 from jobserver.driver.storage.versions import Versions
 from jobserver.driver.tables.identity import identity_of
 from jobserver.driver.threads.unkillable import UnkillableThreads
@@ -231,6 +232,7 @@ class Commits:
         )  # a rename removes the old name
         # Maintenance begins a lineage only when it deletes expired rows.
         record = renumbered(old, record, Operation.DELETE if rows_since else changes.operation, time.time())
+        record, *others = (dated(each, time.time()) for each in (record, *changes.put))
         live = self._storage.segments.open(record, written)
         # An overwrite that has read expired rows must not bring them back once they are in the history of a view.
         live.rows_since, made = None if changes.put else rows_since, [live]
@@ -239,9 +241,9 @@ class Commits:
             if (previous := self._versions.live(changed.name)) is not None:
                 previous.is_branch_tip = False
         try:
-            made += map(self._storage.segments.open, changes.put)
+            made += map(self._storage.segments.open, others)
             refuse_if_killed(record.name)
-            self.journal.commit(replace(changes, put=[record, *changes.put]))
+            self.journal.commit(replace(changes, put=[record, *others]))
         except BaseException:
             for each in made:
                 self._background.submit(partial(self._storage.discard, each))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -14,7 +13,6 @@ from checkpoint.records import DataSegment, Retention
 from jobserver.driver.storage import columns, retention
 from jobserver.driver.storage.integrity import Integrity
 from jobserver.driver.storage.live_version import PendingSegment, WrittenSegment
-from jobserver.driver.storage.timeline import current_since
 from jobserver.driver.storage.versions import Versions
 from jobserver.driver.tables.commits import (
     LOCK_TIMEOUT,
@@ -92,7 +90,7 @@ class Rewrites:
                 if each.segment.rows
             ]
             self._commits.publish(
-                with_nullable_columns(now if same_rows else current_since(now, time.time())),
+                with_nullable_columns(now),
                 segments,
                 list(rewritten.values()),
                 extends=same_rows,

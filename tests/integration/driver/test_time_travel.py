@@ -108,12 +108,21 @@ def test_the_level_query_reads_no_old_version(context, run):
     allowed = [old, "table past", "table global_temp.past", "describe detail t", "show tables dropped"]
     others = [f"select * from identifier('t') version as of {number}", "explain table past"]
     if version("pyspark") >= "4":
-        allowed.append(f"select * from t with (versionAsOf = {number})")
+        context.sql(
+            f"create or replace function old_id() returns int return ({old})",
+            "create or replace view called as select old_id() id",
+        )
+        allowed += [f"select * from t with (versionAsOf = {number})", "table called"]
     for text in allowed:
         rows(run(context.driver, text, None))
     for text in allowed + others:
         assert REFUSAL in message(run(context.driver, text, ("*",))), text
-    context.sql("drop view global_temp.past", "drop view past")
+    context.sql(
+        "drop view global_temp.past",
+        "drop view past",
+        "drop view if exists called",
+        "drop function if exists old_id",
+    )
 
 
 def test_details_and_dropped_tables_are_listed(context):

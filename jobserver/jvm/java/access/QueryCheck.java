@@ -137,7 +137,7 @@ public final class QueryCheck {
             boolean isAboutHistory = plan instanceof DriverCommand
                     ? ((DriverCommand) plan).command().equals("HISTORY")
                     : plan.productPrefix()
-                            .matches("DescribeDeltaHistory.*|RestoreTableStatement|(Vacuum|Optimize)TableCommand");
+                            .matches("DescribeDelta.*|RestoreTableStatement|(Vacuum|Optimize)TableCommand");
             QueryCheck.require(!isAboutHistory, "the history of tables");
             if (kind.equals("NameParameterizedQuery") || kind.equals("PosParameterizedQuery")) {
                 this.checkStatement((Product) CaseClasses.get(plan, "child")); // the other fields hold literals

@@ -25,6 +25,7 @@ import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.TableSpecBase;
 import org.apache.spark.sql.catalyst.util.CharVarcharUtils;
 import org.apache.spark.sql.connector.catalog.Identifier;
+import org.apache.spark.sql.connector.expressions.Transform;
 import org.apache.spark.sql.errors.QueryCompilationErrors$;
 import org.apache.spark.sql.execution.command.CreateDataSourceTableAsSelectCommand;
 import org.apache.spark.sql.execution.command.CreateDataSourceTableCommand;
@@ -112,13 +113,18 @@ public final class TableCreation extends TableEdit {
             return plan;
         }
         spec = ConstraintStatements.asProperty(spec);
-        String transforms = TableLayout.textOfTransforms(ScalaCollections.list(CaseClasses.get(plan, "partitioning")));
+        List<Transform> partitioning = ScalaCollections.list(CaseClasses.get(plan, "partitioning"));
+        String transforms = TableLayout.textOfTransforms(partitioning);
         if (transforms != null) { // Spark would refuse them
-            format = DefaultSource.NAME;
-            spec = (TableSpecBase) CaseClasses.with(
-                    spec,
-                    "properties",
-                    ScalaCollections.updated(spec.properties(), TableLayout.PARTITIONS, transforms));
+            Map<String, String> properties = new TreeMap<>(JavaConverters.mapAsJavaMap(spec.properties()));
+            Transform first = (Transform) partitioning.get(0);
+            if (first.name().equals("temp_cluster_by")) { // CLUSTER BY, from Delta Lake's parser
+                TableLayout.setClusters(properties, first.arguments());
+            } else {
+                format = DefaultSource.NAME;
+                properties.put(TableLayout.PARTITIONS, transforms);
+            }
+            spec = (TableSpecBase) CaseClasses.with(spec, "properties", ScalaCollections.scalaMap(properties));
             plan = (LogicalPlan) CaseClasses.with(plan, "partitioning", ScalaCollections.seq(new ArrayList<>()));
         }
         Object marked = CaseClasses.with(spec, "provider", Option.apply(format));

@@ -71,6 +71,14 @@ def test_the_frozen_origin_of_a_source_keeps_its_settings():
     )
 
 
+def test_the_frozen_origin_with_the_start_of_a_version_is_read_and_written_again():
+    text = (FOLDER / "dated_origin_1.json").read_text()
+    assert origin_of(text) == Origin(
+        changed_at=1799090000.5, current_since=("000000000001-000000000007", 1799090001.25)
+    )
+    assert origin_of(text).text() == text
+
+
 def test_the_frozen_origin_with_a_chosen_level_is_read_and_written_again():
     text = (FOLDER / "level_origin_1.json").read_text()
     assert origin_of(text) == Origin(changed_at=1799090000.5, level_chosen=True)

@@ -2,6 +2,7 @@
 
 import itertools
 import time
+from dataclasses import replace
 
 import pytest
 
@@ -46,6 +47,16 @@ def test_a_time_before_an_expiry_is_refused_even_without_the_retention_period(ta
     assert table.maintenance.expire(table.name, 400)
     table.parts.rewrites.set_retention(table.name, None, 10)
     assert [count_at(table, at) for at in (before, time.time())] == [None, 1]
+
+
+def test_no_time_is_answered_after_an_older_release_has_written_or_expired_rows(table):
+    table.append([500])
+    table.parts.rewrites.set_retention(table.name, Retention("at", 100), 10)
+    before = table.record
+    assert table.maintenance.expire(table.name, 400)
+    for origin in ('{"changed_at":1.0}', before.origin):  # an expiry by 0.5.0 keeps the origin
+        with pytest.raises(StatementRefused, match="Use a version"):
+            timeline.by_time(replace(table.record, origin=origin), [], time.time(), time.time())
 
 
 def test_a_reverted_version_does_not_answer_for_the_time_in_between(table):
