@@ -11,7 +11,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import org.apache.spark.sql.Dataset;
 import org.apache.spark.sql.catalyst.InternalRow;
 import org.apache.spark.sql.catalyst.expressions.BindReferences;
-import org.apache.spark.sql.catalyst.expressions.Expression;
+import org.apache.spark.sql.catalyst.expressions.UnsafeProjection;
 import org.apache.spark.sql.catalyst.expressions.package$;
 import org.apache.spark.sql.catalyst.optimizer.ReplaceExpressions$;
 import org.apache.spark.sql.catalyst.plans.logical.LocalRelation;
@@ -28,8 +28,8 @@ public final class InsertPlan {
     private static final int MAX_TYPE_LISTS = 256;
 
     private final SQLConf settings;
-    /** By the types of the values, the bound expressions of each projection. */
-    private final Map<StructType, List<List<Expression>>> projections = new ConcurrentHashMap<>();
+    /** By the types of the values, the projections. Preparing one takes longer than evaluating it for a few rows. */
+    private final Map<StructType, List<UnsafeProjection>> projections = new ConcurrentHashMap<>();
 
     public InsertPlan(Dataset statement) {
         this.settings =
@@ -52,14 +52,14 @@ public final class InsertPlan {
     public void learn(Dataset statement, String identity, String schema, String text, String args) {
         LogicalPlan plan = ReplaceExpressions$.MODULE$.apply(
                 ((InsertIntoDataSourceCommand) statement.queryExecution().analyzed()).query());
-        List<List<Expression>> steps = new ArrayList<>();
+        List<UnsafeProjection> steps = new ArrayList<>();
         for (; plan instanceof Project; plan = ((Project) plan).child()) {
             Project step = (Project) plan;
             steps.add(
                     0,
-                    ScalaCollections.list(BindReferences.bindReferences(
+                    SmallRows.projection(ScalaCollections.list(BindReferences.bindReferences(
                             ScalaCollections.seq(ScalaCollections.list(step.projectList())),
-                            package$.MODULE$.AttributeSeq(step.child().output()))));
+                            package$.MODULE$.AttributeSeq(step.child().output())))));
         }
         LocalRelation values = (LocalRelation) this.evaluate(text, args, false);
         StructType table = relationOf(statement).schema();
@@ -96,11 +96,11 @@ public final class InsertPlan {
 
     /** Spark's expressions reuse buffers, so only one thread may evaluate them. */
     synchronized SmallRows project(LocalRelation values) {
-        List<List<Expression>> steps = (List<List<Expression>>) this.projections.get(values.schema());
+        List<UnsafeProjection> steps = (List<UnsafeProjection>) this.projections.get(values.schema());
         List<InternalRow> rows = ScalaCollections.list(values.data());
         SmallRows result = null;
         for (int i = 0; steps != null && rows != null && i < steps.size(); i++) {
-            result = SmallRows.projected(rows, (List<Expression>) steps.get(i));
+            result = SmallRows.projected(rows, (UnsafeProjection) steps.get(i));
             rows = result == null ? null : result.rows;
         }
         return result;

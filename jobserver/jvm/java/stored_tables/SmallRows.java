@@ -42,7 +42,8 @@ public final class SmallRows {
                 ? frame.queryExecution().optimizedPlan()
                 : null;
         if (plan instanceof LocalRelation) {
-            return projected(ScalaCollections.list(((LocalRelation) plan).data()), columnsOf(plan.schema()));
+            return projected(
+                    ScalaCollections.list(((LocalRelation) plan).data()), projection(columnsOf(plan.schema())));
         }
         if (!(plan instanceof Project && ((Project) plan).child() instanceof OneRowRelation)) {
             return null;
@@ -53,7 +54,7 @@ public final class SmallRows {
                 return null;
             }
         }
-        return projected(Collections.singletonList(InternalRow.empty()), values);
+        return projected(Collections.singletonList(InternalRow.empty()), projection(values));
     }
 
     /** Reads a small Parquet file of this host in the calling thread. The DataFrame holds its rows. */
@@ -81,7 +82,7 @@ public final class SmallRows {
         Object[] whole = {InternalRow.empty(), SparkPath.fromPath(path), zero, size, new String[0], zero, size};
         scala.collection.Iterator found =
                 (scala.collection.Iterator) reader.apply(CaseClasses.create(PartitionedFile.class, whole));
-        UnsafeProjection copy = InterpretedUnsafeProjection.createProjection(ScalaCollections.seq(columnsOf(schema)));
+        UnsafeProjection copy = projection(columnsOf(schema));
         List<InternalRow> rows = new ArrayList<>();
         while (found.hasNext()) {
             rows.add(copy.apply((InternalRow) found.next()).copy());
@@ -90,12 +91,16 @@ public final class SmallRows {
                 session, (LogicalPlan) CaseClasses.with(Plans.noRows(schema), "data", ScalaCollections.seq(rows)));
     }
 
-    /** Evaluates bound expressions for each row. Null if there are no rows, or too many. */
-    static SmallRows projected(List<InternalRow> input, List<Expression> expressions) {
+    /** Evaluates bound expressions without generating code. Not thread-safe. */
+    static UnsafeProjection projection(List<Expression> expressions) {
+        return InterpretedUnsafeProjection.createProjection(ScalaCollections.seq(expressions));
+    }
+
+    /** Null if there are no rows, or too many. */
+    static SmallRows projected(List<InternalRow> input, UnsafeProjection projection) {
         if (input.isEmpty() || input.size() > MAX_ROWS) {
             return null;
         }
-        UnsafeProjection projection = InterpretedUnsafeProjection.createProjection(ScalaCollections.seq(expressions));
         SmallRows result = new SmallRows();
         for (int i = 0; i < input.size() && result.bytes <= MAX_BYTES; i++) {
             UnsafeRow row = projection.apply((InternalRow) input.get(i)).copy();
