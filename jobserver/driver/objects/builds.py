@@ -24,6 +24,7 @@ from jobserver.driver.storage.versions import BuildLock, Versions
 from jobserver.driver.tables.commits import WriteRefused, refuse_history, refuse_view
 from jobserver.driver.threads.jobthreads import being_killed, current
 from jobserver.driver.threads.unkillable import UnkillableThreads
+from jobserver.model.constraints import Constraints, constraints_in
 
 
 class Builds:
@@ -133,6 +134,7 @@ class Builds:
             self.admit(builds)
             for name in builds:
                 _refuse_derived(self._versions.stored.get(name))
+                _refuse_constrained(self._versions.stored.get(name))
                 refuse_history(name, self._versions.stored)
             for name, build in builds.items():
                 made.append(self._made(name, build, options[name], recipe))
@@ -230,6 +232,15 @@ def _refuse_derived(record: NamedObject | None) -> None:
     if record is not None and record.definition is not None:
         raise WriteRefused(
             f"{record.name} is a {record.definition.kind} and cannot be replaced; drop it first"
+        )
+
+
+def _refuse_constrained(record: NamedObject | None) -> None:
+    """An update keeps the description, but checks no rows. UNDROP of a streaming table leaves a DataFrame with constraints."""
+    if record is not None and record.table and constraints_in(record.table.description) != Constraints():
+        raise WriteRefused(
+            f"{record.name} cannot be replaced, because it has CHECK or NOT NULL constraints; "
+            "use INSERT OVERWRITE, or drop them first"
         )
 
 

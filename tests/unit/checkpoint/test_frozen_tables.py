@@ -9,6 +9,7 @@ from checkpoint.records import RowNumbers, line_of
 from checkpoint.streams.row_numbers import Offset, position_of
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.catalog.entries import entry
+from jobserver.model.constraints import Check, Constraints, constraints_in
 from tests.frozen import FOLDER
 
 SECRET = b"frozen"
@@ -80,3 +81,10 @@ def test_a_description_has_the_identity_and_the_partitions_of_its_table():
     found = json.loads(entry(replace(old, table=replace(old.table, description=description)), None))
     assert (found["identity"], found["partitions"]) == ("0b0e6a52-3c1d-4f6e-9a57-8d2f41c7b9e3", ["day"])
     assert json.loads(entry(old, None))["identity"].startswith("job")
+
+
+def test_a_description_has_the_constraints_of_its_table():
+    old, description = sample().objects[TABLE], (FOLDER / "table_description_3.json").read_text()
+    checks = (Check("positive", "V > 0"), Check("early day", "day between 0 and 8"))
+    assert constraints_in(description) == Constraints(checks, (("id",),))
+    assert manifest.format_of(line_of(replace(old, table=replace(old.table, description=description)))) == 7

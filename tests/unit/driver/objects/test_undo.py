@@ -259,6 +259,20 @@ def test_a_stream_fills_a_renamed_column_again_when_its_drop_is_undone(table):
     assert current_names(table.record, ["at", "n"]) == ["time", "n"]
 
 
+@pytest.mark.parametrize(
+    "description", ['{"checks":[{"condition":"n > 0","name":"c"}]}', '{"notNull":[["n"]]}']
+)
+def test_an_update_cannot_evade_the_constraints_that_an_undrop_brings_back(table, description):
+    details = TableDetails("default", description)  # those of a streaming table have no creator
+    table.parts.tables.alter("events", lambda _, old: Alteration(old.schema, details, None, {}))
+    table.drop()
+    table.undo.undrop("events")
+    version = table.record.version
+    with pytest.raises(WriteRefused, match="constraints"):
+        table.update([-1])
+    assert table.record.version == version
+
+
 def test_a_repeated_vacuum_still_reports_a_reader_of_files_under_a_former_name(table):
     reader = AttemptRef("reader", 1)
     table.registry.hold(table.record.version, reader)
