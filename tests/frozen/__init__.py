@@ -42,6 +42,7 @@ A checkpoint with the aggregation states of materialized views is in `views_1.ta
 A manifest of format 6, with a renamed table, its history and a materialized view, is in `manifest_tables_1.json`.
 One with a view that keeps the contribution of expired rows is in `manifest_view_history_1.json`.
 The description of a table with an identity, NOT NULL constraints and partition columns is in `table_description_2.json`.
+One with CHECK constraints is in `table_description_3.json`.
 A manifest of format 7 with the versions of applications is in `manifest_transactions_1.json`.
 One with the version since which a lineage has not branched is in `manifest_linear_1.json`.
 The offset of a stream that reads that table is in `table_offset_1.json`.
