@@ -456,3 +456,12 @@ def test_a_context_without_the_setting_keeps_making_file_tables(context):
     )
     context.sql("create table asked (a int, b int) using jobserver partitioned by (b)")
     assert [described(context, name, "Provider") for name in ("old", "asked")] == ["parquet", "jobserver"]
+
+
+def test_the_definition_of_a_clustered_table_creates_it_again(context):
+    context.sql(
+        """create table grouped (a int, b int) tblproperties ('clusteringColumns' = '[["b"],["a"]]')"""
+    )
+    ((text,),) = context.sql("show create table grouped")
+    context.sql("drop table grouped", text)
+    assert context.sql("show create table grouped") == [[text]]
