@@ -1,9 +1,12 @@
 """The cost of two CHECK constraints for small inserts and for accelerated queries whose results are stored.
 
-Each statement alternates between a table with the constraints and an equal table without them, after a warm-up.
+Each statement runs on a table with the constraints and on an equal table without them, after a warm-up. The order is random,
+because periodic work of the driver would always delay the same table in a fixed pattern.
 """
 
 from __future__ import annotations
+
+from random import Random
 
 from benchmarks.cluster import Refused, cluster
 from benchmarks.dashboard_sides import ACCELERATED, CONTEXT, OverRest
@@ -43,7 +46,7 @@ def run(effort: Effort) -> Section:
 
         def alternate(name: str, statements: list[str], warm_up: int) -> None:
             for turn, text in enumerate(statements):
-                for side in SIDES if turn % 2 else SIDES[::-1]:
+                for side in Random(turn).sample(SIDES, 2):
                     (response,) = rest.run([text.replace(name, f"{name}_{side}", 1)])
                     if name in queries and response.engine != ACCELERATED:
                         raise Refused(f"this statement was not accelerated: {response.text}")
