@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 
 from checkpoint import layout
 from checkpoint.files import inflated
-from checkpoint.records import Entry, NamedObject, OpenTableFile, StoredLine, has_write_rules
+from checkpoint.records import Entry, NamedObject, OpenTableFile, StoredLine, has_unlisted_files
 
 MAX_VERSIONS = 10
 """The most entries for one name."""
@@ -55,8 +55,8 @@ class PastVersion:
 
     @property
     def prevents_rollback(self) -> bool:
-        """Whether the entry needs manifest format 7. Release 0.5.0 would undrop a table without its partitions or checks."""
-        return self.has_table_file or has_write_rules(self.entry.line)
+        """Whether the entry needs manifest format 7. Release 0.5.0 would undrop a table without its checksums or write rules."""
+        return self.has_table_file or has_unlisted_files(self.entry.line)
 
     @property
     def line(self) -> str:

@@ -40,7 +40,13 @@ _UNLISTED = b',"unlisted":true}'
 """Marks the JSON line of an object with a segment whose files only its index lists."""
 _TABLE_FILE = b'","with_file":"'
 """Marks the JSON line of an object with a table file."""
-_WRITE_RULES = (rb"\"jobserver.partitionedBy\":", rb"\"checks\":[", rb"\"checks\": [")
+_WRITE_RULES = (
+    rb"\"jobserver.partitionedBy\":",
+    rb"\"partitions\":[\"",
+    rb"\"partitions\": [\"",
+    rb"\"checks\":[",
+    rb"\"checks\": [",
+)
 """Mark the JSON line of a table with partitions or CHECK constraints, as the JVM or Python writes it. Release 0.5.0 would replace
 all rows in a dynamic overwrite, and store rows that violate a constraint.
 """
@@ -543,12 +549,7 @@ def has_table_data(lines: bytes) -> bool:
 
 def has_unlisted_files(lines: bytes) -> bool:
     """Whether any object in these lines needs manifest format 7: it has unlisted files, a table file or write rules."""
-    return _UNLISTED in lines or _TABLE_FILE in lines or has_write_rules(lines)
-
-
-def has_write_rules(lines: bytes) -> bool:
-    """Whether any table in these lines has partitions, CHECK constraints or the versions of applications."""
-    return any(mark in lines for mark in (*_WRITE_RULES, _TRANSACTIONS))
+    return any(mark in lines for mark in (_UNLISTED, _TABLE_FILE, *_WRITE_RULES, _TRANSACTIONS))
 
 
 def text_of(data: bytes | None) -> str | None:

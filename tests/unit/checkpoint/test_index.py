@@ -91,6 +91,8 @@ def test_only_a_segment_without_a_list_of_files_needs_format_7(count, revision, 
     for record, number in ((whole, 4), (appended, needed)):
         assert Records({"t": line_of(record)})["t"] == record
         assert manifest.format_of(line_of(record)) == number
+        past = history.PastVersion("t", "1", "DROP", 0, "t", history.packed(line_of(record)))
+        assert past.prevents_rollback is (number == 7)
 
 
 @pytest.mark.parametrize(("layout", "needed"), [(Layout(clusters=("a",)), 6), (Layout((("days", "at"),)), 7)])
@@ -105,9 +107,12 @@ def test_a_partitioned_table_needs_format_7(layout, needed):
         ('{"checks":[{"condition":"a > 0","name":"c"}]}', 7),
         (Layout(clusters=("a",)).description('{"checks":[{"condition":"a > 0","name":"c"}]}'), 7),
         ('{"properties":{"checks":"[]"}}', 6),
+        ('{"partitions":["day"]}', 7),
+        (Layout().description('{"partitions":["day"]}'), 7),
+        ('{"partitions":[],"properties":{"partitions":"[\\"day\\"]"}}', 6),
     ],
 )
-def test_a_table_with_check_constraints_needs_format_7(description, needed):
+def test_a_table_with_checks_or_partition_columns_needs_format_7(description, needed):
     record = replace(stored_at_once(1), table=TableDetails("default", description, "job"))
     assert manifest.format_of(line_of(record)) == needed
 
