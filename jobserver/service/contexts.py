@@ -97,7 +97,7 @@ class Contexts:
         self._registry = registry
         self._coordination = coordination
         self._owners = owners
-        self._defaults = defaults
+        self._defaults = {STORED_PARTITIONS: True, **defaults}
         self._creation_timeout = creation_timeout
         self._deletion_timeout = deletion_timeout
         self._check = check
@@ -236,7 +236,7 @@ class Contexts:
         return after
 
     def _record(self, name: str, settings: Mapping[str, Any], *, adhoc: bool) -> ContextRecord:
-        settings = for_storage({STORED_PARTITIONS: True, **self._defaults}, settings)
+        settings = for_storage(self._defaults, settings)
         self._check(settings)
         context = ContextRecord(
             id=self._new_id(),

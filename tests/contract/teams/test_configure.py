@@ -30,6 +30,12 @@ async def test_settings_are_set_and_unset_through_any_server(world):
     assert await world.first.ok("ann", "GET", SETTINGS) == before
 
 
+async def test_unsetting_stored_partitions_restores_the_default_of_a_new_context(world):
+    for value, stored in ((False, "false"), (None, "true")):
+        await world.first.ok("ann", "PATCH", SHOP, {"stored-partitions": value})
+        assert (await world.first.ok("ann", "GET", SETTINGS))["stored-partitions"] == stored
+
+
 async def test_a_change_is_validated_and_authorized_like_a_creation(world):
     ask, driver = world.first, world.cluster.driver()
     ask.service.contexts._rules = SettingRules(["spark.master"], {"spark.driver.memory": "8g"})
