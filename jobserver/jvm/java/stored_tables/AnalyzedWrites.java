@@ -1,7 +1,6 @@
 /* The analyzer rule that adjusts writes after Spark has resolved them, and before it checks them. */
 package jobserver;
 
-import java.util.ArrayList;
 import java.util.List;
 import org.apache.spark.sql.catalyst.analysis.RewriteMergeIntoTable$;
 import org.apache.spark.sql.catalyst.expressions.Alias;

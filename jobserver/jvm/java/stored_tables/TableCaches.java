@@ -5,7 +5,6 @@
  */
 package jobserver;
 
-import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import org.apache.spark.sql.SparkSession;
