@@ -44,16 +44,17 @@ class Backups:
     errors: list[str] = field(default_factory=list)
 
     @contextmanager
-    def running(self, *, may_fail: bool = False) -> Iterator[None]:
+    def running(self) -> Iterator[None]:
         """Starts a backup before the block, and waits for it after the block.
 
-        A backup `may_fail` with an error if the block kills what it reads. The next one must then succeed.
+        If the block kills a dependency, the backup may fail with an error that names it. The next one must then succeed.
         """
+        begun = time.monotonic()
         with ThreadPoolExecutor(1) as pool:
             backup = pool.submit(self._create)
             yield
             error = backup.result()
-        if error and may_fail and "Traceback" not in error:
+        if "Traceback" not in error and self.site.kills.excuse(error, begun, time.monotonic()):
             error = self._create()
         self.errors += [error] * bool(error)
 

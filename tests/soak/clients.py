@@ -137,7 +137,7 @@ class Clients:
         history, (runs, stored) = self.history, self._settled(database)
         self.context.updates += [one for one in history if one.kind == "update"]
         checks = [
-            checker.answers(self._kills.others(history), self.excused),
+            checker.answers(self._kills.others(history, ("spark", "query", *rows.QUERIES)), self.excused),
             rows.appends([one for one in history if one.kind == rows.APPEND], stored["appended"]),
             rows.freshness(history, stored["appended"]),
             rows.view(stored["view"], stored["definition"], stored["appended"]),

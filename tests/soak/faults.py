@@ -20,6 +20,7 @@ from jobserver.drills.play import unknown_on_error
 from jobserver.faults.outage import frozen
 from jobserver.local.processes import end_children
 from jobserver.model.drills import Check, Verdict
+from tests.soak import kills
 from tests.soak.backups import Backups
 from tests.soak.clients import Clients
 from tests.soak.rotation import Rotation
@@ -28,7 +29,7 @@ from tests.soak.story.team import Team
 OF_OWNER = ("kill-server", "kill-both", "freeze-server", "freeze-both")
 OTHERS = ("kill-standby", "switchover", "cut-servers", "kill-zookeeper")
 OF_DRIVER = "kill-driver"
-KILLS = ("kill-database", "kill-store")
+KILLS = (kills.DATABASE, kills.STORE)
 OF_DEPENDENCY = (*KILLS, "freeze-database", "freeze-store")
 """The test injects these itself, because the servers' user may not signal those processes."""
 FIRST = (OF_DRIVER, *OF_DEPENDENCY)
@@ -88,10 +89,10 @@ class Faults:
 
     def checks(self) -> list[Check]:
         """The checks of all recoveries, and of the use of hot standbys."""
-        none = ["no fault was injected"] * (not self._injected)
+        missing = [f"{name} was not injected" for name in FIRST[self._injected :]]
         hot = f"hot standbys took over after {self._hot_takeovers} of {self._injected} faults"
         return [
-            *(self.failed or [judged("faults", f"recovered from {self._injected} faults", none)]),
+            *(self.failed or [judged("faults", f"recovered from {self._injected} faults", [], missing)]),
             judged("hot standbys", hot, [hot] * (not self._hot_takeovers)),
         ]
 
@@ -102,7 +103,7 @@ class Faults:
         checks = nemesis.checks
         with unknown_on_error("recovery", checks):
             self._prepare(name, nemesis)
-            with self.backups.running(may_fail=name in KILLS):
+            with self.backups.running():
                 time.sleep(self.random.uniform(0.0, MAX_DELAY))
                 start_event()
                 time.sleep(self.random.uniform(0.0, MAX_EVENT_DELAY))
@@ -141,11 +142,11 @@ class Faults:
     @contextmanager
     def _outage(self, name: str) -> Iterator[None]:
         site = self.backups.site
-        if name == "kill-store":
-            with site.without_dependency(), site.hadoop.killed():
+        if name == kills.STORE:
+            with site.without_dependency(name), site.hadoop.killed():
                 yield
-        elif name == "kill-database":
-            with site.without_dependency():
+        elif name == kills.DATABASE:
+            with site.without_dependency(name):
                 end_children([site.database.child], grace=0)
                 yield
                 site.restart_database()

@@ -113,13 +113,15 @@ class Site(ClusterOfUsers):
         return json.loads(done.stdout)
 
     @contextlib.contextmanager
-    def without_dependency(self) -> Iterator[None]:
+    def without_dependency(self, kind: str) -> Iterator[None]:
         """The block kills a dependency and restarts it."""
         with self.reachable:
             begun = time.monotonic()
-            self.kills.periods.append((begun, math.inf))
-            yield
-            self.kills.periods[-1] = begun, time.monotonic()
+            self.kills.periods.append((kind, begun, math.inf))
+            try:
+                yield
+            finally:
+                self.kills.periods[-1] = kind, begun, time.monotonic()
 
     def hand_over(self) -> None:
         """Gives the service user the cluster's files before the first server starts."""

@@ -15,12 +15,14 @@ _MAGIC = b"PAR1"
 
 
 def check(files: FileStore, erased: Collection[str], remaining: str) -> Check:
-    """No Parquet file may have an `erased` user in any column. The user `remaining` shows that the search works."""
+    """No Parquet file or index may have an `erased` user. The user `remaining` shows that the search works."""
     texts = dict(_contents(files))
     failed = [f"{path} has {user}" for path, text in texts.items() for user in erased if repr(user) in text]
     unknown = ["no user was erased"] * (not erased)
     unknown += [f"no file has {remaining}"] * (not any(repr(remaining) in text for text in texts.values()))
-    return judged("erased users", f"none of {len(erased)} is in {len(texts)} Parquet files", failed, unknown)
+    return judged(
+        "erased users", f"none of {len(erased)} is in {len(texts)} Parquet files and indexes", failed, unknown
+    )
 
 
 def _contents(files: FileStore) -> Iterator[tuple[str, str]]:
@@ -28,3 +30,5 @@ def _contents(files: FileStore) -> Iterator[tuple[str, str]]:
     for path in paths:
         if path.endswith(".parquet") and (data := files.read(path)).endswith(_MAGIC):
             yield path, repr(pyarrow.parquet.ParquetFile(pyarrow.BufferReader(data)).read().to_pydict())
+        elif "/_index-" in path:
+            yield path, files.read(path).decode(errors="replace").replace('"', "'")

@@ -282,8 +282,8 @@ class Team:
         self._site.client(readers.USER).ask("PUT", grant)
         other = self._login(MEMBERS[STEADY_TEAM])
         for statement in (
-            f"create or replace table pages as table {CONTEXT}.default.pages",
-            f"select team, day, count(*), sum(amount) from {CONTEXT}.default.requests join pages using (path) group by all",
+            f"create or replace table pages as table `{CONTEXT}`.default.pages",
+            f"select team, day, count(*), sum(amount) from `{CONTEXT}`.default.requests join pages using (path) group by all",
         ):
             job = other.run(Work(sql=statement, context="steady"), seconds=PATIENCE)
             assert job.status == "FINISHED", f"{statement}: {job.error}"

@@ -8,7 +8,7 @@ import pytest
 from checkpoint.stores.local import LocalFiles
 from jobserver.drills.checker import Operation
 from jobserver.model.drills import Verdict
-from tests.soak.kills import Kills
+from tests.soak.kills import DATABASE, STORE, Kills
 from tests.soak.story import erasure, oracle
 from tests.soak.story.team import MERGE
 from tests.soak.story.visitors import PROBE, Visit
@@ -86,13 +86,26 @@ def test_an_erased_user_is_found_in_any_column_of_any_parquet_file(tmp_path, era
     assert erasure.check(LocalFiles(tmp_path), erased, remaining).verdict is verdict
 
 
+def test_an_erased_user_is_found_in_an_index(tmp_path):
+    (tmp_path / "context").mkdir()
+    (tmp_path / "context" / "_index-1-0").write_text('{"bounds":{"visitor":["user0","user9",0,0]}}')
+    assert erasure.check(LocalFiles(tmp_path), ["user0"], "user9").verdict is Verdict.FAILED
+
+
 @pytest.mark.parametrize(
-    ("error", "begun", "is_excused"),
+    ("kind", "error", "begun", "is_excused"),
     [
-        ("no response from HDFS", 19, True),
-        ("no response from HDFS", 21, False),
-        ("division by zero", 19, False),
+        (STORE, "no response from HDFS", 19, True),
+        (STORE, "no response from HDFS", 21, False),
+        (STORE, "division by zero in hdfs://host/file", 19, False),
+        (STORE, "a file in HDFS has a wrong checksum", 19, False),
+        (DATABASE, "no response from HDFS", 19, False),
+        (DATABASE, "the database is unavailable", 19, True),
     ],
 )
-def test_a_killed_dependency_excuses_only_errors_that_name_it_during_its_outage(error, begun, is_excused):
-    assert Kills([(10, 20)]).excuse(error, begun, 30) is is_excused
+def test_a_killed_dependency_excuses_only_errors_that_name_it_during_its_outage(
+    kind, error, begun, is_excused
+):
+    kills = Kills([(kind, 10, 20)])
+    assert kills.excuse(error, begun, 30) is is_excused
+    assert kills.excuse(error, begun, 30, is_query=True) is (is_excused and kind == STORE)
