@@ -74,6 +74,7 @@ def test_a_domain_keeps_its_user_its_tables_and_its_grants(users, before, today)
                 assert str(release.home) in " ".join(driver.cmdline())
                 at_least = len(inserted)
                 assert rows(bob, "table total")[0][0] >= at_least
+                assert rows(ann, "table salaries") == [[7]]
                 with pytest.raises((Refused, AssertionError), match="salaries"):
                     rows(bob, "table salaries")
         assert sorted(rows(ann, "table orders")) == [[number] for number in inserted]
@@ -81,7 +82,7 @@ def test_a_domain_keeps_its_user_its_tables_and_its_grants(users, before, today)
 
 
 def rows(client, statement):
-    job = client.run(Work(sql=statement, context="shop"), seconds=READY)
+    job = client.run(Work(sql=statement, context="shop", parameters={"limit": "all"}), seconds=READY)
     assert job.status == "FINISHED", job
     return job.value["rows"]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -45,6 +46,7 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
 
         rollout.sql("create table payments (id int)")
         rollout.sql("create table days (id int, day int) partitioned by (day)")
+        rollout.sql("create table hashes as select id, sha2(string(id), 256) as hash from range(50000)")
         old_version = store_history(rollout)
         entries: list[int] = []
 
@@ -79,6 +81,9 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
             data["new_"] = program("read", "new_")
             check("the new driver")
             wait_for_replica(rollout)
+            assert wait_until(partial(has_index, rollout), READY, 1.0), (
+                "the large table `hashes` gets an index"
+            )
 
             before.run("checkpoint", "verify", "--config", rollout.settings[0])
             rollout.push(before, before.version)
@@ -86,6 +91,8 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
             rollout.replace_driver(before)
             check("the old driver")
             assert ids_in(rollout, CHANGED) == CHANGED
+            rollout.sql("delete from hashes where id < 1000")
+            assert rows(rollout, "select min(id), count(distinct hash) from hashes") == [[1000, 49000]]
             rollout.sql(f"restore table prices to version as of {old_version}")
             assert ids_in(rollout, ["prices", "offers"]) == {"prices": [0, 1, 2], "offers": [5]}
             assert rows(rollout, "select sum(n) from daily") == [[len(live.expected)]]
@@ -132,6 +139,10 @@ def check_events(rollout: Rollout, count: int) -> None:
 def check_views(rollout: Rollout) -> None:
     for name, query in VIEWS.items():
         assert rows(rollout, f"table {name}") == rows(rollout, query), name
+
+
+def has_index(rollout: Rollout) -> bool:
+    return any("hashes" in path.parts for path in rollout.folder.rglob("_index-*"))
 
 
 def wait_for_replica(rollout: Rollout) -> None:
