@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import shutil
+import threading
 import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -92,24 +97,36 @@ def test_health_names_kerberos_while_only_spark_has_lost_its_credentials(
         assert [live.driver(context) for context in contexts] == drivers
 
 
+@contextmanager
+def regular_kinit(hadoop: SecureHadoop, cache: Path) -> Iterator[None]:
+    """Renews the ticket as a cron job would, also while a slow start takes longer than the ticket lasts."""
+    stop, kinit = threading.Event(), partial(hadoop.kdc.kinit, PRINCIPAL, hadoop.keytab, cache)
+
+    def renew() -> None:
+        while not stop.wait(hadoop.lifetimes.ticket / 4):
+            kinit()
+
+    kinit()
+    with ThreadPoolExecutor(1) as pool:
+        renewing = pool.submit(renew)
+        try:
+            yield
+        finally:
+            stop.set()
+        renewing.result()
+
+
 def test_with_regular_kinit_contexts_outlive_their_tokens_and_tickets(
     hadoop: SecureHadoop, tmp_path: Path
 ) -> None:
     cache = tmp_path / "cache"
-
-    def kinit() -> None:
-        hadoop.kdc.kinit(PRINCIPAL, hadoop.keytab, cache)
-
-    kinit()
-    with job_servers(hadoop, tmp_path, environment=hadoop.ticket_cache(cache), **TICKET_CACHE) as live:
-        contexts = []
-        for name, settings in (("service", {}), ("proxied", PROXIED)):
-            kinit()
-            contexts.append(live.context(name, **settings))
-        updates = Updates(live, contexts)
+    with (
+        regular_kinit(hadoop, cache),
+        job_servers(hadoop, tmp_path, environment=hadoop.ticket_cache(cache), **TICKET_CACHE) as live,
+    ):
+        updates = Updates(live, [live.context("service"), live.context("proxied", **PROXIED)])
         end = time.monotonic() + hadoop.lifetimes.ticket + CLOCK_SKEW + hadoop.lifetimes.token
         while time.monotonic() < end:
-            kinit()
             time.sleep(PAUSE)
             updates.append()
         updates.verify()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from subprocess import CalledProcessError
 from typing import Any
 
 import pytest
@@ -80,7 +81,12 @@ def test_a_team_works_in_its_store_and_is_refused_everywhere_else(
     users, hadoop, cluster, tmp_path: Path
 ) -> None:
     def names(folder: str) -> list[str]:
-        listing = hadoop.webhdfs("GET", f"{STORE}/domain.sales/{folder}", "op=LISTSTATUS")
+        try:
+            listing = hadoop.webhdfs("GET", f"{STORE}/domain.sales/{folder}", "op=LISTSTATUS")
+        except CalledProcessError as error:
+            if "error: 404" in error.stderr:  # the cleanup may remove the folder at any time
+                return []
+            raise
         return [one["pathSuffix"] for one in listing["FileStatuses"]["FileStatus"]]
 
     admin, sales = clusters.As(cluster), Team(client_of(cluster, "sales"), "sales", tmp_path)
@@ -107,7 +113,7 @@ def test_a_team_works_in_its_store_and_is_refused_everywhere_else(
     assert {"objects", "warehouse", "streaming"} <= set(names(folder))
     sales.client.delete_context("sales", purge=True)
     admin.eventually(
-        lambda: folder in names("") and {"objects", "warehouse", "streaming"} & set(names(folder)),
+        lambda: {"objects", "warehouse", "streaming"} & set(names(folder)),
         lambda left: not left,
         180,
     )
