@@ -12,7 +12,7 @@ import pytest
 from jobserver.client import Credentials, JobClient, Refused, Work
 from jobserver.local.processes import start
 from tests.deployment.releases import READY, SLOW, Release
-from tests.isolation.cluster import ADMIN, MEMBERS, PASSWORD, As, ClusterOfUsers, fill_caches
+from tests.isolation.cluster import MEMBERS, PASSWORD, As, ClusterOfUsers, fill_caches
 from tests.isolation.conftest import users  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.usefixtures("python")
@@ -69,7 +69,7 @@ def test_a_domain_keeps_its_user_its_tables_and_its_grants(users, before, today)
                 for server in list(cluster.servers):
                     cluster.restart(server)
                 assert cluster.command("switchover", "shop", "--grace", "2m").returncode == 0
-                driver = psutil.Process(cluster.client(ADMIN).read("/contexts/shop")["driver"]["pid"])
+                driver = psutil.Process(As(cluster).driver("shop").pid)
                 assert driver.username() == users.name("sales")
                 assert str(release.home) in " ".join(driver.cmdline())
                 at_least = len(inserted)

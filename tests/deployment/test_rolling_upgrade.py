@@ -74,7 +74,7 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
                 check("servers of both releases")
             check("new servers with the old driver")
             rollout.replace_driver(today)
-            assert rows(rollout, f"select id from prices version as of {old_version}") == [[0], [1], [2]]
+            assert rows(rollout, f"select id from fares version as of {old_version}") == [[0], [1], [2]]
             rollout.sql("undrop table offers")
             change_tables(rollout)
             program("store", "new_")
@@ -93,8 +93,8 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
             assert ids_in(rollout, CHANGED) == CHANGED
             rollout.sql("delete from hashes where id < 1000")
             assert rows(rollout, "select min(id), count(distinct hash) from hashes") == [[1000, 49000]]
-            rollout.sql(f"restore table prices to version as of {old_version}")
-            assert ids_in(rollout, ["prices", "offers"]) == {"prices": [0, 1, 2], "offers": [5]}
+            rollout.sql(f"restore table fares to version as of {old_version}")
+            assert ids_in(rollout, ["fares", "offers"]) == {"fares": [0, 1, 2], "offers": [5]}
             assert rows(rollout, "select sum(n) from daily") == [[len(live.expected)]]
             wait_for_replica(rollout)
             before.run("backup", "create", rollout.folder / "later", "--config", rollout.settings[0])
@@ -103,7 +103,7 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
         check_events(rollout, files.count)
         assert wait_until(lambda: ids_in(rollout, ["clicks"]) == {"clicks": live.expected}, READY, 1.0)
         assert ids_in(rollout, backed_up) == backed_up
-        assert ids_in(rollout, ["days", "prices"]) == {"days": [0], "prices": [0]}
+        assert ids_in(rollout, ["days", "fares"]) == {"days": [0], "fares": [0]}
         check_views(rollout)
         assert program("objects", *data[""]["objects"]) == data[""]["objects"]
 
@@ -121,12 +121,12 @@ def create_streaming_table(rollout: Rollout, folder: Path) -> None:
 
 
 def store_history(rollout: Rollout) -> int:
-    """Deletes rows of `prices`, and drops `offers`. Returns the version that has all prices."""
-    rollout.sql("create table prices as select id from range(3)")
-    rollout.sql("delete from prices where id > 0")
+    """Deletes rows of `fares`, and drops `offers`. Returns the version that has all fares."""
+    rollout.sql("create table fares as select id from range(3)")
+    rollout.sql("delete from fares where id > 0")
     rollout.sql("create table offers as select 5 as id")
     rollout.sql("drop table offers")
-    return rollout.sql("describe history prices").value["rows"][1][0]
+    return rollout.sql("describe history fares").value["rows"][1][0]
 
 
 def check_events(rollout: Rollout, count: int) -> None:
