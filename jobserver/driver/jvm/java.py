@@ -39,6 +39,13 @@ _OPENED = (
     "java.security.jgss/sun.security.krb5",
 )
 """The packages for `--add-opens`, as in Spark's JavaModuleOptions. We omit Java's vector module, which small runtimes lack."""
+_SPARK_OPTIONS = (
+    "--enable-native-access=ALL-UNNAMED",
+    "--sun-misc-unsafe-memory-access=allow",  # on Java 25, Arrow fails without it
+    "-Dio.netty.tryReflectionSetAccessible=true",
+    "-Djdk.reflect.useDirectMethodHandle=false",
+)
+"""Further options of JavaModuleOptions. An older Java ignores those that it does not know."""
 
 _HADOOP = ("HADOOP_CONF_DIR", "YARN_CONF_DIR", "SPARK_DIST_CLASSPATH")
 """The variables whose paths Spark's launcher appends to the class path."""
@@ -158,10 +165,9 @@ def command(
         *archive,
         "-XX:+IgnoreUnrecognizedVMOptions",
         *(f"--add-opens={package}=ALL-UNNAMED" for package in _OPENED),
-        "-Djdk.reflect.useDirectMethodHandle=false",
+        *_SPARK_OPTIONS,
         # Use the driver's folder for temporary files, so that they are removed with it even if the JVM is killed.
         f"-Djava.io.tmpdir={properties.parent}",
-        "-Dio.netty.tryReflectionSetAccessible=true",
         # Otherwise a thread can flush the log line of another one, which then appears in the log of the wrong job.
         "-Dlog4j2.enable.direct.encoders=false",
         *java.kerberos,

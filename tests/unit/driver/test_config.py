@@ -1,6 +1,8 @@
 """The driver's configuration, its Spark settings and the JVM's command line."""
 
+import re
 import sys
+import zipfile
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -16,6 +18,7 @@ from jobserver.driver.config import (
     spark_settings,
 )
 from jobserver.driver.jvm.java import Java, archive_key, command, environment, find_java
+from jobserver.jars.locations import spark_jars
 from jobserver.model.contexts.launch_spec import heap_bytes
 
 NEEDED = {"driver_id": "d", "secret": "s", "dir": "/tmp/d", "cluster": "c", "cluster_secret": "cs"}
@@ -107,6 +110,17 @@ def test_no_setting_shows_on_the_command_line(tmp_path):
     assert line[0] == "/java/bin/java"
     assert line.index("-XX:SharedArchiveFile=a") < line.index("-cp")
     assert line[-1] == "pyspark-shell"
+
+
+def test_the_jvm_gets_the_module_options_of_sparks_launcher(tmp_path):
+    with zipfile.ZipFile(next(spark_jars().glob("spark-launcher_*.jar"))) as jar:
+        constants = jar.read("org/apache/spark/launcher/JavaModuleOptions.class").decode("latin-1")
+    expected = set(re.findall(r"--[\w-]+=[\w./=-]+", constants)) - {"--add-modules=jdk.incubator.vector"}
+    line = command(
+        Java(Path("/java/bin/java"), Path("/java"), Path("/spark")), parse(NEEDED), (), tmp_path / "p"
+    )
+    assert expected
+    assert expected <= set(line)
 
 
 def test_a_driver_gets_our_jar_and_its_main_class_but_an_application_does_not(tmp_path):

@@ -84,6 +84,9 @@ def test_a_java_that_is_too_new_for_spark_is_the_last_choice(tmp_path, monkeypat
     java_in(tmp_path / "java-runtime", "17.0.1")
     assert find_java(environ=environ).version == expected
     assert find_java(system, environ).command == system
+    later = java_in(tmp_path / "later", "17.0.1")
+    found = find_java(environ={"PATH": f"{system.parent}:{later.parent}"})
+    assert found.command == (later if expected == 17 else system)
 
 
 def test_sparks_jars_hold_zookeeper_and_ivy():
