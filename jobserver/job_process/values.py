@@ -13,15 +13,16 @@ import importlib.util
 import io
 import json
 import mmap
+import opcode
 import os
 import pickle
 import re
 import struct
 import sys
+import types
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from types import ModuleType
 from typing import IO, Any
 
 import cloudpickle
@@ -44,6 +45,11 @@ _FEW_VALUES = 16
 """A running job evicts outdated values when its cache reaches 2 * n + this many entries. The last eviction left n entries."""
 _PREVIOUS_PACKAGE = "jobserver.driver.job_process."
 """The name of this package in version 0.1.0. Old pickles may contain this name, for example for a `Killed` exception."""
+_FIRST_INSTRUCTIONS = {
+    opcode.opmap[name]
+    for name in ("RESUME", "MAKE_CELL", "COPY_FREE_VARS", "RETURN_GENERATOR", "EXTENDED_ARG")
+}
+"""All bytecode of this Python version begins with one of these."""
 
 Source = list[str]
 """An upload: its digest, its type, and for a single .py file the name of its module."""
@@ -116,6 +122,8 @@ class _Unpickler(CompatibleUnpickler):
         self._find = find
 
     def find_class(self, module_name: str, global_name: str) -> Any:
+        if (module_name, global_name) == ("cloudpickle.cloudpickle", "_builtin_type"):
+            return lambda name: _checked_code if name == "CodeType" else getattr(types, name)
         found = _ROOT.fullmatch(module_name)
         name = found[2] if found else module_name
         try:
@@ -127,7 +135,7 @@ class _Unpickler(CompatibleUnpickler):
                     return super().find_class(module.__name__, global_name)
             raise
 
-    def _of_writer(self, root: str, name: str) -> ModuleType | None:
+    def _of_writer(self, root: str, name: str) -> types.ModuleType | None:
         known = sys.modules.get(f"{root}.{name}")
         # Ignore the module if it is only an alias of the current job's own module (see `sparkjobserver/old_names.py`).
         if known is not None and known.__name__ != name:
@@ -145,7 +153,17 @@ class _Unpickler(CompatibleUnpickler):
         return _imported(root, folder, name)
 
 
-def _imported(root: str, folder: Path, name: str) -> ModuleType | None:
+def _checked_code(*fields: Any) -> types.CodeType:
+    """Refuses bytecode of another Python version, which would crash this one. Pickles do not name the version."""
+    if fields[6][0] not in _FIRST_INSTRUCTIONS:
+        raise pickle.UnpicklingError(
+            f"the value contains the function {fields[12]} from another Python version. Store the value again, "
+            "or run the context with the Python version that stored it"
+        )
+    return types.CodeType(*fields)
+
+
+def _imported(root: str, folder: Path, name: str) -> types.ModuleType | None:
     """Imports a module from another job's upload as `<root>.<name>`, so that it cannot clash with this job's modules."""
     place = folder.joinpath(*name.split("."))
     file = next((path for path in (place.with_suffix(".py"), place / "__init__.py") if path.is_file()), None)

@@ -21,7 +21,7 @@ from jobserver.job_process.process import Killed
 from jobserver.job_process.values import OUT_OF_BAND_SIZE, ValueExchange, read, write
 from jobserver.model import BinaryType
 from tests.fakes.uploads import Place, zipped
-from tests.frozen import SAMPLES
+from tests.frozen import FOLDER, SAMPLES
 
 MODEL = """
 import dataclasses
@@ -208,3 +208,21 @@ def test_a_value_may_name_the_package_that_job_processes_had_in_version_0_1_0(tm
     stored = b"cjobserver.driver.job_process.process\nKilled\n)R."
     (tmp_path / "value").write_bytes(struct.pack(">I", 2) + b"{}" + stored)
     assert type(read(tmp_path / "value", pytest.fail)) is Killed
+
+
+def test_functions_of_all_shapes_are_read_back(tmp_path):
+    def outer(step):
+        def numbers():
+            yield from (number * step for number in range(3))
+
+        return numbers
+
+    write([outer, outer(2)], {}, tmp_path / "value")
+    made, closure = read(tmp_path / "value", pytest.fail)
+    assert (list(made(3)()), list(closure())) == ([0, 3, 6], [0, 2, 4])
+
+
+@pytest.mark.skipif(sys.version_info < (3, 13), reason="Python 3.11 and 3.12 begin their bytecode alike")
+def test_a_function_of_an_older_python_is_refused_instead_of_crashing_the_job():
+    with pytest.raises(pickle.UnpicklingError, match="<lambda> from another Python version"):
+        read(FOLDER / "value_function_python_3_11", pytest.fail)
