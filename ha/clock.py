@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -53,6 +53,17 @@ async def within(future: asyncio.Future[T], seconds: float) -> T:
         return await future
     finally:
         timer.cancel()
+
+
+async def shielded(work: Awaitable[T]) -> T:
+    """Wait for `work`, which continues if the caller is canceled.
+
+    Since Python 3.14, `asyncio.shield` logs an error if such work then fails, even if its owner or another caller handles that.
+    """
+    future = asyncio.ensure_future(work)
+    if not future.done():
+        await asyncio.wait([future])
+    return future.result()
 
 
 def _give_up(future: asyncio.Future[T]) -> None:

@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
+from ha import pidfds
 from ha.coordination import ServerInfo
 from ha.processes import start_ticks
 
@@ -73,7 +74,7 @@ class LocalCrashDetector:
 
     def _watch(self, key: tuple[str, str], info: ServerInfo) -> None:
         try:
-            descriptor = os.pidfd_open(info.pid)
+            descriptor = pidfds.open_process(info.pid)
         except ProcessLookupError:
             self._died(info)
             return

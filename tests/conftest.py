@@ -138,10 +138,7 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_configure_node(node: Any) -> None:
-    """Gives each process a file for its groups, because the scheduler receives only test IDs, without markers.
-
-    `--dist loadgroup` is no alternative: with pytest 9.2, pytest-xdist 3.8 silently ignores the groups.
-    """
+    """Gives each process a file for its groups, because the scheduler receives only test IDs, without markers."""
     folder = tempfile.TemporaryDirectory()
     node.config.add_cleanup(folder.cleanup)
     node.workerinput[GROUPS_FILE] = str(Path(folder.name) / "groups.json")
@@ -153,9 +150,9 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
     from xdist.scheduler import LoadScopeScheduling
 
     class ByGroup(LoadScopeScheduling):  # type: ignore[misc]
-        def add_node_collection(self, node: Any, collection: list[str]) -> None:
+        def add_node_collection(self, node: Any, collection: list[str], group_names: Any = None) -> None:
             self.groups, self.heavy = json.loads(Path(node.workerinput[GROUPS_FILE]).read_text())
-            super().add_node_collection(node, collection)
+            super().add_node_collection(node, collection, group_names)
 
         def _assign_work_unit(self, node: Any) -> None:
             process, cores = int(node.gateway.id.removeprefix("gw")), len(os.sched_getaffinity(0))

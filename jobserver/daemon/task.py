@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from pathlib import Path
 
+from ha import pidfds
 from jobserver.model.hosts import with_port
 
 log = logging.getLogger(__name__)
@@ -80,7 +81,7 @@ async def keep(command: Sequence[str], environ: Mapping[str, str]) -> int:
         nonlocal told
         told = True
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(server, signal.SIGTERM)
+            pidfds.send_signal(server, signal.SIGTERM)
 
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, end)
@@ -108,7 +109,7 @@ def _started(command: Sequence[str], environ: Mapping[str, str], kept: int) -> i
         """Forks a second time. The intermediate process exits, so the command runs outside the supervisor's process tree."""
         if os.fork():
             os._exit(0)
-        socket.send_fds(theirs, [b"."], [os.pidfd_open(os.getpid())])
+        socket.send_fds(theirs, [b"."], [pidfds.open_process(os.getpid())])
 
     with ours, theirs:
         subprocess.Popen(

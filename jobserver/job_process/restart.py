@@ -8,11 +8,12 @@ import socket
 import sys
 
 from jobserver.job_process.channel import Channel, Message
+from jobserver.memory_files import memory_file
 
 
 def begin(control: Channel, door: socket.socket, first: Message, order: Message) -> None:
     """Replaces this process with a new interpreter, which inherits the connections and runs `order`. Never returns."""
-    told = os.memfd_create("order")
+    told = memory_file("order")
     os.write(told, json.dumps([{**first, "unread": control.unread.hex()}, order]).encode())
     os.lseek(told, 0, os.SEEK_SET)
     descriptors = [control.socket.fileno(), door.fileno(), told]

@@ -21,6 +21,7 @@ from typing import IO, Any
 
 from checkpoint.stores.access import Keytab
 from jobserver.local.processes import ProcessId
+from jobserver.memory_files import memory_file
 from jobserver.model.errors import LocalPartFailed
 
 log = logging.getLogger(__name__)
@@ -69,7 +70,7 @@ class Domain:
         identity = {"environment": inherited | dict(self.environment), "server_uid": os.getuid()}
         command = [*self.prefix, str(program()), "driver"]
         try:
-            with open(os.memfd_create("request"), "w+b") as text:  # unlike a pipe, this never blocks  # noqa: PTH123
+            with open(memory_file("request"), "w+b") as text:  # unlike a pipe, this never blocks  # noqa: PTH123
                 text.write(json.dumps({**request, **identity, "folder": self.folder}).encode())
                 text.seek(0)
                 return subprocess.Popen(
@@ -94,7 +95,7 @@ class Domain:
         """
         future = concurrent.futures.Future[Reply]()
         future.set_running_or_notify_cancel()
-        out, err = (open(os.memfd_create(name), "w+b") for name in ("reply", "errors"))  # noqa: PTH123, SIM115
+        out, err = (open(memory_file(name), "w+b") for name in ("reply", "errors"))  # noqa: PTH123, SIM115
 
         def wait(process: subprocess.Popen[bytes]) -> None:
             with out, err:

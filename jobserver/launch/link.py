@@ -17,7 +17,7 @@ from functools import cache
 from typing import Any, Protocol, Self
 from weakref import WeakKeyDictionary
 
-from ha.clock import now, within
+from ha.clock import now, shielded, within
 from jobserver.model import DriverRecord
 from jobserver.model.errors import DriverFailed
 from jobserver.model.hosts import with_port
@@ -246,7 +246,7 @@ class DriverLink:
     async def until_closed(self, timeout: float) -> None:
         """Waits until the connection closes. Raises TimeoutError."""
         if self._task is not None:
-            await asyncio.wait_for(asyncio.shield(self._task), timeout)
+            await asyncio.wait_for(shielded(self._task), timeout)
 
     @contextlib.contextmanager
     def handing_over(self) -> Iterator[None]:

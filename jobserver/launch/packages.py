@@ -18,7 +18,7 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from checkpoint.domains import UnknownDomain
-from ha.clock import now
+from ha.clock import now, shielded
 from jobserver.launch.domains import REQUEST_TIMEOUT, Domain, parse_reply
 from jobserver.model.contexts.launch_spec import LaunchSpec
 from jobserver.model.contexts.packages import PACKAGES, PackageRequest, request_of, with_jars
@@ -62,7 +62,7 @@ class PackageCache:
         if request is None:
             return spec
         if not self._is_on_disk(request) or (refresh and request.changing):
-            jars = await asyncio.shield(self._resolution(request))
+            jars = await shielded(self._resolution(request))
         else:
             jars = self._jars[request]
         return spec if jars is None else with_jars(spec, jars)

@@ -30,7 +30,7 @@ from ha.actions import (
     StepDown,
     Wait,
 )
-from ha.clock import StepClock, now
+from ha.clock import StepClock, now, shielded
 from ha.coordination import OwnerNode
 from ha.errors import CoordinationLost
 from ha.events import (
@@ -223,7 +223,7 @@ class ContextController:
         mover = Mover(order, node, takeover, self._parts, change)
         moved = self._moves.begin(mover)
         self.post(MoveAsked(mover.to, order.grace, order.keep_driver))
-        await asyncio.shield(moved)
+        await shielded(moved)
 
     async def configure(self, order: Configure, start: StartReplacement) -> None:
         """Changes the context's settings. The change continues if the caller is canceled. See `Configure` for the errors."""
@@ -294,7 +294,7 @@ class ContextController:
         elected = self._moves.expect()
         self.post(TakeOverAsked(node, adopt))
         try:
-            await asyncio.wait_for(asyncio.shield(elected), seconds)
+            await asyncio.wait_for(shielded(elected), seconds)
         except TimeoutError as error:
             raise MoveRefused(f"the election did not finish within {seconds:g} s") from error
 

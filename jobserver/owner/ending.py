@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
+from ha.clock import shielded
 from ha.events import ContextEnded, Event
 from jobserver.model import ContextState, ErrorInfo, JobRecord, JobState
 from jobserver.model.errors import OwnerUnavailable
@@ -54,7 +55,7 @@ class ContextEnd:
             return
         self._stopping = self._background.spawn(self._stop(takeover, state), "stop-context")
         self._stopping.add_done_callback(self._stopped)
-        await asyncio.shield(self._stopping)
+        await shielded(self._stopping)
 
     def stop_soon(self, state: ContextState, name: str) -> None:
         """Stops the context in the background. If the owner changes, the next owner sees STOPPING and completes the stop."""

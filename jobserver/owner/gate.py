@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from ha.clock import shielded
 from jobserver.model.errors import JobServerError
 
 
@@ -17,7 +18,7 @@ class GateWaiters:
         """Returns when `tell_open` is called, or raises the error passed to `tell_closed`."""
         if self._opened is None or self._opened.done():
             self._opened = asyncio.get_running_loop().create_future()
-        await asyncio.shield(self._opened)
+        await shielded(self._opened)
 
     def tell_open(self) -> None:
         """Notifies the waiters that the context is serving jobs."""

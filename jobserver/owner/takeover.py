@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import TypeVar
@@ -183,7 +184,7 @@ class Takeover:
         """Returns the failover record. Returns None for a context's first start, and for a wake-up that found no damaged data."""
         if not self.is_failover or (self.context.asleep and not self.damage):
             return None
-        return Failover(self._parts.store.now(), how, round(sum(steps.values()), 3), self.damage, steps)
+        return Failover(self._parts.store.now(), how, round(math.fsum(steps.values()), 3), self.damage, steps)
 
     async def is_superseded(self) -> bool:
         """Whether another owner now holds the fence. Always false before the epoch is granted. Raises StoreUnavailable."""

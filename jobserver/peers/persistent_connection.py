@@ -19,7 +19,7 @@ import aiohttp
 from aiohttp import WSCloseCode, WSMsgType, web
 from pydantic import TypeAdapter
 
-from ha.clock import within
+from ha.clock import shielded, within
 from jobserver.model import SqlQuery
 from jobserver.model.errors import JobServerError, OwnerUnavailable
 from jobserver.peers.requests import NEW_JOB, Accepted, NewJob, Submit, Until
@@ -68,7 +68,8 @@ class SubmissionClient:
         self._number += 1
         number = self._number
         data = job_bytes(number, request)
-        response = self._handlers[number] = asyncio.get_running_loop().create_future()
+        response: asyncio.Future[Accepted] = asyncio.get_running_loop().create_future()
+        self._handlers[number] = response
         self._unsent.append((number, data))
         self._wanted.set()
         try:
@@ -90,7 +91,7 @@ class SubmissionClient:
             self._socket = asyncio.create_task(self._connect())
         connecting = self._socket
         try:
-            await asyncio.shield(connecting)
+            await shielded(connecting)
         except Exception:
             if self._socket is connecting:
                 self._socket = None

@@ -17,6 +17,7 @@ from checkpoint.keys import Keyring, Secret, keyring
 from checkpoint.layout import TOKENS
 from checkpoint.sealing import persist, seal
 from ha import clock
+from ha.clock import shielded
 from jobserver.model.access.logins import check_entry_id
 from jobserver.model.access.tokens import (
     FORM,
@@ -136,7 +137,7 @@ class Tokens:
         """Refreshes the cache and waits for the result. Never relies on a refresh that started before this call."""
         if self._refreshing is not None:
             await asyncio.wait([self._refreshing])
-        if error := await asyncio.shield(self._refresh()):
+        if error := await shielded(self._refresh()):
             raise StoreUnavailable(error.message)
 
     def _refresh(self) -> asyncio.Task[StoreUnavailable | None]:

@@ -51,7 +51,7 @@ def _filled(value: Any, environ: Mapping[str, str], key: str, absent: list[str])
 def _typed(text: str) -> Any:
     """Parses the text as a plain YAML scalar: a number, a boolean, null or a string."""
     loader = yaml.SafeLoader("")
-    tag = loader.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
+    tag = loader.resolve(yaml.ScalarNode, text, (True, False))
     try:
         return loader.construct_object(yaml.ScalarNode(tag, text))
     except (ValueError, yaml.YAMLError):  # the text resembles a number or a date, but is not a valid one

@@ -65,8 +65,8 @@ def _keep_texts(node: yaml.Node, *, words: bool) -> None:
 class TextLoader(SettingsLoader):
     """A `SettingsLoader` for files in which every value is a string or null."""
 
-    def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
-        tag = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+    def resolve(self, kind: Any, value: Any, implicit: Any) -> str:
+        tag = super().resolve(kind, value, implicit)
         return _TEXT if kind is yaml.ScalarNode and tag not in (_NULL, _MERGE) else str(tag)
 
 

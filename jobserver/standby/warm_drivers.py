@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from ha.clock import now, seconds_left
+from ha.clock import now, seconds_left, shielded
 from jobserver.model.contexts.launch_spec import LaunchSpec
 from jobserver.model.errors import ContextInitFailed
 from jobserver.standby.starter import DriverStarter, StartedDriver, ignore_close, responds_within
@@ -91,7 +91,7 @@ class WarmDrivers:
         self._starting_taken = True
         self._starter.launcher.hurry()
         try:
-            return replace(await asyncio.shield(starting), how="cold")
+            return replace(await shielded(starting), how="cold")
         except asyncio.CancelledError:
             if not starting.done():
                 self._starting_taken = False

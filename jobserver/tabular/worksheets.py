@@ -102,7 +102,8 @@ def _workbook(file: IO[bytes], *, results: bool) -> Any:
 
 def _rows(sheet: Any) -> Iterator[Any]:
     sheet.reset_dimensions()  # some programs declare too small a range, and the rows outside it would be lost
-    return iter(sheet.iter_rows())
+    rows: Iterable[Any] = sheet.iter_rows()
+    return iter(rows)
 
 
 def _chosen_sheet(workbook: Any, wanted: str | None, notes: list[str]) -> Any:

@@ -47,6 +47,16 @@ async def test_a_single_python_file_can_be_uploaded(rest: Rest, content_type: st
     assert (await rest("GET", f"/binaries/{name}")).json["binary-type"] == "Python"
 
 
+NOT_UTF_8 = b"x = '\xff'\n"
+
+
+def syntax_error_of(source: bytes) -> str:
+    """The wording depends on the Python version."""
+    with pytest.raises(SyntaxError) as raised:
+        compile(source, "source", "exec")
+    return raised.value.msg
+
+
 @pytest.mark.parametrize(
     ("source", "reason"),
     [
@@ -54,7 +64,7 @@ async def test_a_single_python_file_can_be_uploaded(rest: Rest, content_type: st
         (b"def f(:\n", "line 1: invalid syntax"),
         ("def f(): pass".encode("utf-16"), "the file is encoded in UTF-16; save it as UTF-8"),
         (b"def f():\n    pass\nreturn 1\n", "line 3: 'return' outside function"),
-        (b"x = '\xff'\n", "line 1: (unicode error) 'utf-8' codec can't decode byte 0xff"),
+        (NOT_UTF_8, f"line 1: {syntax_error_of(NOT_UTF_8)}"),
         (b"# coding: klingon\nx = 1\n", "unknown encoding: klingon"),
         (b"x = 1\0\n", "null bytes"),
         (b"", "the file defines nothing"),

@@ -15,6 +15,7 @@ from random import Random
 from typing import Any
 
 from checkpoint.contents import Changes
+from ha.clock import shielded
 from jobserver.model import AttemptRef
 from tests.sim.named_values import NamedValues
 from tests.sim.oracle import Oracle
@@ -95,7 +96,7 @@ class Programs:
         """A kill reaches who waits, not the seal and what belongs to it."""
         task = asyncio.create_task(work)
         task.add_done_callback(lambda done: done.cancelled() or done.exception())
-        return await asyncio.shield(task)
+        return await shielded(task)
 
     async def _work(self, name: str, ref: AttemptRef) -> Any:
         result = None

@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Generic, NamedTuple, TypeVar
 
+from ha.clock import shielded
 from jobserver.model.access.logins import Identity, is_account_name
 from jobserver.model.errors import Unavailable
 from jobserver.settings.login import LdapSettings
@@ -57,7 +58,7 @@ class Directory:
         cached = self._passwords.get(digest)
         if cached is not None and self._now() < cached.expires:
             return cached.value
-        found = await asyncio.shield(self._request(account, password, digest))
+        found = await shielded(self._request(account, password, digest))
         if isinstance(found, Unavailable):
             # The client has not been authenticated, so the cause is only logged and is left out of the error.
             raise Unavailable("the password cannot be checked because the LDAP directory is unavailable")
@@ -79,7 +80,7 @@ class Directory:
             request = self._request(account, None, b"")
             # If an LDAP request failed recently, do not wait for this lookup. The lookup continues in the background.
             if self._now() - self._failed_at >= self._ttl:
-                await asyncio.shield(request)
+                await shielded(request)
             cached = self._users.get(account)
         if cached is None:
             return recorded
@@ -89,7 +90,7 @@ class Directory:
 
     async def confirmed(self, recorded: Identity) -> Identity | None:
         """Looks up the user's current groups in LDAP, and never falls back to a cached result. Raises Unavailable."""
-        found = await asyncio.shield(self._request(recorded.name.partition(":")[2], None, b""))
+        found = await shielded(self._request(recorded.name.partition(":")[2], None, b""))
         if isinstance(found, Unavailable):
             raise Unavailable(
                 f"{recorded.name} cannot be looked up because the LDAP directory is unavailable"

@@ -13,6 +13,7 @@ from typing import Any
 import aiohttp
 import jwt
 
+from ha.clock import shielded
 from jobserver.model.errors import Unavailable
 from jobserver.settings.login import OidcSettings, is_secure_url
 
@@ -78,7 +79,7 @@ class Issuer:
             return self._keys.get(wanted)
         # The key is unknown. A refresh that is already running may miss a newly published key, so a second refresh follows it.
         for _ in range(1 if self._refreshing is None or self._refreshing.done() else 2):
-            if not await asyncio.shield(self.refresh()):
+            if not await shielded(self.refresh()):
                 raise _unavailable()
             if wanted in self._keys:
                 return self._keys[wanted]

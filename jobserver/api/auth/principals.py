@@ -21,6 +21,7 @@ from typing import Protocol
 
 import yaml
 
+from ha.clock import shielded
 from jobserver.api.auth.company import CompanyLogin
 from jobserver.api.requests.rejections import not_allowed, not_authenticated, token_expired
 from jobserver.model.access.logins import Group, Identity, groups_of
@@ -185,8 +186,8 @@ class UsersFile:
         await self._hashing.acquire()
         hashing = asyncio.create_task(asyncio.to_thread(known.matches, password), name="password-hash")
         hashing.add_done_callback(lambda _: self._hashing.release())
-        # Canceling the login does not stop the hashing thread. `shield` keeps the semaphore held until the thread finishes.
-        right = await asyncio.shield(hashing)
+        # Canceling the login does not stop the hashing thread. `shielded` keeps the semaphore held until the thread finishes.
+        right = await shielded(hashing)
         # the file may have changed while the password was hashed
         if user is None or not right or self._users.get(name) is not user:
             return None

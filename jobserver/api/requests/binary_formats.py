@@ -63,12 +63,14 @@ def check_source(data: bytes) -> None:
 
 
 def _fault_of_source(data: bytes) -> str | None:
+    if data.startswith(UTF_16):
+        return "the file is encoded in UTF-16; save it as UTF-8"
     try:
         code = compile(data, "<upload>", "exec", dont_inherit=True)
     except SyntaxError as error:
         return f"line {error.lineno}: {error.msg}" if error.lineno else error.msg
     except (ValueError, OverflowError) as error:  # the source contains null bytes
-        return "the file is encoded in UTF-16; save it as UTF-8" if data.startswith(UTF_16) else str(error)
+        return str(error)
     except (RecursionError, MemoryError):  # the compiler raises these for deeply nested code
         return "the code is nested too deeply"
     return None if code.co_names else "the file defines nothing"

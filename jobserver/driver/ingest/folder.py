@@ -179,7 +179,7 @@ class InputFolder:
 
     def _scan(self, path: str, fields: dict[str, Any]) -> Scan:
         marks = {int(at): mark for at, mark in fields["marks"].items()}
-        scan = Scan(**fields | {"stat": Stat(*fields["stat"]), "marks": marks})
+        scan = Scan(**fields)._replace(stat=Stat(*fields["stat"]), marks=marks)
         if scan.boundaries and scan.boundaries[0][0]:
             self._boundaries[path] = scan.boundaries[0]
         return scan

@@ -9,7 +9,7 @@ from cachetools import TTLCache
 
 from checkpoint import layout
 from checkpoint.keys import Secret
-from ha.clock import now
+from ha.clock import now, shielded
 from jobserver.api.auth.principals import Principals
 from jobserver.iceberg.refusals import qualified_name
 from jobserver.model import ContextRecord
@@ -90,7 +90,7 @@ class Readers:
         """Returns the token's context if its user may still read its table. Raises Forbidden, NotFound or Unavailable."""
         if (lookup := self._lookups.get(key := (token.context, token.reader, token.team))) is None:
             lookup = self._lookups[key] = asyncio.create_task(self._look_up(*key), name="table-reader")
-        caller, context = await asyncio.shield(lookup)
+        caller, context = await shielded(lookup)
         if context.id != token.context_id:
             caller, context = await self._look_up(*key)
         if context.id != token.context_id:

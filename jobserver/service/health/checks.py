@@ -22,6 +22,7 @@ from checkpoint.cleanup import reserve
 from checkpoint.domains import domain_phrase
 from checkpoint.errors import CheckpointError, StoreFailure, StoreUnavailable
 from checkpoint.files import FileStore
+from ha.clock import shielded
 from ha.coordination import Coordination, Link
 from ha.reach import concerning, unreached_by
 from jobserver.model.errors import JobServerError
@@ -351,7 +352,7 @@ class HealthMonitor:
             self._requesting = asyncio.create_task(self._check_files(), name="ask-checkpoint-store")
             self._requested_at = time.monotonic()
         try:
-            return await asyncio.wait_for(asyncio.shield(self._requesting), LISTING_TIMEOUT)
+            return await asyncio.wait_for(shielded(self._requesting), LISTING_TIMEOUT)
         except TimeoutError:
             waited = time.monotonic() - self._requested_at
             return f"the checkpoint store has not responded for {waited:.0f} s; updates of named objects are delayed or fail"

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from dataclasses import dataclass
 
-from ha.clock import now
+from ha.clock import now, shielded
 from jobserver.model import ContextRecord, ObjectAction, ObjectRequest
 from jobserver.model.errors import OwnerUnavailable
 from jobserver.service.objects import Objects
@@ -45,7 +45,7 @@ class Settling:
             task = asyncio.create_task(self._request(context.name, name), name="settle-table")
             running = self._running[key] = now(), task
             task.add_done_callback(lambda _: self._forget(key, task))
-        return await asyncio.shield(running[1])
+        return await shielded(running[1])
 
     async def _request(self, context: str, name: str) -> Settled:
         try:

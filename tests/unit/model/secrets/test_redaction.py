@@ -242,7 +242,8 @@ def test_a_successful_job_costs_no_search_and_a_large_configuration_is_not_retai
     job.outcome(AttemptOutcome("job", 1, OutcomeKind.FINISHED, "1"))
     driver.end(job)
     assert job._found is None
-    assert sys.getrefcount(job) == 2
+    unshared = object()
+    assert sys.getrefcount(job) == sys.getrefcount(unshared)
 
 
 def test_the_server_log_masks_tracebacks_and_the_secrets_of_its_settings():
