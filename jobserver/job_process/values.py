@@ -14,8 +14,10 @@ import io
 import json
 import mmap
 import opcode
+import operator
 import os
 import pickle
+import pkgutil
 import re
 import struct
 import sys
@@ -30,6 +32,8 @@ from pyspark import RDD, Broadcast
 from pyspark.sql import DataFrame
 
 from jobserver.job_process.channel import Message
+from jobserver.job_process.livy import pickling
+from jobserver.job_process.livy.saved import Unsavable
 from jobserver.pyspark_compat import handles
 from jobserver.pyspark_compat.spark_objects import SparkObjects
 
@@ -50,6 +54,10 @@ _FIRST_INSTRUCTIONS = {
     for name in ("RESUME", "MAKE_CELL", "COPY_FREE_VARS", "RETURN_GENERATOR", "EXTENDED_ARG")
 }
 """All bytecode of this Python version begins with one of these."""
+_OTHER_PYTHON = (
+    "the value contains a function from another Python version. Store the value again, "
+    "or run the context with the Python version that stored it"
+)
 
 Source = list[str]
 """An upload: its digest, its type, and for a single .py file the name of its module."""
@@ -70,7 +78,9 @@ def write(value: Any, code: Mapping[str, Source], path: Path) -> None:
             large.append(raw)
         return raw.nbytes < OUT_OF_BAND_SIZE
 
-    data: bytes = cloudpickle.dumps(value, protocol=5, buffer_callback=is_small)
+    pickled = io.BytesIO()
+    _Pickler(pickled, protocol=5, buffer_callback=is_small).dump(value)
+    data = pickled.getvalue()
     found = {root.decode() for root in _ROOTS.findall(data)}
     header: dict[str, Any] = {
         root: source for at, (root, source) in enumerate(code.items()) if at == 0 or root in found
@@ -102,6 +112,23 @@ def read(path: Path, find: Find) -> Any:
     return _Unpickler(io.BytesIO(buffers[0]), header, find, buffers[1:]).load()
 
 
+class _CodeLoader:
+    """Is unpickled as `pickling.code`. A job's process cannot import the name under which pickle would store that function."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return pkgutil.resolve_name, (f"{pickling.__name__}:code",)
+
+
+def _reduce_code(body: types.CodeType) -> tuple[Any, ...]:
+    return operator.call, (_CodeLoader(), *pickling.bytecode_of(body))
+
+
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """Stores bytecode with its Python version, so that another version refuses it, also in release 0.5.0."""
+
+    dispatch_table = cloudpickle.Pickler.dispatch_table.new_child({types.CodeType: _reduce_code})
+
+
 class CompatibleUnpickler(pickle.Unpickler):
     """An unpickler that also accepts the names that this package's modules had in version 0.1.0."""
 
@@ -120,6 +147,12 @@ class _Unpickler(CompatibleUnpickler):
         super().__init__(data, buffers=buffers)
         self._code = code
         self._find = find
+
+    def load(self) -> Any:
+        try:
+            return super().load()
+        except Unsavable as error:
+            raise pickle.UnpicklingError(_OTHER_PYTHON) from error
 
     def find_class(self, module_name: str, global_name: str) -> Any:
         if (module_name, global_name) == ("cloudpickle.cloudpickle", "_builtin_type"):
@@ -154,12 +187,9 @@ class _Unpickler(CompatibleUnpickler):
 
 
 def _checked_code(*fields: Any) -> types.CodeType:
-    """Refuses bytecode of another Python version, which would crash this one. Pickles do not name the version."""
+    """Refuses bytecode that would crash this Python. Up to 0.5.0, values did not name the version, so this is only a guess."""
     if fields[6][0] not in _FIRST_INSTRUCTIONS:
-        raise pickle.UnpicklingError(
-            f"the value contains the function {fields[12]} from another Python version. Store the value again, "
-            "or run the context with the Python version that stored it"
-        )
+        raise pickle.UnpicklingError(_OTHER_PYTHON)
     return types.CodeType(*fields)
 
 

@@ -38,6 +38,7 @@ The checksums of a catalog table are in `table_checksums_1.json`, and the record
 The logs of a stream, with and without checksums, are in `stream_logs_1.json`.
 The checksum of an uploaded data file is in `data_checksum_1`.
 A value with a function that Python 3.11 has compiled is in `value_function_python_3_11`.
+One that names its Python version is in `value_function_python_3_14`.
 A manifest of format 5, with a materialized view and its source, is in `manifest_views_1.json`.
 A checkpoint with the aggregation states of materialized views is in `views_1.tar.xz`.
 A manifest of format 6, with a renamed table, its history and a materialized view, is in `manifest_tables_1.json`.

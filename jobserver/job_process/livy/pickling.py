@@ -80,12 +80,20 @@ def _reduced(value: Any) -> Any:
     if kind is types.CellType:
         return _of_cell(value)
     if kind is types.CodeType:
-        return code, (importlib.util.MAGIC_NUMBER, marshal.dumps(value, _STEADY))
+        return code, bytecode_of(value)
     if kind is _CACHED and value.__module__ == "__main__":
         return cached, (value.__wrapped__, value.cache_parameters())
     if id(value) in _MARKS:
         return getattr, (dataclasses, _MARKS[id(value)])
     return _of_file(value) if issubclass(kind, io.IOBase) else _of_module(value)
+
+
+def bytecode_of(body: types.CodeType) -> tuple[bytes, bytes]:
+    """The arguments from which `code` recreates `body`."""
+    try:
+        return importlib.util.MAGIC_NUMBER, marshal.dumps(body, _STEADY)
+    except ValueError:  # since Python 3.14, a constant can be a slice, which needs a later format
+        return importlib.util.MAGIC_NUMBER, marshal.dumps(body)
 
 
 def _of_module(value: Any) -> Any:

@@ -213,7 +213,7 @@ def test_a_value_may_name_the_package_that_job_processes_had_in_version_0_1_0(tm
 def test_functions_of_all_shapes_are_read_back(tmp_path):
     def outer(step):
         def numbers():
-            yield from (number * step for number in range(3))
+            yield from (number * step for number in range(5)[:3])
 
         return numbers
 
@@ -224,5 +224,14 @@ def test_functions_of_all_shapes_are_read_back(tmp_path):
 
 @pytest.mark.skipif(sys.version_info < (3, 13), reason="Python 3.11 and 3.12 begin their bytecode alike")
 def test_a_function_of_an_older_python_is_refused_instead_of_crashing_the_job():
-    with pytest.raises(pickle.UnpicklingError, match="<lambda> from another Python version"):
+    with pytest.raises(pickle.UnpicklingError, match="function from another Python version"):
         read(FOLDER / "value_function_python_3_11", pytest.fail)
+
+
+def test_a_function_is_read_only_by_the_python_version_that_stored_it(monkeypatch):
+    sample = FOLDER / "value_function_python_3_14"
+    if sys.version_info[:2] == (3, 14):
+        assert read(sample, pytest.fail)["rest"]([1, 2, 3]) == [2, 3]
+        monkeypatch.setattr("importlib.util.MAGIC_NUMBER", b"next")
+    with pytest.raises(pickle.UnpicklingError, match="function from another Python version"):
+        read(sample, pytest.fail)
