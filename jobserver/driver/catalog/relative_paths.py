@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import stat
 import uuid
 from functools import partial
 from pathlib import Path
@@ -30,7 +31,7 @@ class RelativePaths:
         self._journal = journal
         url = journal.folder.url(layout.RELATIVE_FILES) if journal else ""
         self._kept = Path(url.removeprefix("file://")).resolve() if url.startswith("file://") else None
-        if self._kept is not None and self._kept.is_dir():
+        if self._kept is not None and _is_folder(self._kept):
             _link_entries(self._folder, self._kept)
 
     def before_write(self, attempt: RunningAttempt, write: BeforeRelativeWrite) -> None:
@@ -43,7 +44,7 @@ class RelativePaths:
             ):
                 return
             # A job that overwrites kept files must replace them, or the next driver would show the older ones.
-            if not write.is_stream and (write.is_client or kept.exists()):
+            if not write.is_stream and (write.is_client or _mode_of(kept)):
                 attempt.before_success.append(partial(self._keep, output, kept))
                 return
         attempt.warn(warning_for(write.path))
@@ -51,7 +52,7 @@ class RelativePaths:
     def _keep(self, output: Path, kept: Path) -> None:
         """Replaces `kept` with `output`, and `output` with a link. Raises JobFailed."""
         assert self._journal is not None
-        if output.resolve() == kept or not output.is_dir():
+        if output.resolve() == kept or not _is_folder(output):
             return
         hidden = f".{uuid.uuid4().hex}"
         new, old, local = (
@@ -62,7 +63,7 @@ class RelativePaths:
         try:
             shutil.copytree(output, new, copy_function=_link_or_copy, ignore_dangling_symlinks=True)
             self._journal.await_fence()
-            if kept.exists():
+            if _mode_of(kept):
                 kept.rename(old)
             new.rename(kept)
             output.rename(local)
@@ -77,11 +78,23 @@ class RelativePaths:
             shutil.rmtree(replaced, ignore_errors=True)
 
 
+def _mode_of(path: Path) -> int:
+    """0 if there is no such file. Raises OSError, whereas since Python 3.14, `Path.exists` takes any error for absence."""
+    try:
+        return path.stat().st_mode
+    except (FileNotFoundError, NotADirectoryError):
+        return 0
+
+
+def _is_folder(path: Path) -> bool:
+    return stat.S_ISDIR(_mode_of(path))
+
+
 def _link_entries(folder: Path, kept: Path) -> None:
     for entry in kept.iterdir():
         if not os.path.lexists(link := folder / entry.name):
             link.symlink_to(entry)
-        elif link.is_dir() and entry.is_dir() and not link.is_symlink():
+        elif _is_folder(link) and _is_folder(entry) and not link.is_symlink():
             _link_entries(link, entry)
 
 

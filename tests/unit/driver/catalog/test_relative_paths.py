@@ -83,3 +83,9 @@ def test_a_write_fails_if_its_files_cannot_be_kept(tmp_path):
     with pytest.raises(JobFailed, match="could not be moved to the checkpoint store"):
         driver.write("out", "a")
     assert driver.read("out") == ["a"]
+
+
+def test_a_driver_does_not_take_an_unreadable_store_for_an_empty_one(tmp_path):
+    (tmp_path / "store").symlink_to(tmp_path / ("x" * 300))
+    with pytest.raises(OSError, match="too long"):
+        Driver(tmp_path, "first")
