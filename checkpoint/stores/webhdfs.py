@@ -18,6 +18,7 @@ import getpass
 import itertools
 import logging
 import re
+import ssl
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -28,6 +29,8 @@ from urllib.parse import parse_qs, urlsplit
 import hdfs
 import requests
 from hdfs.util import HdfsError
+from urllib3.connection import HTTPSConnection
+from urllib3.util import create_urllib3_context
 
 from checkpoint.errors import (
     AlreadyExists,
@@ -261,6 +264,15 @@ class _Client(hdfs.Client):  # type: ignore[misc]
     _get_file_block_locations = hdfs.client._Request("GET")
 
 
+class _TlsConnection(HTTPSConnection):
+    """Verifies certificates as Python did before 3.13, whose strict mode rejects a CA from a plain `openssl req -x509`."""
+
+    def connect(self) -> None:
+        self.ssl_context = create_urllib3_context()
+        self.ssl_context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        super().connect()
+
+
 class _ExpiringConnections(requests.adapters.HTTPAdapter):
     """Closes old pooled connections, because a call fails if the server has closed its connection, and a retry is unsafe."""
 
@@ -269,6 +281,12 @@ class _ExpiringConnections(requests.adapters.HTTPAdapter):
         super().__init__()
         self._ca = ca
         self._since = time.monotonic()
+
+    def get_connection_with_tls_context(self, *args: Any, **kwargs: Any) -> Any:
+        pool: Any = super().get_connection_with_tls_context(*args, **kwargs)
+        if pool.scheme == "https":
+            pool.ConnectionCls = _TlsConnection
+        return pool
 
     def send(self, *args: Any, **kwargs: Any) -> requests.Response:
         if time.monotonic() - self._since > CONNECTION_LIFETIME:

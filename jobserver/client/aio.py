@@ -34,6 +34,7 @@ from jobserver.client.core import (
 )
 from jobserver.client.sync import trusting, unsent
 from jobserver.model.errors import BadRequest
+from jobserver.model.tls import system_trust
 
 T = TypeVar("T")
 Progress = Callable[[Mapping[str, Any]], None]
@@ -346,7 +347,7 @@ class AsyncJobClient:
                 headers=step.headers,
                 timeout=limit,
                 allow_redirects=False,
-                ssl=self._tls or True,
+                ssl=self._tls or (system_trust() if str(url).startswith("https:") else True),
             )
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
             return unsent(error.__cause__)

@@ -30,7 +30,7 @@ from jobserver.client.core import (
     Work,
 )
 from jobserver.model.errors import BadRequest
-from jobserver.model.tls import BadCertificates, connecting
+from jobserver.model.tls import BadCertificates, connecting, system_trust
 
 T = TypeVar("T")
 Progress = Callable[[Mapping[str, Any]], None]
@@ -431,7 +431,7 @@ def connection_to(url: str, timeout: float, tls: ssl.SSLContext | None = None) -
     # Always pass a port. Otherwise, `http.client` would take the end of an IPv6 address for one.
     if target.scheme == "https":
         return http.client.HTTPSConnection(
-            target.hostname or "", target.port or 443, timeout=timeout, context=tls
+            target.hostname or "", target.port or 443, timeout=timeout, context=tls or system_trust()
         )
     return http.client.HTTPConnection(target.hostname or "", target.port or 80, timeout=timeout)
 

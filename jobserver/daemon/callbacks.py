@@ -24,6 +24,7 @@ from jobserver.api import job_responses
 from jobserver.model import JobRecord
 from jobserver.model.errors import BadRequest, JobServerError
 from jobserver.model.saved import Callback
+from jobserver.model.tls import system_trust
 from jobserver.service.callback_rules import check_url, delay_after, may_connect, refusal
 
 log = logging.getLogger(__name__)
@@ -157,7 +158,9 @@ class CallbackDelivery:
         if self._session is None:
             resolver = GuardedResolver(private=self._settings.private)
             self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(limit=AT_ONCE, resolver=resolver, use_dns_cache=False),
+                connector=aiohttp.TCPConnector(
+                    limit=AT_ONCE, resolver=resolver, use_dns_cache=False, ssl=system_trust()
+                ),
                 cookie_jar=aiohttp.DummyCookieJar(),
             )
         return self._session

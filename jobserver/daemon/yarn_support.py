@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import getpass
 import os
-import ssl
 from collections.abc import Callable
 from functools import cache, partial
 
@@ -16,7 +15,7 @@ from jobserver.daemon import from_settings
 from jobserver.daemon.assembly import Core
 from jobserver.daemon.kerberos import keytab_of
 from jobserver.launch.link import OpenLinks
-from jobserver.model import ContextRecord
+from jobserver.model import ContextRecord, tls
 from jobserver.model.contexts.launch_spec import LaunchSpec
 from jobserver.model.errors import JobServerError, OwnerUnavailable
 from jobserver.settings import Settings
@@ -66,7 +65,7 @@ def _resource_manager(settings: Settings) -> ResourceManager:
         partial(hadoop_conf.resource_managers, os.environ, settings.driver.spark_conf),
         from_settings.yarn_user(settings) or getpass.getuser(),
         lambda host: login().begin(host).token,
-        cache(lambda: ssl.create_default_context(cafile=authority)),
+        cache(lambda: tls.connecting(authority)),
     )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import ssl
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any, Self
 
@@ -43,7 +44,7 @@ def connecting(
     """
 
     def read() -> ssl.SSLContext:
-        context = ssl.create_default_context(cafile=ca)
+        context = ssl.create_default_context(cafile=ca)  # noqa: TID251
         # Python 3.13 sets the strict flag. Clear it, because it rejects the certificates that MySQL and many tutorials generate.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if not checked:
@@ -54,6 +55,12 @@ def connecting(
         return context
 
     return _ReloadingContext(read, (ca, cert, key))
+
+
+@cache
+def system_trust() -> ssl.SSLContext:
+    """A shared client-side SSLContext for the CAs that the system trusts. Use it instead of a library's stricter default."""
+    return connecting(None)
 
 
 def refusal(listener: ssl.SSLContext, caller: ssl.SSLContext, host: str) -> str | None:

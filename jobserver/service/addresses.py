@@ -23,6 +23,7 @@ from jobserver.model import BinaryType
 from jobserver.model.errors import JobLoadingFailed
 from jobserver.model.jobs.code_names import scheme_of
 from jobserver.model.secrets.redaction import Masker, Redaction
+from jobserver.model.tls import system_trust
 
 CHUNK_SIZE = 65_536
 MEBIBYTE = 2**20
@@ -92,7 +93,7 @@ def _read(address: str, most: int, seconds: float, folder: Path | None) -> IO[by
 
 def _opened(address: str, seconds: float) -> HTTPResponse | BufferedReader:
     if scheme_of(address) not in ("file", "local"):
-        response: HTTPResponse = urllib.request.urlopen(address, timeout=seconds)
+        response: HTTPResponse = urllib.request.urlopen(address, timeout=seconds, context=system_trust())
         return response
     parts = urlsplit(address)
     path = Path(unquote(parts.path))

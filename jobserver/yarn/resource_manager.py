@@ -12,6 +12,7 @@ from urllib.parse import quote, urlsplit
 import aiohttp
 
 from checkpoint.errors import LoginFailed
+from jobserver.model.tls import system_trust
 from jobserver.yarn.applications import UNFINISHED, Application
 
 TIMEOUT = 10.0
@@ -38,7 +39,7 @@ class ResourceManager:
         locate: Callable[[], Sequence[str]],
         user: str,
         token: Callable[[str], bytes],
-        tls: Callable[[], ssl.SSLContext] = ssl.create_default_context,
+        tls: Callable[[], ssl.SSLContext] = system_trust,
     ) -> None:
         self._locate = locate
         self._active: str | None = None

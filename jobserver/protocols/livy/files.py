@@ -17,6 +17,7 @@ from xml.etree import ElementTree
 from jobserver.model import BinaryType
 from jobserver.model.errors import BadRequest
 from jobserver.model.jobs.code_names import SCHEMES, scheme_of
+from jobserver.model.tls import system_trust
 
 DEFAULT_SYSTEM = "spark.hadoop.fs.defaultFS"
 _CODE = tuple(kind.extension for kind in BinaryType)
@@ -49,7 +50,7 @@ class FileRules:
             raise ValueError("the binaries.addresses setting allows only Hadoop file systems, such as hdfs:")
         parts = urlsplit(address)
         if parts.scheme not in ("file", "local"):
-            urllib.request.urlopen(address, timeout=WEB_TIMEOUT).close()
+            urllib.request.urlopen(address, timeout=WEB_TIMEOUT, context=system_trust()).close()
             return
         path = unquote(parts.path)
         if parts.netloc or not path.startswith("/") or {"{", "\\", "["} & set(path):
