@@ -83,7 +83,7 @@ elif [[ $archive =~ ^[0-9][A-Za-z0-9.+_]*$ ]]; then
     version=$archive archive=
 fi
 if [[ -z ${version:-} || $# -lt 2 ]]; then
-    say "usage: push.sh ARCHIVE HOST…, with an archive from \`make package\` such as jobserver-1.2.0-py3.11-x86_64.tar.gz," \
+    say "usage: push.sh ARCHIVE HOST…, with an archive from \`make package\` such as jobserver-1.2.0-py3.14-x86_64.tar.gz," \
         "or push.sh VERSION HOST…, with a version that is installed on the hosts."
     exit 2
 fi
@@ -94,6 +94,11 @@ JOBSERVER_URL=${JOBSERVER_URL:-$(printf 'http://%s:8090 ' "${@#*@}")}
 for host; do
     if [ -n "$archive" ]; then unpack "$host"; else on "$host" "ls -d releases/$version >/dev/null" </dev/null; fi || {
         say "version $version is not installed on $host. No server was restarted."
+        exit 1
+    }
+    python=$(on "$host" "sed -n 's/^python /python/p' releases/$version/VERSION 2>/dev/null" </dev/null || true)
+    [ -z "$python" ] || on "$host" "command -v $python >/dev/null || grep -qs ^PYTHON= /etc/jobserver/environment" </dev/null || {
+        say "version $version needs $python, which is not installed on $host. No server was restarted."
         exit 1
     }
 done

@@ -71,13 +71,14 @@ class Machines:
         assert process.returncode is not None
         return process.returncode, told.decode()
 
-    def archive(self, version: str, program: str = SERVE) -> str:
+    def archive(self, version: str, program: str = SERVE, python: str = "") -> str:
         """Makes an archive with this as bin/jobserver; its name."""
         name = f"jobserver-{version}-py3.11-x86_64.tar.gz"
         with tarfile.open(self.folder / name, "w:gz") as archive:
-            entry = tarfile.TarInfo(f"jobserver-{version}/bin/jobserver")
-            entry.mode, entry.size = 0o755, len(program)
-            archive.addfile(entry, io.BytesIO(program.encode()))
+            for path, text in (("bin/jobserver", program), ("VERSION", python and f"python {python}\n")):
+                entry = tarfile.TarInfo(f"jobserver-{version}/{path}")
+                entry.mode, entry.size = 0o755, len(text)
+                archive.addfile(entry, io.BytesIO(text.encode()))
         return name
 
     def releases(self) -> list[str]:
@@ -207,6 +208,12 @@ async def test_a_machine_whose_key_is_not_the_known_one_gets_nothing_whatever_th
     assert (code, machines.releases()) == (1, [""] * 3)
     assert "Host key verification failed" in told
     assert "version 1.0 is not installed on a2. No server was restarted." in told
+
+
+async def test_no_server_is_restarted_if_the_python_of_the_archive_is_missing(machines: Machines) -> None:
+    code, told = await machines.push(machines.archive("1.0", python="3.99"), "a1")
+    assert (code, machines.releases()) == (1, [""] * 3)
+    assert "version 1.0 needs python3.99, which is not installed on a1." in told
 
 
 async def test_another_archive_of_the_same_version_is_refused(machines: Machines) -> None:
