@@ -9,8 +9,9 @@ engine=${ENGINE:-$(command -v docker || command -v podman || command -v buildah)
 context=$(mktemp -d)
 trap 'rm -r "$context"' EXIT
 archive=$("$1" -W ignore -m scripts.package --jre ${POSTGRES:+--postgres} --to "$context")
+version=$("$1" -c 'import sysconfig; print(sysconfig.get_python_version())')
 "$engine" build --file deploy/kubernetes/Dockerfile --tag "$2" --build-arg "ARCHIVE=${archive##*/}" \
-    ${BASE:+--build-arg "BASE=$BASE"} "$context"
+    --build-arg "BASE=${BASE:-docker.io/library/python:$version-slim}" "$context"
 [ -n "${SAVE:-}" ] || exit 0
 mkdir -p "$(dirname "$SAVE")"
 rm -f "$SAVE"

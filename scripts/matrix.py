@@ -1,7 +1,7 @@
 """`make matrix`: runs a short suite on each supported Spark release, with different versions of Java and Python.
 
 Each entry has its own virtual environment. Variables such as `JAVA_HOME_21` and `PYTHON_3_14` name a Java installation and a
-Python interpreter. Without them, the default Java and the current Python are used if their versions match. Other versions are
+Python interpreter. Without them, a Java on PATH and the current Python are used if their versions match. Other versions are
 installed from conda-forge.
 """
 
@@ -15,7 +15,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from jobserver.local.java import find_java, version_of
+from jobserver.local.java import installed_javas, version_of
 from scripts.checked_files import ROOT
 from scripts.programs import conda_prefix
 from scripts.spark_internals import RELEASES
@@ -47,8 +47,8 @@ def java_home(version: int) -> Path:
     variable = f"JAVA_HOME_{version}"
     if named := os.environ.get(variable):
         home = Path(named)
-    elif (default := find_java()).version == version:
-        home = default.command.resolve().parents[1]
+    elif found := [command for _, command in installed_javas() if version_of(command) == version]:
+        home = found[0].resolve().parents[1]
     else:
         home = conda_prefix(f"openjdk={version}", f"Set {variable}") / "lib" / "jvm"
     if version_of(home / "bin" / "java") != version:

@@ -19,15 +19,19 @@ print(good + (good and optimized))'
 
 best_python() {
     found=
-    for name in ${PYTHON:-$(type -ap "$preferred") python3 python3.13 python3.12 python3.11 /usr/bin/python3}; do
+    for name in ${PYTHON:-$(type -ap "$preferred") others python3 python3.13 python3.12 python3.11 /usr/bin/python3}; do
+        if [ "$name" = others ]; then
+            [ -z "$found" ] && [ "$preferred" != python3.11 ] && continue
+            break
+        fi
         case $("$name" -c "$RATE" 2>/dev/null) in
         2) found=$name && break ;;
         1) found=${found:-$name} ;;
         esac
     done
     if [ -z "$found" ]; then
-        echo "make setup needs Python 3.11 or newer with its venv module (on Debian the package python3-venv);" \
-            "${PYTHON:-python3 on PATH} is none." >&2
+        echo "make setup needs Python 3.11 or newer, and exactly 3.11 for Spark 3.5, with its venv module (on Debian the package" \
+            "python3-venv); ${PYTHON:-python3 on PATH} is none." >&2
         return 1
     fi
     # Without links, because drivers that run as other users may not be able to follow them.

@@ -23,7 +23,7 @@ jobs:
   gate:
     runs-on: ubuntu-24.04
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --init # reaps the processes that tests kill
     timeout-minutes: 60
     steps:

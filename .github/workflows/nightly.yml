@@ -40,7 +40,7 @@ jobs:
           - soak
     runs-on: ubuntu-24.04
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --init --privileged # some tests create network namespaces
     timeout-minutes: 350
     steps:

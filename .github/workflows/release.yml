@@ -15,17 +15,15 @@ jobs:
     needs: gate
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    env:
-      PYTHON: python3.11 # the archive needs the Python version of the image
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/setup-java@v4
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: "25"
       - uses: mamba-org/setup-micromamba@v2 # installs Syft for the bill of materials
         with:
           init-shell: none

@@ -1,7 +1,7 @@
 # The image of servers, drivers and executors. `make image` builds it from a release archive that includes Java.
-ARG BASE=docker.io/library/python:3.11-slim
+ARG BASE=docker.io/library/python:3.14-slim
 FROM $BASE
-ARG ARCHIVE=jobserver-*-py3.11-x86_64.tar.gz
+ARG ARCHIVE=jobserver-*-py3.14-x86_64.tar.gz
 ADD $ARCHIVE /opt/
 # The first run creates the Python environment, which is read-only for the user of the image.
 RUN set -- /opt/jobserver-* \

@@ -36,7 +36,7 @@ def find_java(wanted: Path | None = None, environ: Mapping[str, str] = os.enviro
     A Java that is too new for the installed Spark is the last choice. It can still run ZooKeeper and the compilers.
     """
     seen, too_new = [], []
-    for origin, command in _candidates(wanted, environ):
+    for origin, command in [("driver.java", wanted)] if wanted else installed_javas(environ):
         version = version_of(command)
         if version is None:
             seen.append(f"{origin}: {command} is not a working Java executable")
@@ -62,10 +62,8 @@ def _is_too_new(version: int) -> bool:
         return False
 
 
-def _candidates(wanted: Path | None, environ: Mapping[str, str]) -> Iterator[tuple[str, Path]]:
-    if wanted is not None:
-        yield "driver.java", wanted
-        return
+def installed_javas(environ: Mapping[str, str] = os.environ) -> Iterator[tuple[str, Path]]:
+    """Each `java` command with the place where it was found, in the order of preference."""
     if home := environ.get("JAVA_HOME"):
         yield "JAVA_HOME", Path(home) / "bin" / "java"
     for entry in dict.fromkeys(environ.get("PATH", "").split(os.pathsep)):

@@ -10,7 +10,6 @@ import json
 import os
 import socket
 import subprocess
-import sys
 import threading
 import time
 from pathlib import Path
@@ -48,7 +47,6 @@ class Agents:
 
     def __enter__(self) -> Agents:
         java = find_java()
-        self._python = str(Path(sys.base_prefix) / "bin" / "python{}.{}".format(*sys.version_info))
         self._java = str(java.command)
         self.zookeeper = zk.single(self.folder / "zookeeper", free_ports(1)[0])
         self.database = MariaDbServer(
@@ -85,7 +83,7 @@ class Agents:
         """A command of a release, with the settings of the first agent."""
         environment = {
             "PATH": os.environ["PATH"],
-            "PYTHON": self._python,
+            "PYTHON": release.python,
             "HOME": str(self.folder),
             **variables,
         }
@@ -129,7 +127,7 @@ class Agents:
         settings = self.settings(host, release)
         command = release.home / "bin" / "jobserver-task"
         self._count += 1
-        environment = {**APP["env"], "JOBSERVER_CONFIG": str(settings), "PYTHON": self._python}
+        environment = {**APP["env"], "JOBSERVER_CONFIG": str(settings), "PYTHON": release.python}
         app = {**APP, "cmd": f"exec {command}", "fetch": [], "env": environment}
         task = MesosTask(app, self.folder / f"task{self._count}", host, PORT, contained=contained)
         self.servers = {**self.servers, host: task}  # a new one, as clients go through it at the same time

@@ -69,12 +69,6 @@ def cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("cache")
 
 
-@pytest.fixture
-def python(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The interpreter for which the archives were built."""
-    monkeypatch.setenv("PYTHON", str(Path(sys.base_prefix) / "bin" / "python{}.{}".format(*sys.version_info)))
-
-
 @pytest.fixture(scope="session")
 def today(tmp_path_factory: pytest.TempPathFactory) -> Release:
     """What `make package` makes of this work tree."""

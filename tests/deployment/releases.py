@@ -29,6 +29,12 @@ class Release:
         return self.archive.name.split("-")[1]
 
     @cached_property
+    def python(self) -> str:
+        """The interpreter for which the archive was built."""
+        name = self.archive.name.split("-")[2].replace("py", "python")
+        return subprocess.check_output([name, "-c", "import sys; print(sys.executable)"], text=True).strip()
+
+    @cached_property
     def home(self) -> Path:
         """The unpacked archive."""
         subprocess.run(["tar", "-xzf", self.archive, "-C", self.place], check=True)

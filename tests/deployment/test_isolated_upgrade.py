@@ -15,8 +15,6 @@ from tests.deployment.releases import READY, SLOW, Release
 from tests.isolation.cluster import MEMBERS, PASSWORD, As, ClusterOfUsers, fill_caches
 from tests.isolation.conftest import users  # noqa: F401 - a fixture
 
-pytestmark = pytest.mark.usefixtures("python")
-
 SETTINGS = {
     "driver": {"start_timeout": SLOW},
     "ha": {"takeover_timeout": SLOW},

@@ -18,8 +18,6 @@ from tests.deployment.conftest import CONTEXT, ROOT
 from tests.deployment.releases import READY, SLOW, Release, driver_settings
 from tests.integration.conftest import _row_of_ports
 
-pytestmark = pytest.mark.usefixtures("python")
-
 UNREADABLE = {
     "0.2.0": ("insert into sales select * from sales", "select count(*) from sales", 12, "has format 4"),
     "0.3.0": (

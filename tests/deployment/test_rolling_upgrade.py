@@ -7,15 +7,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from jobserver.local.processes import wait_until
 from tests.deployment.releases import READY, Release
 from tests.deployment.rollout import CONTEXT, Rollout
 from tests.deployment.workloads import Deliveries, LiveData, deploy_application, ids_in
 from tests.mariadb import Databases
-
-pytestmark = pytest.mark.usefixtures("python")
 
 VIEWS = {
     "sums": "select id % 2 as part, count(*) n, avg(id) mean from clicks group by all",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-import pytest
 import yaml
 
 from jobserver.local.ports import free_ports
@@ -13,8 +12,6 @@ from tests.deployment.releases import Release
 from tests.deployment.rollout import Rollout
 from tests.deployment.workloads import LiveData, deploy_application
 from tests.mariadb import Databases
-
-pytestmark = pytest.mark.usefixtures("python")
 
 
 async def test_old_servers_are_refused_and_their_data_and_programs_work_once_they_have_stopped(

@@ -4,9 +4,17 @@ from collections.abc import Iterator
 
 import pytest
 
+from scripts.matrix import java_home
 from tests.hadoop.cluster import Lifetimes, SecureHadoop
 
 pytest.register_assert_rewrite("tests.hadoop.endurance")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _java_for_proxy_users() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("JAVA_HOME", str(java_home(17)))
+        yield
 
 
 @pytest.fixture(scope="module")

@@ -24,6 +24,7 @@ from jobserver.jars.locations import archive_cache, spark_jars
 from jobserver.local.java import find_java
 from jobserver.local.ports import LOOPBACK, free_ports
 from jobserver.local.processes import Child, end_children, send, start, wait_until
+from scripts.matrix import java_home
 
 KAFKA = ("org.apache.kafka", "kafka_2.13", "4.1.0")
 CASSANDRA = ("org.apache.cassandra", "cassandra-all", "5.0.5")
@@ -203,5 +204,6 @@ def cassandra(folder: Path) -> Iterator[Cassandra]:
         "-Dcassandra.skip_wait_for_gossip_to_settle=0",
         "org.apache.cassandra.service.CassandraDaemon",
     )
+    command[0] = java_home(17) / "bin" / "java"
     with _running("Cassandra", command, folder, port) as process:
         yield Cassandra(port, process, folder)

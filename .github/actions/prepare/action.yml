@@ -5,6 +5,10 @@ runs:
   steps:
     - run: make setup-debian
       shell: bash
+    - uses: actions/setup-java@v4
+      with:
+        distribution: temurin
+        java-version: "25"
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

@@ -28,6 +28,7 @@ from checkpoint.stores.opening import open_store
 from jobserver.jars.locations import spark_jars
 from jobserver.local.hdfs import LocalHdfs
 from jobserver.local.processes import end_all, send, session_of
+from scripts.matrix import java_home
 from tests.integration.checkpoints.test_hdfs_store import corrupt_block, refusal_in_the_end
 from tests.integration.harness import file_table_jobs
 from tests.integration.harness.accelerated_writes import check_accelerated_write
@@ -94,6 +95,7 @@ def live(start_cluster, tmp_path_factory) -> Iterator[Live]:
         ha={"standby": "cold"},
         webhdfs={"user": USER},
         access={"proxy_users": "named"},
+        driver={"java": str(java_home(17) / "bin" / "java")},  # for the proxy user
     ) as cluster:
         yield Live(cluster)
 

@@ -19,6 +19,7 @@ from grpclib.exceptions import GRPCError
 
 from jobserver.model.access.users import PasswordHash
 from jobserver.protocols.connect import messages
+from scripts.matrix import java_home
 from tests.fakes.hive_client import HiveClient
 from tests.fakes.spark_connect import ROWS, Client, nested
 from tests.isolation.cluster import PASSWORD, As
@@ -139,7 +140,7 @@ def cluster(start_cluster, row_of_ports, tmp_path_factory):
         access=access,
         server=server,
         ha={"standby": "cold"},
-        driver={"warm_drivers": 0},
+        driver={"warm_drivers": 0, "java": str(java_home(17) / "bin" / "java")},  # for the proxy user
     ) as running:
         yield running
 

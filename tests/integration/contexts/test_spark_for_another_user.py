@@ -10,7 +10,7 @@ import pytest
 
 from checkpoint.epoch import begin_epoch
 from checkpoint.stores.local import LocalFiles
-from jobserver.local.java import find_java
+from scripts.matrix import java_home
 from tests.integration.harness.driver_client import DriverClient, DriverProcess, Uploads, class_archives
 
 pytestmark = [pytest.mark.spark, pytest.mark.rank(16)]
@@ -56,7 +56,7 @@ def test_spark_works_for_the_named_user_and_so_does_the_next_driver(
             proxy_user="joe",
             checkpoint_root=str(tmp_path / "checkpoints"),
             archive_dir=str(archives),
-            java={"executable": str(find_java().command)},
+            java={"executable": str(java_home(17) / "bin" / "java")},
         )
         try:
             assert "error" not in process.facts, process.facts
