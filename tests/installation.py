@@ -13,9 +13,9 @@ ROOT = Path(__file__).parents[1]
 class Installation:
     """`what`: as pip takes it. `megabytes`: of all files that came with it, compiled code included."""
 
-    def __init__(self, folder: Path, what: str) -> None:
+    def __init__(self, folder: Path, what: str, python: str = sys.executable) -> None:
         self.folder, self.bin = folder, folder / "env" / "bin"
-        subprocess.run([sys.executable, "-m", "venv", "--without-pip", self.bin.parent], check=True)
+        subprocess.run([python, "-m", "venv", "--without-pip", self.bin.parent], check=True)
         pip = [sys.executable, "-m", "pip", "--python", self.bin / "python", "--disable-pip-version-check"]
         locked = (ROOT / "requirements.txt").read_text().splitlines()
         versions = (

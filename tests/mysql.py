@@ -149,6 +149,8 @@ def unpacked(java: Path, cache: Path) -> Path:
             outer.open("mysql-Linux-amd64.tar.gz") as packed,
             tarfile.open(fileobj=packed) as archive,
         ):
+            # Python 3.14's default filter refuses the archive's absolute links.
+            archive.extraction_filter = getattr(tarfile, "tar_filter", None)
             archive.extractall(draft)
         if ctypes.util.find_library("aio") is None:
             _fetch_libaio(draft / "lib/private" / LIBRARY)

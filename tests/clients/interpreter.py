@@ -48,8 +48,9 @@ class Interpreter:
 
     def result(self):
         """Waits for the code that was started; as `run`."""
-        ready, _, _ = select.select([self._process.stdout], [], [], PATIENCE)
-        assert ready, f"the client did not finish within {PATIENCE:g} s"
+        output = select.poll()  # `select.select` fails for descriptors above 1,023
+        output.register(self._process.stdout, select.POLLIN)
+        assert output.poll(PATIENCE * 1000), f"the client did not finish within {PATIENCE:g} s"
         line = self._process.stdout.readline()
         assert line, f"the client has ended with the code {self._process.wait()}"
         answer = json.loads(line)

@@ -17,9 +17,10 @@ pytestmark = pytest.mark.external  # pip needs a package index
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory):
+    """With the oldest supported Python, for which the size limit is set. Newer versions have larger bytecode."""
     folder = tmp_path_factory.mktemp("client")
     tree = sources(folder)
-    installed = Installation(folder, str(tree / "deploy" / "client"))
+    installed = Installation(folder, str(tree / "deploy" / "client"), "python3.11")
     shutil.rmtree(tree)
     (folder / "contract_jobs.py").write_bytes(JOBS)
     return installed

@@ -10,6 +10,7 @@ from typing import Any
 
 import pyarrow.ipc
 import pytest
+from pyhocon import ConfigTree
 
 from jobserver.settings.loading import read_sections
 from tests.frozen import SAMPLES, Sample
@@ -59,7 +60,10 @@ def without_user(response: Any) -> Any:
 
 def test_every_named_object_comes_back_equal(shop: Asking, then: Any) -> None:
     found = shop.run("sample:contents")["result"]
-    assert found["contents"] == then["contents"]["contents"]
+    expected = then["contents"]["contents"]
+    # Python 3.12 has changed how an OrderedDict is shown.
+    settings = repr(eval(expected["settings"], {"ConfigTree": ConfigTree}))
+    assert found["contents"] == expected | {"settings": settings}
     assert set(found["names"]) == {*then["contents"]["names"], "committed"}
 
 

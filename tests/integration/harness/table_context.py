@@ -20,20 +20,22 @@ def clear(spark, env, config):
     def names(kind, column):
         return [row[column] for row in spark.sql(f"show {kind}").collect()]
 
-    for name in env.named_objects.names():  # a named DataFrame would hide a table of its name
-        env.named_objects.destroy(name)
+    def attempt(action, pending):  # an object cannot be dropped before the views that read it
+        while pending:
+            errors = {}
+            for each in pending:
+                try:
+                    action(each)
+                except Exception as error:
+                    errors[each] = str(error)
+            assert len(errors) < len(pending), errors
+            pending = list(errors)
+
+    attempt(env.named_objects.destroy, env.named_objects.names())  # a named DataFrame would hide a table of its name
     schemas = [f"drop schema `{name}` cascade" for name in names("schemas", 0) if name != "default"]
     pending = schemas + [f"drop view if exists `{name}`" for name in names("views", 1)]
     pending += [f"drop table if exists `{name}` purge" for name in names("tables", 1)]
-    while pending:  # an object cannot be dropped before the views that read it
-        errors = {}
-        for text in pending:
-            try:
-                spark.sql(text)
-            except Exception as error:
-                errors[text] = str(error)
-        assert len(errors) < len(pending), errors
-        pending = list(errors)
+    attempt(spark.sql, pending)
 
 def wait(path):
     open(path + ".reached", "w").close()
