@@ -139,7 +139,11 @@ def warnings_of(context, *statements):
 
 
 def test_statements_have_the_outcome_that_they_have_on_a_partitioned_parquet_table(context):
-    assert context.python(BOTH, table="same", steps=STATEMENTS) is None
+    job = context.driver.start(
+        f"def run(spark, env, config):{BOTH}", "job:run", table="same", steps=STATEMENTS
+    )
+    outcome = context.driver.outcome(job, limit=300)  # one job runs all statements on both tables
+    assert (outcome["kind"], outcome.get("result")) == ("finished", "null"), outcome
     assert described(context, "same", "Provider") == "jobserver"
 
 
