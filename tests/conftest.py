@@ -21,7 +21,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from jobserver.jars.locations import archive_cache
-from jobserver.local.java import find_java
+from jobserver.local.java import find_java, installed_javas
 from jobserver.local.mariadb import MariaDbServer, unpacked
 from jobserver.local.ports import free_ports
 from tests import mysql
@@ -83,6 +83,13 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
             report.outcome = "failed"
             report.longrepr = f"{item.name} is marked {min(suites)}, but that suite only collects the folders {MARKED_FOLDERS}."
     return report
+
+
+def pytest_sessionstart() -> None:
+    """Gives plain Spark the servers' Java, because the default one may be too new for this Spark release."""
+    chosen = find_java().command
+    if chosen != next(installed_javas())[1]:
+        os.environ["JAVA_HOME"] = str(chosen.resolve().parents[1])
 
 
 def folder_of(item: pytest.Item) -> str:

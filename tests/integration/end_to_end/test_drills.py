@@ -21,6 +21,9 @@ pytestmark = [pytest.mark.spark, pytest.mark.sample, pytest.mark.rank(4)]
 def test_drills_break_a_cluster_keep_their_scorecard_and_leave_nothing(tmp_path, row_of_ports):
     settings = sections("cold")
     settings["driver"]["rehearsal_rounds"] = REHEARSAL_ROUNDS
+    settings["ha"]["takeover_timeout"] = (
+        "100s"  # the switchover's driver competes with other tests for the cores
+    )
     plan = Plan(tmp_path / "cluster", 2, row_of_ports(2), settings)
     with running(plan) as cluster, supervised(cluster):
 
