@@ -86,10 +86,11 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
 
 
 def pytest_sessionstart() -> None:
-    """Gives plain Spark the servers' Java, because the default one may be too new for this Spark release."""
+    """Gives plain Spark and single drivers the servers' Java, because the default one may be too new for this Spark release."""
     chosen = find_java().command
     if chosen != next(installed_javas())[1]:
-        os.environ["JAVA_HOME"] = str(chosen.resolve().parents[1])
+        home = chosen.resolve().parents[1]
+        os.environ.update(JAVA_HOME=str(home), PATH=f"{home / 'bin'}:{os.environ['PATH']}")
 
 
 def folder_of(item: pytest.Item) -> str:
