@@ -123,7 +123,7 @@ def _reduce_code(body: types.CodeType) -> tuple[Any, ...]:
     return operator.call, (_CodeLoader(), *pickling.bytecode_of(body))
 
 
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # cloudpickle has no type annotations
     """Stores bytecode with its Python version, so that another version refuses it, also in release 0.5.0."""
 
     dispatch_table = cloudpickle.Pickler.dispatch_table.new_child({types.CodeType: _reduce_code})

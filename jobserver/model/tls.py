@@ -44,7 +44,7 @@ def connecting(
     """
 
     def read() -> ssl.SSLContext:
-        context = ssl.create_default_context(cafile=ca)  # noqa: TID251
+        context = ssl.create_default_context(cafile=ca)  # noqa: TID251 - this function replaces it
         # Python 3.13 sets the strict flag. Clear it, because it rejects the certificates that MySQL and many tutorials generate.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if not checked:
