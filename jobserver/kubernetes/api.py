@@ -10,11 +10,13 @@ import logging
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any, Self
 
-from httpx2 import HTTPError
+from httpx2 import AsyncHTTPTransport, HTTPError
 from lightkube import ApiError, AsyncClient, ConfigError, KubeConfig
+from lightkube.config.client_adapter import verify_cluster
 from lightkube.generic_resource import create_global_resource, create_namespaced_resource
 
 from jobserver.kubernetes.pod_status import Manifest, RequestFailed, TemporaryFailure, TokenRejected
+from jobserver.model.tls import accept_plain_authorities
 
 _POD: Any = create_namespaced_resource("", "v1", "Pod", "pods")
 _SECRET: Any = create_namespaced_resource("", "v1", "Secret", "secrets")
@@ -28,11 +30,21 @@ _RULES: Any = create_global_resource(
 logging.getLogger("httpx2").setLevel(logging.WARNING)  # otherwise it logs every request
 
 
+def _transport(config: KubeConfig) -> AsyncHTTPTransport:
+    """Like lightkube's default, except that it accepts the CAs of clusters that older tools have created."""
+    chosen = config.get()
+    if chosen is None or chosen.user is None:
+        raise ConfigError("the configuration selects no cluster and user")
+    context = verify_cluster(chosen.cluster, chosen.user, chosen.abs_file, trust_env=False)
+    accept_plain_authorities(context)
+    return AsyncHTTPTransport(verify=context, trust_env=False)
+
+
 class Pods:
     """The pods of a namespace. Every method raises RequestFailed, at the latest after 10 s without a response."""
 
     def __init__(self, config: KubeConfig, namespace: str | None = None) -> None:
-        self._client = AsyncClient(config, namespace=namespace, trust_env=False)
+        self._client = AsyncClient(config, namespace=namespace, trust_env=False, transport=_transport(config))
         self.namespace: str = self._client.namespace
 
     @classmethod

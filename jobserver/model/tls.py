@@ -45,8 +45,7 @@ def connecting(
 
     def read() -> ssl.SSLContext:
         context = ssl.create_default_context(cafile=ca)  # noqa: TID251 - this function replaces it
-        # Python 3.13 sets the strict flag. Clear it, because it rejects the certificates that MySQL and many tutorials generate.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        accept_plain_authorities(context)
         if not checked:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
@@ -55,6 +54,11 @@ def connecting(
         return context
 
     return _ReloadingContext(read, (ca, cert, key))
+
+
+def accept_plain_authorities(context: ssl.SSLContext) -> None:
+    """Clears the strict flag of Python 3.13 and newer, which rejects the certificates that MySQL and many tutorials generate."""
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
 
 
 @cache

@@ -11,9 +11,13 @@ import requests
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from lightkube import KubeConfig
+from lightkube.config.models import Cluster, User
 
 from checkpoint.stores.webhdfs import _ExpiringConnections
 from jobserver.client.sync import connection_to
+from jobserver.kubernetes.api import Pods
+from jobserver.kubernetes.pod_status import RequestFailed
 from jobserver.model.tls import accepting, system_trust
 from jobserver.service.addresses import _opened
 
@@ -69,3 +73,15 @@ def test_the_client_and_downloads_accept_it_if_the_system_does(site, monkeypatch
         assert connection.getresponse().status == 200
     with _opened(url, 10) as response:
         assert response.status == 200
+
+
+async def test_the_kubernetes_client_accepts_the_authority_of_its_cluster(site):
+    def pods(url, **trust):
+        return Pods(KubeConfig.from_one(cluster=Cluster(server=url, **trust), user=User(token="token")))
+
+    url, ca = site
+    assert await pods(url, certificate_auth=str(ca)).get("absent") is None
+    with pytest.raises(RequestFailed, match="mismatch"):
+        await pods(url.replace("127.0.0.1", "localhost"), certificate_auth=str(ca)).get("absent")
+    with pytest.raises(RequestFailed, match="CERTIFICATE_VERIFY_FAILED"):
+        await pods(url).get("absent")
