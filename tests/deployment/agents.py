@@ -47,7 +47,6 @@ class Agents:
 
     def __enter__(self) -> Agents:
         java = find_java()
-        self._java = str(java.command)
         self.zookeeper = zk.single(self.folder / "zookeeper", free_ports(1)[0])
         self.database = MariaDbServer(
             self.folder / "mariadb",
@@ -112,7 +111,7 @@ class Agents:
             "zookeeper": {"hosts": self.zookeeper.address},
             "database": {"url": self.database.url, "password_file": str(self.database.password_file)},
             "checkpoint": {"root": str(self.folder / "checkpoints")},
-            "driver": {"java": self._java, **driver_settings(self._cache)},
+            "driver": driver_settings(self._cache),
         }
         if release is None:
             del values["driver"]["rehearsal_rounds"]

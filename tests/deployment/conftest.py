@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from scripts.release_check import without_make_variables
 from tests.deployment.agents import APP, HOSTS, Agents
 from tests.deployment.releases import Release
 from tests.deployment.rollout import CONTEXT, Rollout
@@ -72,10 +73,22 @@ def cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="session")
 def today(tmp_path_factory: pytest.TempPathFactory) -> Release:
     """What `make package` makes of this work tree."""
-    folder = tmp_path_factory.mktemp("today") / "dist"
-    subprocess.run([sys.executable, "-m", "scripts.package", "--to", folder], cwd=ROOT, check=True)
-    [archive] = folder.iterdir()
-    return Release(archive, folder.parent)
+    return _packaged(Path(sys.executable), tmp_path_factory.mktemp("today"))
+
+
+@pytest.fixture(scope="session")
+def same_python(tmp_path_factory: pytest.TempPathFactory, before: Release) -> Release:
+    """Like `today`, but for the Python version of the earlier release, which alone can run the functions that it stored."""
+    venv = ROOT / f".venv-{Path(before.python).name}"
+    variables = {**without_make_variables(os.environ), "PYTHON": before.python}
+    subprocess.run(["make", "setup", f"VENV={venv.name}"], cwd=ROOT, env=variables, check=True)
+    return _packaged(venv / "bin" / "python", tmp_path_factory.mktemp("same_python"))
+
+
+def _packaged(python: Path, folder: Path) -> Release:
+    subprocess.run([python, "-m", "scripts.package", "--to", folder / "dist"], cwd=ROOT, check=True)
+    [archive] = (folder / "dist").iterdir()
+    return Release(archive, folder)
 
 
 @pytest.fixture(scope="session")

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 import subprocess
 from dataclasses import dataclass
-from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 from jobserver.jars.locations import archive_cache
+from scripts.matrix import java_home
 from tests.integration.harness.settings import SHORT_LIVED
 
 SLOW = "3m"
@@ -28,13 +29,13 @@ class Release:
     def version(self) -> str:
         return self.archive.name.split("-")[1]
 
-    @cached_property
+    @functools.cached_property
     def python(self) -> str:
         """The interpreter for which the archive was built."""
         name = self.archive.name.split("-")[2].replace("py", "python")
         return subprocess.check_output([name, "-c", "import sys; print(sys.executable)"], text=True).strip()
 
-    @cached_property
+    @functools.cached_property
     def home(self) -> Path:
         """The unpacked archive."""
         subprocess.run(["tar", "-xzf", self.archive, "-C", self.place], check=True)
@@ -54,9 +55,16 @@ class Release:
         return output
 
 
+@functools.cache
+def released_java() -> Path:
+    """The `java` command of upgraded clusters. Releases up to 0.5.0 do not run on Java 25."""
+    return java_home(17) / "bin" / "java"
+
+
 def driver_settings(cache: Path) -> dict[str, Any]:
     """The section `driver` for drivers that end within minutes. `cache` is used like XDG_CACHE_HOME."""
     return {
+        "java": str(released_java()),
         "warm_drivers": 0,
         "rehearsal_rounds": 1,
         "start_timeout": SLOW,

@@ -11,15 +11,9 @@ import pytest
 
 from jobserver.client import Credentials, JobClient, Refused, Work
 from jobserver.local.processes import start
-from tests.deployment.releases import READY, SLOW, Release
+from tests.deployment.releases import READY, SLOW, Release, released_java
 from tests.isolation.cluster import MEMBERS, PASSWORD, As, ClusterOfUsers, fill_caches
 from tests.isolation.conftest import users  # noqa: F401 - a fixture
-
-SETTINGS = {
-    "driver": {"start_timeout": SLOW},
-    "ha": {"takeover_timeout": SLOW},
-    "contexts": {"creation_timeout": SLOW},
-}
 
 
 class ReleasedCluster(ClusterOfUsers):
@@ -27,7 +21,12 @@ class ReleasedCluster(ClusterOfUsers):
 
     def __init__(self, unix_users, release):
         self.release = release
-        super().__init__(unix_users, "cluster", 2, SETTINGS)
+        settings = {
+            "driver": {"java": str(released_java()), "start_timeout": SLOW},
+            "ha": {"takeover_timeout": SLOW},
+            "contexts": {"creation_timeout": SLOW},
+        }
+        super().__init__(unix_users, "cluster", 2, settings)
 
     def client(self, user):
         urls = list(map(self.url, self.servers))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -25,13 +26,16 @@ CHANGED = {"accounts": [0, 2, 3], "notes": [0, 1]}
 
 
 async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
-    databases: Databases, before: Release, today: Release, rollout: Rollout, cache: Path, java: Path
+    databases: Databases, before: Release, same_python: Release, today: Release, rollout: Rollout, cache: Path
 ) -> None:
-    """A program with the previous release's client and jar uses the cluster throughout, and files keep arriving."""
+    """A program with the previous release's client and jar uses the cluster throughout, and files keep arriving.
+
+    Finally, the default archive, which needs a newer Python, restores the previous release's backup.
+    """
 
     def scenario() -> None:
         rollout.install(before, databases.new(), cache)
-        program = deploy_application(rollout, before, java)
+        program = deploy_application(rollout, before)
         rollout.run(before, "configure", CONTEXT, "--conf", "replicas=1")
         live, files = LiveData(rollout, before), Deliveries(rollout.folder / "events")
         create_streaming_table(rollout, files.folder)
@@ -66,10 +70,10 @@ async def test_an_upgrade_and_its_rollback_fail_no_request_and_keep_all_data(
             before.run("backup", "create", rollout.folder / "backups", "--config", rollout.settings[0])
             backed_up = dict.fromkeys(("visits", "receipts"), live.expected)
 
-            with rollout.upgrade(today):
+            with rollout.upgrade(same_python):
                 check("servers of both releases")
             check("new servers with the old driver")
-            rollout.replace_driver(today)
+            rollout.replace_driver(same_python)
             assert rows(rollout, f"select id from fares version as of {old_version}") == [[0], [1], [2]]
             rollout.sql("undrop table offers")
             change_tables(rollout)
@@ -166,4 +170,7 @@ def restore(rollout: Rollout, release: Release, database: str) -> None:
     rollout.edit_settings(lambda settings: settings["cluster"].update(name="restored"))
     for command in ("verify", "restore"):
         release.run("backup", command, rollout.folder / "backups", "--config", rollout.settings[0])
-    rollout.push(release, release.version, next(iter(rollout.urls)))
+    host = next(iter(rollout.urls))
+    shutil.rmtree(rollout.folder / host / "releases")  # it has the same version for another Python
+    rollout.link(release, release.home, host)
+    rollout.push(release, release.version, host)

@@ -15,24 +15,24 @@ from tests.mariadb import Databases
 
 
 async def test_old_servers_are_refused_and_their_data_and_programs_work_once_they_have_stopped(
-    databases: Databases, before: Release, today: Release, rollout: Rollout, cache: Path, java: Path
+    databases: Databases, before: Release, same_python: Release, rollout: Rollout, cache: Path
 ) -> None:
     """The old servers are killed, so they leave their znodes and their driver behind."""
 
     def scenario() -> None:
         rollout.install(before, databases.new(), cache)
-        program = deploy_application(rollout, before, java)
+        program = deploy_application(rollout, before)
         live = None if before.version == "0.2.0" else LiveData(rollout, before)
         data = program("read", "")
         assert data["revoked token"] == 401
-        assert "older than 0.5.0 cannot share a cluster" in try_to_join(rollout, today)
+        assert "older than 0.5.0 cannot share a cluster" in try_to_join(rollout, same_python)
 
         rollout.kill_servers()
         first, *others = rollout.urls
-        rollout.push(today, today.archive, first)
-        rollout.link(today, (rollout.folder / first / "current").resolve(), *others)
-        rollout.push(today, today.version, *others)
-        assert rollout.job("release") == today.version
+        rollout.push(same_python, same_python.archive, first)
+        rollout.link(same_python, (rollout.folder / first / "current").resolve(), *others)
+        rollout.push(same_python, same_python.version, *others)
+        assert rollout.job("release") == same_python.version
         with program.load():
             assert program("read", "") == data
             if live:

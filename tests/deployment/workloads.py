@@ -17,7 +17,7 @@ from typing import Any
 from jobserver.client import Work
 from jobserver.local.processes import wait_until
 from tests.deployment.conftest import CONTEXT, ROOT
-from tests.deployment.releases import READY, Release
+from tests.deployment.releases import READY, Release, released_java
 from tests.deployment.rollout import Rollout
 
 APPLICATION = Path(__file__).with_name("application")
@@ -69,9 +69,10 @@ class Program:
         return [json.loads(line) for line in self._log.read_text().split("\n")[:-1]]
 
 
-def deploy_application(rollout: Rollout, release: Release, java: Path) -> Program:
+def deploy_application(rollout: Rollout, release: Release) -> Program:
     """Compiles the jar as docs/guides/scala.md describes, and stores the application's data."""
-    compiler = [java, "-cp", rollout.run(release, "classpath").strip(), "scala.tools.nsc.Main", "-usejavacp"]
+    classpath = rollout.run(release, "classpath").strip()
+    compiler = [released_java(), "-cp", classpath, "scala.tools.nsc.Main", "-usejavacp"]
     subprocess.run([*compiler, "-d", rollout.folder / "stock.jar", APPLICATION / "Stock.scala"], check=True)
     shutil.copy(ROOT / "examples" / "sales.csv", rollout.folder)
     (rollout.folder / "incoming").mkdir()
