@@ -86,7 +86,9 @@ def same_python(tmp_path_factory: pytest.TempPathFactory, before: Release) -> Re
 
 
 def _packaged(python: Path, folder: Path) -> Release:
-    subprocess.run([python, "-m", "scripts.package", "--to", folder / "dist"], cwd=ROOT, check=True)
+    subprocess.run(
+        [python, "-W", "ignore", "-m", "scripts.package", "--to", folder / "dist"], cwd=ROOT, check=True
+    )
     [archive] = (folder / "dist").iterdir()
     return Release(archive, folder)
 
