@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from benchmarks.failover_delta import MAVEN_CENTRAL
-from jobserver.local.java import find_java
+from scripts.matrix import java_home
 from tests.clients.environments import program
 from tests.clients.interpreter import Interpreter
 from tests.clients.manual import recipe
@@ -116,7 +116,7 @@ class Spark(Reader):
         self.python.run("splitting = spark.read.option('split-size', 2**15)")  # several tasks for one file
 
     def _prepare(self) -> dict[str, str]:
-        programs = Path(find_java().command).resolve().parent
+        programs = java_home(17) / "bin"  # Spark 4.1 does not run on Java 25
         java = {"JAVA_HOME": str(programs.parent), "PATH": f"{programs}:{os.environ['PATH']}"}
         subprocess.run(["sh", "-ec", self._recipe("keytool")], cwd=self._folder, env=java, check=True)
         defaults = MAVEN_CENTRAL | {"spark.ui.enabled": "false", "spark.master": "local[2]"}
