@@ -5,6 +5,7 @@ import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 import psutil
 import pytest
@@ -68,7 +69,8 @@ def test_a_domain_keeps_its_user_its_tables_and_its_grants(users, before, today)
                 assert cluster.command("switchover", "shop", "--grace", "2m").returncode == 0
                 driver = psutil.Process(As(cluster).driver("shop").pid)
                 assert driver.username() == users.name("sales")
-                assert str(release.home) in " ".join(driver.cmdline())
+                [packages] = Path(driver.cmdline()[0]).parents[1].glob("lib/*/site-packages/archive.pth")
+                assert packages.read_text() == f"{release.home}/lib\n"
                 at_least = len(inserted)
                 assert rows(bob, "table total")[0][0] >= at_least
                 assert rows(ann, "table salaries") == [[7]]
