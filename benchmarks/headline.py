@@ -16,6 +16,7 @@ from benchmarks.report import quantity
 RUNS: dict[str, tuple[int, dict[str, object]]] = {
     "dashboard": (4, {"complete": False}),
     "first_requests": (1, {"with_plain": False}),
+    "large_table": (1, {}),
     "appends": (5, {}),
     "sync_jobs": (5, {"functions": ("answer", "totals")}),
     "scala_jobs": (20, {}),
@@ -68,6 +69,18 @@ FIGURES = (
         ),
     ),
     Figure(
+        "One day of a table with 100 million rows in 1,000 days",
+        "large_table",
+        "a query of one day",
+        "with 100 days",
+    ),
+    Figure(
+        "One week of that table, first query",
+        "large_table",
+        "a week, accelerated: first query",
+        "in DuckDB on partitioned files",
+    ),
+    Figure(
         "Appending 1,000 rows to ten million",
         "appends",
         "1,000 rows to a named DataFrame of 10,000,000",
@@ -98,6 +111,8 @@ README_LABELS = (
     "Dashboard query on a million rows",
     "Dashboard queries, 8 clients",
     "First requests of 27 queries on ten million rows, in total",
+    "One day of a table with 100 million rows in 1,000 days",
+    "One week of that table, first query",
     "Appending 1,000 rows to ten million",
     "Failover: server killed",
     "Failover: driver killed, hot standby",
@@ -113,6 +128,7 @@ class Target:
 
     The limit is a minimum for a rate or a speedup, and otherwise a maximum. Times are in seconds. Unlike `measure.Goal`, a target
     always compares with the median that the table shows: that of the series `peer`, or else that of the figure's baseline.
+    `allowance` is the number of seconds that is first subtracted from the figure.
     """
 
     text: str
@@ -120,6 +136,7 @@ class Target:
     limit: float
     share: float = 0.5
     peer: str = ""
+    allowance: float = 0.0
 
 
 TARGETS = {
@@ -131,6 +148,10 @@ TARGETS = {
     "First requests of 27 queries on ten million rows, in total": [
         Target("At most {} as long as DuckDB", "ratio", 1.3, peer="all rows: total, DuckDB in memory"),
         Target("Faster than Sail", "speedup", 1, peer="all rows: total, Sail"),
+    ],
+    "One day of a table with 100 million rows in 1,000 days": [Target("At most {} as long", "ratio", 1.2)],
+    "One week of that table, first query": [
+        Target("At most {} as long, after subtracting 5 ms", "ratio", 1.3, allowance=0.005)
     ],
     "Appending 1,000 rows to ten million": [Target("At most {} as long", "ratio", 2)],
     "Failover: server killed": [Target("The p95 adds at most {}", "difference", 0.15, share=0.95)],
@@ -186,7 +207,7 @@ def _series(measured: Mapping[str, Section], benchmark: str, name: str) -> Serie
 def _result(target: Target, figure: Figure, measured: Mapping[str, Section]) -> str:
     """Formats a goal, the measured value, and whether the unrounded value meets the goal."""
     ours = _series(measured, figure.benchmark, figure.series)
-    value = percentile(ours.values, target.share)
+    value = percentile(ours.values, target.share) - target.allowance
     if target.kind == "rate":
         value = 1 / value
     elif target.kind != "time":

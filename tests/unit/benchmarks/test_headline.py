@@ -57,6 +57,7 @@ def test_the_default_run_replaces_only_the_table(run, tmp_path):
     [
         "At least 20 times as fast as PySpark: met (200 times)<br>At most 3 ms more than DuckDB: met (-19.5 ms)",
         "At most 1.3 times as long as DuckDB: met (0.025 times)<br>Faster than Sail: met (40 times)",
+        "At most 1.3 times as long, after subtracting 5 ms: met (-0.045 times)",
         "The p95 adds at most 150 ms: **missed** (1.9 s)",
         "At most 500 ms in every round: **missed** (2 s)",
         "At least 1,000/s: met (2,000/s)",
