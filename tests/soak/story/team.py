@@ -43,6 +43,8 @@ HISTORY_REMAINS = "the table daily__history keeps the contribution of expired ro
 """The only reason that `VACUUM requests` may give. The history is erased by its own statements."""
 CONSTRAINT = "refund_is_not_negative"
 ACCELERATOR_DISK = 4 * 2**20
+SLOW = 30.0
+"""A statement that takes more seconds is printed, which helps to explain a timeout."""
 ROUTINE, DBT_EVERY = 40.0, 3
 """Seconds between two rounds of routine work, and the number of rounds between two runs of dbt."""
 
@@ -94,10 +96,7 @@ class Team:
         """Rotates the log, changes the small tables and runs dbt, until `stopped` returns true."""
         try:
             for turn in itertools.takewhile(lambda _: not stopped(ROUTINE), itertools.count()):
-                with ThreadPoolExecutor(1) as pool:
-                    traffic = pool.submit(self._visitors.burst)
-                    self._visitors.server.rotate()
-                    traffic.result()
+                self._visitors.rotate()
                 self._maintain()
                 if turn % DBT_EVERY == 0:
                     with self._reporting(RuntimeError):
@@ -303,9 +302,12 @@ class Team:
         return bool(self._client.read(f"/jobs/{self._job(query, reuse='false').id}")["engine"]["accelerated"])
 
     def _catch_up(self) -> int:
-        """Sends a burst, and waits until the table has its last request. Returns the number of that request."""
+        """Sends a burst, and waits until the table has all requests up to its last one. Returns the number of that request."""
         last = self._visitors.burst()
-        self._until("the stream", lambda: self._sql(f"select n from requests where n = {last}"))
+        sent = self._visitors.visits[: last + 1]
+        kept = sum(one.day >= self._oldest and one.visitor not in self.erased for one in sent)
+        query = f"select count(*) from requests where n <= {last} and day >= '{self._oldest}'"
+        self._until(f"the stream to store exactly {kept} requests", lambda: self._sql(query) == [[kept]])
         self.arrivals[last] = time.monotonic()
         return last
 
@@ -329,6 +331,8 @@ class Team:
         while True:
             begun, work = time.monotonic(), Work(sql=statement, context=CONTEXT, parameters=parameters)
             job = self._client.run(work, seconds=PATIENCE)
+            if (seconds := time.monotonic() - begun) > SLOW:
+                print(f"{time.strftime('%X')} `{statement[:40]}` took {seconds:.0f} s", flush=True)
             if not self._site.kills.excuse(job.error and job.error["message"], begun, time.monotonic()):
                 return job
             print(
