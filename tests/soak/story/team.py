@@ -307,7 +307,14 @@ class Team:
         sent = self._visitors.visits[: last + 1]
         kept = sum(one.day >= self._oldest and one.visitor not in self.erased for one in sent)
         query = f"select count(*) from requests where n <= {last} and day >= '{self._oldest}'"
-        self._until(f"the stream to store exactly {kept} requests", lambda: self._sql(query) == [[kept]])
+
+        def has_all() -> bool:
+            [[count]] = self._sql(query)
+            if count < kept:
+                raise Unavailable(f"the table has {count} of {kept} requests")
+            return True  # the comparison of the tables names any further rows
+
+        self._until("the stream", has_all)
         self.arrivals[last] = time.monotonic()
         return last
 

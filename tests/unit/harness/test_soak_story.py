@@ -90,6 +90,16 @@ def test_only_the_end_of_a_rotated_log_may_arrive_late(seen, verdict):
     assert oracle.dashboard("dashboard", reads, visits, {}, [range(3, 5), range(9, 12)]).verdict is verdict
 
 
+@pytest.mark.parametrize(("first", "arrivals"), [([1, 1], {8: -1}), ([4, 15], {})])
+def test_the_end_of_a_rotated_log_stays_once_any_client_has_seen_it(first, arrivals):
+    visits = [Visit(2**n, None, PROBE, None, TODAY, 0, None) for n in range(6)]
+    reads = [
+        Operation(0, "JDBC", True, {}, begun, begun + 1, "job", {"rows": [row]})
+        for begun, row in ((-3, first), (0, [4, 1 + 2 + 4 + 16]))
+    ]
+    assert oracle.dashboard("dashboard", reads, visits, arrivals, [range(9, 12)]).verdict is Verdict.FAILED
+
+
 @pytest.mark.parametrize(
     ("erased", "remaining", "verdict"),
     [
