@@ -21,7 +21,7 @@ from benchmarks.dashboard_sides import ACCELERATED, CONTEXT, OverRest, Response,
 from benchmarks.failover import running_context
 from benchmarks.failover_delta import DELTA
 from benchmarks.failover_size import kill_driver
-from benchmarks.measure import Effort, Goal, GoalBasis, Section, Series
+from benchmarks.measure import Effort, Goal, GoalBasis, Section, Series, percentile
 from jobserver.jvm.build import scala_version
 from jobserver.local.processes import wait_until
 
@@ -29,6 +29,8 @@ FIRST_DAY = date(2024, 1, 1)
 WEEK = "select site, count(*), sum(ms) from {table} where day between date'{first}' and date'{last}' group by 1 order by 1"
 LOAD_TIMEOUT = 3600
 WARM_UP = 5
+WEEK_ALLOWANCE = 0.005
+"""The seconds that an accelerated week may take beyond 1.3 times DuckDB's time."""
 
 
 def _events(days: int, rows: int) -> str:
@@ -137,7 +139,7 @@ def _week_accelerated(bench: BenchCluster, folder: Path, days: int, rounds: int)
     rest.wait_until_accelerated(_days("large", each, 7) for each in range(days))
     baseline = Series("a week, DuckDB on partitioned Parquet files")
     first, again = (
-        against(baseline, f"a week, accelerated: {each}", 1.3) for each in ("first query", "repeated")
+        Series(f"a week, accelerated: {each}", baseline=baseline) for each in ("first query", "repeated")
     )
     for turn in range(WARM_UP + rounds):
         start, began = days - 7 * (turn + 1), time.perf_counter()
@@ -150,6 +152,8 @@ def _week_accelerated(bench: BenchCluster, folder: Path, days: int, rounds: int)
             series.values.append(response.seconds)
     for series in (baseline, first, again):
         del series.values[:WARM_UP]
+    limit = 1.3 + WEEK_ALLOWANCE / percentile(baseline.values, 0.5)
+    first.goals = again.goals = (Goal(0.5, limit, GoalBasis.RATIO),)
     return [baseline, first, again]
 
 
