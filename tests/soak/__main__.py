@@ -157,7 +157,6 @@ class Soak:
             self._local.kills.others(self._over_rest.history),
             self._visitors.visits,
             self.team.arrivals,
-            self._visitors.rotations,
         )
         on_replica = sum(bool(one.replica) for one in self._over_rest.history)
         answered = f"it answered {on_replica} of {len(self._over_rest.history)} queries over REST"
@@ -167,7 +166,6 @@ class Soak:
             self._local.kills.others(self._over_jdbc),
             self._visitors.visits,
             self.team.arrivals,
-            self._visitors.rotations,
         )
         yield self.team.check_events()
         yield from self.team.check_tables()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import json
 import re
-from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime
@@ -60,43 +59,19 @@ def _text(value: Any) -> str:
 
 
 def dashboard(
-    name: str,
-    reads: Sequence[Operation],
-    visits: Sequence[Visit],
-    arrivals: Mapping[int, float],
-    rotations: Sequence[range] = (),
+    name: str, reads: Sequence[Operation], visits: Sequence[Visit], arrivals: Mapping[int, float]
 ) -> Check:
     """One client's `reads` count and sum the probes. Each must see the first ones once, and no fewer than before.
 
-    `arrivals` has the times at which another client saw all requests up to a probe, which later reads must include. The
-    only gap that a read may show is the end of a rotated log, which can arrive after the first lines of the new one.
+    `arrivals` has the times at which another client saw some of the probes, which later reads must include.
     """
     probes = [one.n for one in visits if one.path == PROBE]
-    sums = [0, *itertools.accumulate(probes)]
-    gaps = {(0, 0)} | {
-        (start, end)
-        for earlier, later in itertools.pairwise([range(1), *rotations])
-        for end in {bisect_left(probes, n) for n in later}
-        for start in range(bisect_left(probes, earlier.start), end)
-    }
-
-    def totals(count: int, arrived: int) -> set[int]:
-        return {
-            sums[start] + sums[count + end - start] - sums[end]
-            for start, end in gaps
-            if start < count <= len(probes) - end + start and (start >= arrived or start == end)
-        }
-
+    sums = dict(enumerate(itertools.accumulate(probes), 1))
     failed, counts = [f"{one} failed with {one.error}" for one in reads if not one.acknowledged], [0]
-    complete = 0
     for one in (one for one in reads if one.acknowledged):
         [[count, total]] = one.result["rows"]
-        arrived = max((probes.index(n) + 1 for n, at in arrivals.items() if at < one.begun), default=0)
-        if total not in totals(count or 0, max(arrived, complete)):
-            failed.append(f"{one} saw {count} probes with the sum {total}")
-        elif total == sums[count]:
-            complete = count
-        least = max(counts[-1], arrived)
+        failed += [f"{one} saw {count} probes with the sum {total}"] * (sums.get(count, -1) != total)
+        least = max([counts[-1], *(probes.index(n) + 1 for n, at in arrivals.items() if at < one.begun)])
         failed += [f"{one} saw {count} probes after {least}"] * ((count or 0) < least)
         counts.append(count or 0)
     good = f"{len(reads)} queries were correct, and saw {len(set(counts)) - 1} versions of the view"

@@ -61,11 +61,8 @@ def dbt_build(site: Site, server: str) -> None:
 
 
 def over_jdbc(site: Site, server: str, history: list[Operation], stopped: Callable[[float], bool]) -> None:
-    """Repeats the dashboard's query on one connection, without retries, until `stopped` returns true.
-
-    It uses the binary transport, because over HTTP a statement fails if it is open when the database is lost.
-    """
-    with _jdbc(site, server, is_binary=True) as ask:
+    """Repeats the dashboard's query on one connection, without retries, until `stopped` returns true."""
+    with _jdbc(site, server) as ask:
         while not stopped(REFRESH):
             begun, text = time.monotonic(), ask(QUERY)
             outcome = ({"rows": json.loads(text)}, None) if text.startswith("[[") else (None, text)
@@ -103,17 +100,13 @@ def tables_in_duckdb(site: Site, server: str, names: Iterable[str]) -> dict[str,
 
 
 @contextmanager
-def _jdbc(site: Site, server: str, *, is_binary: bool = False) -> Iterator[Callable[[str], str]]:
-    trusted, address = site.users.folder / "trusted.p12", urlsplit(site.url(server))
+def _jdbc(site: Site, server: str) -> Iterator[Callable[[str], str]]:
+    trusted, address = site.users.folder / "trusted.p12", urlsplit(site.url(server)).netloc
     trusted.unlink(missing_ok=True)
     keytool = ["keytool", "-importcert", "-noprompt", "-keystore", trusted, "-storepass", PASSWORD]
     subprocess.run([*keytool, "-file", site.ca], check=True, capture_output=True)
-    tls = f"ssl=true;sslTrustStore={trusted};trustStorePassword={PASSWORD}"
-    if is_binary:
-        port = site.thrift_ports[server]
-        url = f"jdbc:hive2://{address.hostname}:{port}/default;{tls}?spark.jobserver.context={CONTEXT}"
-    else:
-        url = f"jdbc:hive2://{address.netloc}/default;transportMode=http;httpPath=jdbc/{CONTEXT};{tls}"
+    url = f"jdbc:hive2://{address}/default;transportMode=http;httpPath=jdbc/{CONTEXT}"
+    url += f";ssl=true;sslTrustStore={trusted};trustStorePassword={PASSWORD}"
     program = Path(environments.__file__).with_name("HiveJdbc.java")
     with talking(["-Dfile.encoding=UTF-8", program, url, USER, PASSWORD], site.users.folder) as ask:
         yield ask

@@ -96,7 +96,10 @@ class Team:
         """Rotates the log, changes the small tables and runs dbt, until `stopped` returns true."""
         try:
             for turn in itertools.takewhile(lambda _: not stopped(ROUTINE), itertools.count()):
-                self._visitors.rotate()
+                with ThreadPoolExecutor(1) as pool:
+                    traffic = pool.submit(self._visitors.burst)
+                    self._visitors.server.rotate()
+                    traffic.result()
                 self._maintain()
                 if turn % DBT_EVERY == 0:
                     with self._reporting(RuntimeError):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 from base64 import b64encode
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, date, datetime, timedelta
 from random import Random
 from typing import NamedTuple
@@ -40,16 +39,12 @@ class Visit(NamedTuple):
 
 
 class Visitors:
-    """`visits` holds the requests that nginx has logged. New requests have one of the `campaigns`.
-
-    `rotations` has, for each new log, the request numbers with which it may begin.
-    """
+    """`visits` holds the requests that nginx has logged. New requests have one of the `campaigns`."""
 
     def __init__(self, server: Nginx, random: Random) -> None:
         self.server, self._random = server, random
         self.today = datetime.now(UTC).date()
         self.visits: list[Visit] = []
-        self.rotations: list[range] = []
         self.campaigns: list[str | None] = [None]
         self._first_user, self._sending = 0, threading.Lock()
 
@@ -57,15 +52,6 @@ class Visitors:
         """Sends requests until `stopped` returns true."""
         while not stopped(PAUSE):
             self.burst()
-
-    def rotate(self) -> None:
-        """Rotates the log during a burst. nginx opens the new log shortly after logrotate's signal."""
-        first = max(0, len(self.visits) - 1)
-        with ThreadPoolExecutor(1) as pool:
-            traffic = pool.submit(self.burst)
-            self.server.rotate()
-            traffic.result()
-        self.rotations.append(range(first, len(self.visits) + BURST))
 
     def fill_earlier_days(self) -> None:
         for age in EARLIER_AGES:

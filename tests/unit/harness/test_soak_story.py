@@ -71,36 +71,6 @@ def test_a_dashboard_must_advance_without_gaps_or_repeats(second, verdict):
 
 
 @pytest.mark.parametrize(
-    ("seen", "verdict"),
-    [
-        ([1, 2, 4, 8, 16], Verdict.OK),
-        ([1, 2, 4, 16], Verdict.OK),
-        ([1, 2, 16, 32], Verdict.OK),
-        ([1, 2, 8, 16], Verdict.FAILED),
-        ([1, 2, 4, 8, 32], Verdict.FAILED),
-        ([1, 2, 4, 16, 16], Verdict.FAILED),
-        ([1, 16, 32], Verdict.FAILED),
-    ],
-)
-def test_only_the_end_of_a_rotated_log_may_arrive_late(seen, verdict):
-    """The logs have the probes 1 and 2, then 4 and 8, and then 16 and 32."""
-    visits = [Visit(2**n, None, PROBE, None, TODAY, 0, None) for n in range(6)]
-    rows = [1, 1], [len(seen), sum(seen)]
-    reads = [Operation(0, "JDBC", True, {}, 0, 1, "job", {"rows": [row]}) for row in rows]
-    assert oracle.dashboard("dashboard", reads, visits, {}, [range(3, 5), range(9, 12)]).verdict is verdict
-
-
-@pytest.mark.parametrize(("first", "arrivals"), [([1, 1], {8: -1}), ([4, 15], {})])
-def test_the_end_of_a_rotated_log_stays_once_any_client_has_seen_it(first, arrivals):
-    visits = [Visit(2**n, None, PROBE, None, TODAY, 0, None) for n in range(6)]
-    reads = [
-        Operation(0, "JDBC", True, {}, begun, begun + 1, "job", {"rows": [row]})
-        for begun, row in ((-3, first), (0, [4, 1 + 2 + 4 + 16]))
-    ]
-    assert oracle.dashboard("dashboard", reads, visits, arrivals, [range(9, 12)]).verdict is Verdict.FAILED
-
-
-@pytest.mark.parametrize(
     ("erased", "remaining", "verdict"),
     [
         (["user1"], "user10", Verdict.OK),
