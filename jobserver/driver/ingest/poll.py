@@ -221,7 +221,11 @@ class Poll:
                 yield path, number, self._moved(number, path, scans[path], verdict)
         returned = []
         for path in strangers:
-            if path not in self._tracks.at and not (look := looks[path]).is_held:
+            if (
+                path not in self._tracks.at
+                and not (look := looks[path]).is_held
+                and not self._must_wait(path, look)
+            ):
                 returned += [path] if self._pending[path].may_be_forgotten else []
                 if (other := self._pending[path].original or self._hard_link(look)) and self._is_stored(look):
                     self._tracker.doubt(
@@ -240,6 +244,15 @@ class Poll:
                 f"Files that may have been stored before: {len(returned)}, such as {returned[0]}. They have the modification "
                 "times of removed files that the stream has forgotten. They were read from the start."
             )
+
+    def _must_wait(self, path: str, look: _Look) -> bool:
+        """A new log waits for one listing of the folder, so that it is not stored before the last lines of the rotated one."""
+        return any(
+            (old := self._tracks.all[number]).path == path
+            and old.role == "live"
+            and self._absent[number][0] == self._tracker.listings
+            for number in look.candidates & self._tracker.missing
+        )
 
     def _may_catch_up(self, path: str, look: _Look, scan: Scan) -> bool:
         """An upload that overwrites a file, or a late copy of a rotated one, may yet reach the content that was stored."""

@@ -67,6 +67,23 @@ def test_an_equal_replacement_and_a_truncation_without_a_copy_are_reported(folde
     assert (stream.run(20), kinds(stream)) == ([b"1", b"2", b"3"], ["ambiguous", "ambiguous", "lost"])
 
 
+@pytest.mark.parametrize("rotation", ["rename", "copytruncate"])
+def test_a_rotation_between_two_listings_keeps_the_order_of_the_lines(folder, stream, rotation):
+    log = folder.put("/in/access.log", b"1\n")
+    stream.run()
+    folder.append("/in/access.log", b"2\n")
+    if rotation == "rename":
+        folder.rename("/in/access.log", "/in/access.log.1")
+        folder.put("/in/access.log", b"3\n")
+    else:
+        folder.put("/in/access.log.1", log.content)
+        folder.write(log, b"3\n")
+    for _ in range(3):
+        stream.poll(fully=False)
+        assert sorted(stream.lines) == [b"1", b"2", b"3"][: len(stream.lines)]
+    assert (len(stream.lines), kinds(stream)) == (3, [])
+
+
 def test_a_slow_upload_over_a_file_adds_only_its_new_lines(folder, stream):
     file, content = folder.put("/in/a.json", b"1\n2\n3\n"), b"1\n2\n3\n4\n"
     for length in (0, 1, 2, 3, 4, 5, 8):
