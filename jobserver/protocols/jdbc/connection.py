@@ -144,7 +144,8 @@ class Connection:
         request = replace(request, job_id=service.outage_queries.new_id())
 
         async def recorded() -> OpenOperation:
-            return OpenOperation(await self._record(request, text, document), request, is_local=False)
+            entry = await self._record(request, text, document)
+            return OpenOperation(entry, request, is_local=False, needs_cookie=not self.call.is_binary)
 
         async def unrecorded() -> OpenOperation | None:
             if (job := await service.outage_queries.answer(request, MAX_WAIT)) is None:
@@ -155,8 +156,11 @@ class Connection:
             return OpenOperation(entry, request, is_local=True)
 
         operation = await service.database.either(recorded, unrecorded)
-        if operation.is_local or (self.call.is_binary and request.on_failover == OnFailover.RERUN):
+        can_continue = request.on_failover == OnFailover.RERUN and (self.call.is_binary or self.call.cookie)
+        if operation.is_local or can_continue:
             self.call.operations.add(operation)
+        if self.call.cookie and can_continue and operation.needs_cookie:
+            self.call.cookie.advance(operation.entry, pin=False)
         return operation.entry
 
     async def _record(self, request: Submission, text: str, document: Document) -> Entry:
@@ -210,11 +214,24 @@ class Connection:
             entry.key, partial(self.call.service.sessions.change_entry, entry, change), change
         )
 
+    def _copy(self, key: str) -> OpenOperation | None:
+        """Returns this server's copy of an operation. One that may be outdated is dropped."""
+        operation, cookie = self.call.operations.get(self.session.id, key), self.call.cookie
+        if operation is None or not operation.needs_cookie:
+            return operation
+        if cookie and cookie.matches(operation.entry, is_retry=self._repeats_fetch(operation.entry)):
+            return operation
+        self.call.operations.forget(operation.entry)
+        return None
+
+    def _repeats_fetch(self, entry: Entry) -> bool:
+        return self.sequence is not None and entry.document.get("sequence") == self.sequence
+
     async def _entry(
         self, key: str, stored: Callable[[], Awaitable[Entry]], change: Callable[[Entry], Entry] | None = None
     ) -> Entry:
         """Reads or changes an entry with `stored`. Without the database, applies `change` to this server's copy instead."""
-        if (operation := self.call.operations.get(self.session.id, key)) is None:
+        if (operation := self._copy(key)) is None:
             return await stored()
 
         async def local() -> Entry:
@@ -232,7 +249,7 @@ class Connection:
         """Waits up to `seconds` for the job to end. Without the database, a query runs again, unless rows have been fetched."""
         service, job_id = self.call.service, entry.job_id or ""
         stored = partial(service.jobs.wait_for_end, job_id, seconds)
-        operation = self.call.operations.get(self.session.id, entry.key)
+        operation = self._copy(entry.key)
         if operation is None or "next" in entry.document or service.jobs.unrecorded.get(job_id):
             return await stored()
         job = await service.database.either(
@@ -266,12 +283,21 @@ class Connection:
 
     async def fetch(self, entry: Entry, result: Result, most: int, *, from_start: bool) -> Page:
         """Returns the next rows, and saves the fetch position in `entry` as [byte offset, row number]. Raises ResultTruncated."""
-        known, start = entry.document, [result.start, 0]
-        repeated = self.sequence is not None and known.get("sequence") == self.sequence
-        at, row = start if from_start else known.get("last" if repeated else "next", start)
+        known, start, cookie = entry.document, [result.start, 0], self.call.cookie
+        copy = self._copy(entry.key)
+        if cookie and cookie.is_pinned_to(entry.key) and not (copy and copy.is_local):
+            raise NotFound(
+                "The statement continued during a database outage, and this server does not know which rows were "
+                "fetched. Run the statement again."
+            )
+        at, row = start if from_start else known.get("last" if self._repeats_fetch(entry) else "next", start)
         lines, after = await result.lines(at, most)
         if lines or (from_start and "next" in known):
-            await self.amend(entry, sequence=self.sequence, last=[at, row], next=[after, row + len(lines)])
+            moved = await self.amend(
+                entry, sequence=self.sequence, last=[at, row], next=[after, row + len(lines)]
+            )
+            if cookie and (copy is None or copy.needs_cookie):
+                cookie.advance(moved, pin=copy is not None and copy.is_local)
         return Page(lines, row, after < result.end)
 
     async def cancel(self, entry: Entry) -> None:

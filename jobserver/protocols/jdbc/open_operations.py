@@ -1,7 +1,7 @@
 """Keeps the entries of open operations in this server's memory, so that they continue while the database is unavailable.
 
 An operation that began during the outage exists only here. An earlier one is kept only if its client cannot move to another
-server, because that server would find an outdated fetch position in the database, and repeat rows.
+server, or carries a `FetchCookie`. Otherwise, that server would find an outdated fetch position in the database, and repeat rows.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ class OpenOperation:
     entry: Entry
     request: Submission
     is_local: bool
+    needs_cookie: bool = False
 
 
 class OpenOperations:

@@ -33,7 +33,7 @@ from tests.contract.test_client import command
 from tests.fakes.cluster import FakeCluster, until
 from tests.fakes.driver import FakeDriver, FakeLauncher
 from tests.fakes.hive_binary_client import BinaryClient
-from tests.fakes.hive_client import HiveClient, HiveError
+from tests.fakes.hive_client import HiveClient, HiveError, rows_in
 from tests.fakes.metadata import FakeMetadata
 from tests.fakes.outages import FailingLink, FakeOutageRows
 from tests.integration.protocols.test_thrift_port import CTX, PLAIN, log_of
@@ -316,6 +316,71 @@ async def test_open_jdbc_connections_continue(world, fault):
     world.fail(None)
     await until(lambda: not world.second.service.database.is_lost, "it is back", PATIENCE)
     assert await binary.rest(half) == ROWS[6:]
+
+
+async def java_client(server):
+    return await HiveClient(f"{server.plain.base}/jdbc/ctx", {"User-Agent": "Java/THttpClient/HC"}).open()
+
+
+async def recover(world):
+    world.fail(None)
+    for server in (world.first, world.second):
+        await until(lambda server=server: not server.service.database.is_lost, "it is back", PATIENCE)
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fetched", [0, 3])
+async def test_an_open_statement_continues_over_http(world, fault, fetched):
+    client = await java_client(world.second)
+    handle = await client.start("select")
+    rows = await client.fetch(handle, fetched)
+    world.fail(fault)
+    cookies = client.cookies
+    await client.fetch(handle, 3)
+    client.cookies = cookies  # the response was lost
+    rows += rows_in(await client.repeat())
+    assert await client.rows("select") == ROWS
+    assert rows + await client.rest(handle) == ROWS
+
+
+async def test_a_running_statement_continues_over_http(world):
+    client = await java_client(world.second)
+    handle = await client.start("select slowly")
+    await until(lambda: "slowly" in str(world.driver.requests[-1:]), "it runs", PATIENCE)
+    world.fail("down")
+    world.driver.answer(world.driver.requests[-1])
+    assert await client.rest(handle) == ROWS
+
+
+async def test_another_server_repeats_no_rows_that_were_fetched_during_an_outage(world):
+    client = await java_client(world.second)
+    handle, url = await client.start("select"), client.url
+    world.fail("down")
+    assert await client.fetch(handle, 3) == ROWS[:3]
+    await recover(world)
+    client.url = f"{world.first.plain.base}/jdbc/ctx"
+    assert await client.rows("select") == ROWS
+    with pytest.raises(HiveError, match="Run the statement again"):
+        await client.fetch(handle)
+    client.url = url
+    assert await client.rest(handle) == ROWS[3:]
+    handle = await client.start("select")
+    world.fail("down")
+    assert await client.rest(handle) == ROWS
+
+
+@pytest.mark.parametrize("keeps_cookies", [True, False])
+async def test_a_server_repeats_no_rows_that_another_one_has_sent(world, keeps_cookies):
+    client = await java_client(world.second)
+    handle, url = await client.start("select"), client.url
+    client.url = f"{world.first.plain.base}/jdbc/ctx"
+    assert await client.fetch(handle, 3) == ROWS[:3]
+    client.url, client.cookies = url, client.cookies if keeps_cookies else {}
+    world.fail("down")
+    with pytest.raises(HiveError, match="the database is down"):
+        await client.fetch(handle)
+    await recover(world)
+    assert await client.rest(handle) == ROWS[3:]
 
 
 async def test_a_finished_write_is_closed_without_the_database(world):
