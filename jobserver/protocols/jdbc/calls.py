@@ -48,7 +48,7 @@ class JdbcCall:
     client: str | None = None
     """The caller's address."""
     cookie: FetchCookie | None = None
-    """Set for Hive's JDBC driver over HTTP."""
+    """Set for Java clients over HTTP."""
     reported: Rpc = field(default_factory=lambda: Rpc("jdbc", ""))
     """The call's record for the access log and the metrics."""
 

@@ -1,47 +1,48 @@
-"""The cookie that lets an open statement continue over HTTP while the database is unavailable. No I/O.
+"""The cookie that lets an open query continue over HTTP while the database is unavailable. No I/O.
 
 Each HTTP call can reach another server, so a server's copy of a fetch position may be outdated, and after an outage the
-database's may be. The client therefore carries the position of its latest statement. A server uses its copy only if that
-matches the cookie. Once rows were fetched without the database, the cookie is pinned: it keeps naming that statement until it is
-closed, and a server without the copy refuses to fetch, instead of repeating rows.
+database's may be. The cookie names the connection's last query for as long as all its calls reach the server that started it,
+and only then is that server's copy used. Once rows were fetched from the copy alone, the cookie is pinned: it keeps naming the
+query until that is closed, and other servers refuse to fetch, instead of repeating rows.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from jobserver.model.sessions import Entry
-
 NAME = "jdbc_fetch"
 USER_AGENT = "Java/THttpClient/HC"
-"""Hive's JDBC driver, which has a cookie store for each connection, and never reuses a sequence number."""
-_PINNED = "pinned."
+"""Thrift's Java client, which never reuses a sequence number. Hive's JDBC driver gives it a cookie store per connection."""
+_PINNED, _NONE = "pinned.", "none"
 
 
 @dataclass(slots=True)
 class FetchCookie:
-    """`value` is that of the request at first, and that of the response in the end."""
+    """`value` is that of the request at first, and that of the response in the end.
+
+    A `key` identifies an operation, and a `token` one copy of it: a retried ExecuteStatement can leave copies on two servers.
+    """
 
     value: str
 
-    def matches(self, entry: Entry, *, is_retry: bool) -> bool:
-        """Whether the client is at the entry's position. A retried fetch may still be at the previous one."""
-        positions = (_position(entry, "next"), _position(entry, "last" if is_retry else "next"))
-        return self.value.removeprefix(_PINNED) in positions
+    def names(self, key: str, token: str) -> bool:
+        return self.value.removeprefix(_PINNED) == f"{key}.{token}"
 
     def is_pinned_to(self, key: str) -> bool:
         return self.value.startswith(f"{_PINNED}{key}.")
 
-    def advance(self, entry: Entry, *, pin: bool) -> None:
-        if self.is_pinned_to(entry.key) or not self.value.startswith(_PINNED):
-            self.value = _PINNED * pin + _position(entry, "next")
+    def started(self, key: str, token: str) -> None:
+        if not self.value.startswith(_PINNED):
+            self.value = f"{key}.{token}"
 
-    def release(self, key: str) -> None:
-        if self.is_pinned_to(key):
-            self.value = "closed"
+    def pin(self, key: str, token: str) -> None:
+        self.value = f"{_PINNED}{key}.{token}"
 
+    def moved(self, key: str) -> None:
+        """Notes that a call has reached a server without the copy that the cookie names."""
+        if self.value.startswith(f"{key}."):
+            self.value = _NONE
 
-def _position(entry: Entry, field: str) -> str:
-    """Includes the job once rows were fetched, because a query that ran again may have other rows."""
-    _, row = entry.document.get(field, (0, 0))
-    return f"{entry.key}.{row}.{entry.job_id}" if row else f"{entry.key}.0"
+    def closed(self, key: str) -> None:
+        if self.value.removeprefix(_PINNED).startswith(f"{key}."):
+            self.value = _NONE

@@ -319,10 +319,12 @@ async def _close(connection: Connection, message: Message) -> Struct:
         _requester(connection.call, message)
     )
     # A retried call finds the operation already closed.
-    with contextlib.suppress(NotFound, *([Unavailable] if may_stay else [])):
-        await connection.close(await connection.operation(_in_handle(message)))
-    if cookie := connection.call.cookie:
-        cookie.release(_in_handle(message))
+    try:
+        with contextlib.suppress(NotFound, *([Unavailable] if may_stay else [])):
+            await connection.close(await connection.operation(_in_handle(message)))
+    finally:
+        if cookie := connection.call.cookie:
+            cookie.closed(_in_handle(message))
     return {}
 
 
