@@ -87,10 +87,13 @@ def test_checksums_follow_every_kind_of_write(shop):
     for write in (
         f"parquet('{shop.folder}/warehouse/tables/flat')",
         "partitionBy('day').saveAsTable('flat')",
-        "option('partitionOverwriteMode', 'dynamic').insertInto('flat')",
     ):
         assert shop.evaluate(f"spark.sql('{ROWS}').write.mode('overwrite').{write} or 1") == 1
         check(write)
+    dynamic = "spark.conf.set('spark.sql.sources.partitionOverwriteMode', 'dynamic')"
+    one_day = f"spark.sql('{ROWS}').where('day = 1').write.mode('overwrite').insertInto('flat')"
+    assert shop.evaluate(f"{dynamic} or {one_day} or 1") == 1
+    check(dynamic)
     assert "boom" in str(
         shop.evaluate("""spark.sql("insert overwrite flat select raise_error('boom'), 1")""")
     )
