@@ -65,6 +65,8 @@ def over_jdbc(site: Site, server: str, history: list[Operation], stopped: Callab
     with _jdbc(site, server) as ask:
         while not stopped(REFRESH):
             begun, text = time.monotonic(), ask(QUERY)
+            if (took := time.monotonic() - begun) > 3 * REFRESH:
+                print(f"{time.strftime('%X')} the dashboard's query over JDBC took {took:.0f} s", flush=True)
             outcome = ({"rows": json.loads(text)}, None) if text.startswith("[[") else (None, text)
             history.append(
                 Operation(len(history), "JDBC", True, {}, begun, time.monotonic(), "JDBC", *outcome)
@@ -108,5 +110,7 @@ def _jdbc(site: Site, server: str) -> Iterator[Callable[[str], str]]:
     url = f"jdbc:hive2://{address}/default;transportMode=http;httpPath=jdbc/{CONTEXT}"
     url += f";ssl=true;sslTrustStore={trusted};trustStorePassword={PASSWORD}"
     program = Path(environments.__file__).with_name("HiveJdbc.java")
-    with talking(["-Dfile.encoding=UTF-8", program, url, USER, PASSWORD], site.users.folder) as ask:
+    with talking(
+        ["-Dfile.encoding=UTF-8", program, url, USER, PASSWORD], site.users.folder, patience=PATIENCE
+    ) as ask:
         yield ask
