@@ -9,7 +9,7 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.Path;
-import org.apache.parquet.ParquetReadOptions;
+import org.apache.parquet.HadoopReadOptions;
 import org.apache.parquet.hadoop.ParquetFileReader;
 import org.apache.parquet.hadoop.metadata.BlockMetaData;
 import org.apache.parquet.hadoop.metadata.ColumnChunkMetaData;
@@ -36,9 +36,10 @@ final class ReaderBatches {
             return known.longValue();
         }
         long longest = 1L;
+        // Parquet's default options would parse Hadoop's XML files for each file.
         ParquetFileReader reader = ParquetFileReader.open(
                 HadoopInputFile.fromPath(source, conf),
-                ParquetReadOptions.builder().build());
+                HadoopReadOptions.builder(new Configuration(false)).build());
         try {
             for (BlockMetaData group : reader.getRowGroups()) {
                 long bytes = 0L;

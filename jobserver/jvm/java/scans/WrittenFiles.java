@@ -20,7 +20,7 @@ import java.util.Map;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.Path;
-import org.apache.parquet.ParquetReadOptions;
+import org.apache.parquet.HadoopReadOptions;
 import org.apache.parquet.hadoop.ParquetFileReader;
 import org.apache.parquet.hadoop.metadata.BlockMetaData;
 import org.apache.parquet.hadoop.metadata.ParquetMetadata;
@@ -155,9 +155,10 @@ final class WrittenFiles {
 
     static ParquetMetadata footerOf(Path path, long size, Configuration conf) throws IOException {
         FileStatus file = new FileStatus(size, false, 1, 0L, 0L, path);
+        // Parquet's default options would parse Hadoop's XML files for each file.
         ParquetFileReader reader = ParquetFileReader.open(
                 HadoopInputFile.fromStatus(file, conf),
-                ParquetReadOptions.builder().build());
+                HadoopReadOptions.builder(new Configuration(false)).build());
         try {
             return reader.getFooter();
         } finally {

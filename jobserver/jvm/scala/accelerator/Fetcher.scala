@@ -12,7 +12,7 @@ import org.apache.arrow.vector.ipc.WriteChannel
 import org.apache.arrow.vector.ipc.message.MessageSerializer
 import org.apache.hadoop.conf.Configuration
 import org.apache.hadoop.fs.{ChecksumFileSystem, Path}
-import org.apache.parquet.ParquetReadOptions
+import org.apache.parquet.HadoopReadOptions
 import org.apache.parquet.hadoop.ParquetFileReader
 import org.apache.parquet.hadoop.util.HadoopInputFile
 import org.apache.spark.SparkEnv
@@ -102,7 +102,7 @@ final class Fetcher(
       require(checksum.forall(_ == actual), "checksum mismatch")
       if (checksum.isEmpty) {
         val input = HadoopInputFile.fromPath(new Path(file.toURI), hadoop)
-        val options = ParquetReadOptions.builder().usePageChecksumVerification().build()
+        val options = HadoopReadOptions.builder(new Configuration(false)).usePageChecksumVerification().build()
         Utils.tryWithResource(ParquetFileReader.open(input, options))(it => while (it.readNextRowGroup() != null) {})
       }
       file
