@@ -38,8 +38,8 @@ MODELS = {
 }
 QUERY = f"select sum(hits), sum(numbers) from daily where path = '{PROBE}'"
 OVER_REST = Task("dashboard", {"context": CONTEXT}, lambda _: {"sql": QUERY}, lambda _: {})
-REFRESH = 10.0
-"""Seconds between a dashboard's queries."""
+REFRESH = 30.0
+"""Seconds between a dashboard's queries. Each updates the view in Spark, because the table exceeds the accelerator's disk."""
 
 
 def dbt_build(site: Site, server: str) -> None:
@@ -65,7 +65,7 @@ def over_jdbc(site: Site, server: str, history: list[Operation], stopped: Callab
     with _jdbc(site, server) as ask:
         while not stopped(REFRESH):
             begun, text = time.monotonic(), ask(QUERY)
-            if (took := time.monotonic() - begun) > 3 * REFRESH:
+            if (took := time.monotonic() - begun) > REFRESH:
                 print(f"{time.strftime('%X')} the dashboard's query over JDBC took {took:.0f} s", flush=True)
             outcome = ({"rows": json.loads(text)}, None) if text.startswith("[[") else (None, text)
             history.append(
