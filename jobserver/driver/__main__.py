@@ -30,7 +30,7 @@ from jobserver.driver.masking import SECRETS
 from jobserver.driver.spark.executor_pods import EXECUTOR_PODS
 from jobserver.driver.spark.masters import wait_for_master, while_awaited
 from jobserver.driver.startup import read_config, start_spark_jvm, write_private
-from jobserver.job_process.output import is_not_py4j_noise
+from jobserver.job_process.output import silence_py4j
 from jobserver.model.contexts.launch_spec import heap_bytes
 from jobserver.model.protocol import CONTEXT_WAITING_SIGNAL, EVICTION_SIGNAL, MOVED
 from jobserver.model.secrets.redaction import MaskingFormatter
@@ -100,7 +100,7 @@ def main() -> None:
     options = parser.parse_args()
     logging.basicConfig(level=logging.INFO)
     for handler in logging.getLogger().handlers:
-        handler.addFilter(is_not_py4j_noise)
+        silence_py4j(handler)
         handler.setFormatter(
             MaskingFormatter(SECRETS.text, "%(asctime)s %(levelname)s %(threadName)s %(message)s")
         )

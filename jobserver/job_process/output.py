@@ -31,8 +31,17 @@ def is_not_py4j_noise(record: logging.LogRecord) -> bool:
     return record.levelno >= logging.WARNING or Path(str(record.pathname)).parent.name != "py4j"
 
 
+def silence_py4j(handler: logging.Handler) -> None:
+    """Filters the handler, and keeps py4j from creating a record when it closes the connection of a thread that has ended.
+
+    Such a record asks for the current thread. Python 3.13 and later then create a dummy thread object, which is never freed.
+    """
+    handler.addFilter(is_not_py4j_noise)
+    logging.getLogger("py4j.clientserver").setLevel(logging.WARNING)
+
+
 def job_log_handler() -> logging.Handler:
     handler = OutputHandler()
-    handler.addFilter(is_not_py4j_noise)
+    silence_py4j(handler)
     handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     return handler

@@ -2,6 +2,8 @@
 
 import logging
 import socket
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -233,3 +235,32 @@ def test_only_the_output_of_the_latest_hundred_attempts_is_kept():
         logs.begin(AttemptRef("j", attempt)).write(b"failed")
         assert logs.flush(30)
     assert sorted(map(int, files.names("logs/j"))) == [901, 1000]
+
+
+ENDING_THREADS = """
+import gc, logging, threading
+from py4j.clientserver import ClientServerConnection, JavaParameters, PythonParameters
+from py4j.java_gateway import GatewayProperty
+from jobserver.job_process.output import job_log_handler
+
+logging.basicConfig(level=logging.INFO, handlers=[job_log_handler()])
+local = threading.local()
+
+def connect():
+    local.connection = ClientServerConnection(JavaParameters(), PythonParameters(), GatewayProperty(False, None), None, None)
+
+for _ in range(50):
+    thread = threading.Thread(target=connect)
+    thread.start()
+    thread.join()
+del thread
+gc.collect()
+print(sum(isinstance(one, threading.Thread) for one in gc.get_objects()))
+"""
+
+
+def test_a_thread_that_had_a_connection_to_the_jvm_leaves_nothing_behind():
+    output = subprocess.check_output(
+        [sys.executable, "-c", ENDING_THREADS], text=True, stderr=subprocess.STDOUT
+    )
+    assert output == "1\n"
