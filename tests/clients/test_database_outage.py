@@ -61,20 +61,16 @@ def outage(request, live):
         )
 
 
-@pytest.mark.parametrize(("transport", "version"), [("http", 2), ("http", 4), ("binary", 2)])
-def test_an_open_jdbc_connection_reads_rows_and_metadata(live, server, outage, transport, version, tmp_path):
+@pytest.mark.parametrize("transport", ["http", "binary"])
+def test_an_open_jdbc_connection_reads_rows_and_metadata(live, server, outage, transport, tmp_path):
     address = {
         "http": f"{live.cluster.url(server).replace('http:', 'jdbc:hive2:')}/default;transportMode=http;httpPath=jdbc/shop",
         "binary": f"jdbc:hive2://127.0.0.1:{live.cluster.thrift_ports[server]}/default?spark.jobserver.context=shop",
     }[transport]
-    with hive_jdbc(address, tmp_path, version=version) as jdbc:
+    with hive_jdbc(address, tmp_path) as jdbc:
         assert jdbc(TOTAL) == "[[4500]]"
-        assert jdbc("open select id from range(5000)") == "true"
-        assert jdbc("sum 1500") == str(sum(range(1500)))
         outage()
-        assert jdbc("sum 2000") == str(sum(range(1500, 3500)))
         assert jdbc(TOTAL) == "[[4500]]"
-        assert jdbc("sum 2000") == str(sum(range(3500, 5000)))
         assert jdbc("product") == "Spark SQL true"
         assert jdbc("tables sale_") == "[[sales]]"
         assert jdbc("columns sales") == "[[id, BIGINT], [amount, BIGINT]]"

@@ -14,7 +14,7 @@ class HiveClient:
 
     def __init__(self, url, headers=None, step=1, tls=True):
         self.url, self.headers, self.step, self.tls = url, headers, step, tls
-        self.sequence, self.cookies = 0, {}
+        self.sequence = 0
 
     async def call(self, name, fields):
         self.sequence += self.step
@@ -29,15 +29,8 @@ class HiveClient:
 
     async def exchange(self, body):
         async with aiohttp.request(
-            "POST",
-            self.url,
-            data=body,
-            headers=self.headers,
-            cookies=self.cookies,
-            ssl=self.tls,
-            raise_for_status=True,
+            "POST", self.url, data=body, headers=self.headers, ssl=self.tls, raise_for_status=True
         ) as reply:
-            self.cookies = {**self.cookies, **{name: one.value for name, one in reply.cookies.items()}}
             return await reply.read()
 
     async def open(self, configuration=None):

@@ -10,7 +10,6 @@ from jobserver.api.auth.principals import Principals
 from jobserver.api.requests.limits import ApiLimits
 from jobserver.model.access.users import Caller
 from jobserver.owner.activity import Rpc
-from jobserver.protocols.jdbc.fetch_cookie import FetchCookie
 from jobserver.protocols.jdbc.open_operations import OpenOperations
 from jobserver.protocols.jdbc.results import Results
 from jobserver.service.service import Service
@@ -47,8 +46,6 @@ class JdbcCall:
     """The sessions opened on this TCP connection (binary transport). Maps each session's name to its open operations' keys."""
     client: str | None = None
     """The caller's address."""
-    cookie: FetchCookie | None = None
-    """Set for Java clients over HTTP."""
     reported: Rpc = field(default_factory=lambda: Rpc("jdbc", ""))
     """The call's record for the access log and the metrics."""
 

@@ -7,7 +7,6 @@ neither runs a statement twice nor skips rows. Reusing the sequence number of a 
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import hashlib
 import secrets
@@ -145,10 +144,7 @@ class Connection:
         request = replace(request, job_id=service.outage_queries.new_id())
 
         async def recorded() -> OpenOperation:
-            entry = await self._record(request, text, document)
-            return OpenOperation(
-                entry, request, is_local=False, token=None if self.call.is_binary else secrets.token_hex(8)
-            )
+            return OpenOperation(await self._record(request, text, document), request, is_local=False)
 
         async def unrecorded() -> OpenOperation | None:
             if (job := await service.outage_queries.answer(request, MAX_WAIT)) is None:
@@ -159,11 +155,8 @@ class Connection:
             return OpenOperation(entry, request, is_local=True)
 
         operation = await service.database.either(recorded, unrecorded)
-        can_continue = request.on_failover == OnFailover.RERUN and (self.call.is_binary or self.call.cookie)
-        if operation.is_local or can_continue:
+        if operation.is_local or (self.call.is_binary and request.on_failover == OnFailover.RERUN):
             self.call.operations.add(operation)
-        if self.call.cookie and can_continue and operation.token:
-            self.call.cookie.started(operation.entry.key, operation.token)
         return operation.entry
 
     async def _record(self, request: Submission, text: str, document: Document) -> Entry:
@@ -217,20 +210,11 @@ class Connection:
             entry.key, partial(self.call.service.sessions.change_entry, entry, change), change
         )
 
-    def _copy(self, key: str) -> OpenOperation | None:
-        """Returns this server's copy of an operation, unless it may be outdated."""
-        operation, cookie = self.call.operations.get(self.session.id, key), self.call.cookie
-        if operation and (operation.token is None or (cookie and cookie.names(key, operation.token))):
-            return operation
-        if cookie:
-            cookie.moved(key)
-        return None
-
     async def _entry(
         self, key: str, stored: Callable[[], Awaitable[Entry]], change: Callable[[Entry], Entry] | None = None
     ) -> Entry:
         """Reads or changes an entry with `stored`. Without the database, applies `change` to this server's copy instead."""
-        if (operation := self._copy(key)) is None:
+        if (operation := self.call.operations.get(self.session.id, key)) is None:
             return await stored()
 
         async def local() -> Entry:
@@ -248,25 +232,15 @@ class Connection:
         """Waits up to `seconds` for the job to end. Without the database, a query runs again, unless rows have been fetched."""
         service, job_id = self.call.service, entry.job_id or ""
         stored = partial(service.jobs.wait_for_end, job_id, seconds)
-        operation = self._copy(entry.key)
+        operation = self.call.operations.get(self.session.id, entry.key)
         if operation is None or "next" in entry.document or service.jobs.unrecorded.get(job_id):
             return await stored()
-        job = await service.database.either(stored, partial(self._run_again, operation.request))
+        job = await service.database.either(
+            stored, partial(service.outage_queries.answer, operation.request, MAX_WAIT)
+        )
         if job.id != job_id:
             operation.entry, operation.is_local = replace(operation.entry, job_id=job.id), True
         return job
-
-    async def _run_again(self, request: Submission) -> JobRecord | None:
-        """Declines when the database returns, because the client can neither poll nor cancel during this call."""
-        service = self.call.service
-        query = asyncio.create_task(service.outage_queries.answer(request, MAX_WAIT), name="jdbc-run-again")
-        try:
-            while not (await asyncio.wait([query], timeout=WAIT))[0]:
-                if not service.database.is_lost:
-                    return None
-            return query.result()
-        finally:
-            query.cancel()
 
     async def poll(self, entry: Entry, seconds: float = WAIT) -> Result | JobState:
         """Waits up to `seconds` for the job. Returns the result, or the state of an unfinished job. Raises StatementFailed."""
@@ -292,25 +266,13 @@ class Connection:
 
     async def fetch(self, entry: Entry, result: Result, most: int, *, from_start: bool) -> Page:
         """Returns the next rows, and saves the fetch position in `entry` as [byte offset, row number]. Raises ResultTruncated."""
-        self._check_position(entry.key)
         known, start = entry.document, [result.start, 0]
         repeated = self.sequence is not None and known.get("sequence") == self.sequence
         at, row = start if from_start else known.get("last" if repeated else "next", start)
         lines, after = await result.lines(at, most)
         if lines or (from_start and "next" in known):
             await self.amend(entry, sequence=self.sequence, last=[at, row], next=[after, row + len(lines)])
-            if self.call.cookie and (copy := self._copy(entry.key)) and copy.token and copy.is_ahead:
-                self.call.cookie.pin(entry.key, copy.token)
         return Page(lines, row, after < result.end)
-
-    def _check_position(self, key: str) -> None:
-        """Raises NotFound if the fetch would use the database's position, although rows were fetched without it."""
-        kept, cookie = self.call.operations.get(self.session.id, key), self.call.cookie
-        if self._copy(key) is None and ((kept and kept.is_ahead) or (cookie and cookie.is_pinned_to(key))):
-            raise NotFound(
-                "The statement continued during a database outage, and this server does not know which rows were "
-                "fetched. Run the statement again."
-            )
 
     async def cancel(self, entry: Entry) -> None:
         """Kills the operation's job, unless the job has already ended."""

@@ -319,12 +319,8 @@ async def _close(connection: Connection, message: Message) -> Struct:
         _requester(connection.call, message)
     )
     # A retried call finds the operation already closed.
-    try:
-        with contextlib.suppress(NotFound, *([Unavailable] if may_stay else [])):
-            await connection.close(await connection.operation(_in_handle(message)))
-    finally:
-        if cookie := connection.call.cookie:
-            cookie.closed(_in_handle(message))
+    with contextlib.suppress(NotFound, *([Unavailable] if may_stay else [])):
+        await connection.close(await connection.operation(_in_handle(message)))
     return {}
 
 

@@ -1,38 +1,28 @@
 """Keeps the entries of open operations in this server's memory, so that they continue while the database is unavailable.
 
 An operation that began during the outage exists only here. An earlier one is kept only if its client cannot move to another
-server, or carries a `FetchCookie`. Otherwise, that server would find an outdated fetch position in the database, and repeat rows.
+server, because that server would find an outdated fetch position in the database, and repeat rows.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from dataclasses import dataclass
-from itertools import chain
 
 from jobserver.model.sessions import Entry
 from jobserver.service.jobs import Submission
 
 MAX_OPERATIONS = 1024
-"""The least recently used operation is dropped first, among those whose loss does the least harm."""
+"""The least recently used operation is dropped first."""
 
 
 @dataclass(slots=True)
 class OpenOperation:
-    """`is_local` means that the database's entry is missing or outdated. `request` can run the statement again.
-
-    The copy has a `token` if its client could continue on another server. It is then valid only while the cookie names it.
-    """
+    """`is_local` means that the database's entry is missing or outdated. `request` can run the statement again."""
 
     entry: Entry
     request: Submission
     is_local: bool
-    token: str | None = None
-
-    @property
-    def is_ahead(self) -> bool:
-        """Whether the database may have an outdated fetch position."""
-        return self.is_local and self.entry.number >= 0 and "next" in self.entry.document
 
 
 class OpenOperations:
@@ -42,9 +32,7 @@ class OpenOperations:
     def add(self, operation: OpenOperation) -> None:
         self._kept[operation.entry.session_id, operation.entry.key] = operation
         if len(self._kept) > MAX_OPERATIONS:
-            copies = (key for key, one in self._kept.items() if not one.is_local)
-            others = (key for key, one in self._kept.items() if not one.is_ahead)
-            del self._kept[next(chain(copies, others, self._kept))]
+            self._kept.popitem(last=False)
 
     def get(self, session_id: str, key: str) -> OpenOperation | None:
         if (operation := self._kept.get((session_id, key))) is not None:

@@ -10,7 +10,7 @@ from jobserver.api.openapi.responses import Response
 from jobserver.api.openapi.schemas import BYTES
 from jobserver.api.requests.calls import Call
 from jobserver.api.routing import Route
-from jobserver.protocols.jdbc import fetch_cookie, handlers, thrift
+from jobserver.protocols.jdbc import handlers, thrift
 from jobserver.protocols.jdbc.calls import JDBC_PARTS, PERMISSION, JdbcCall
 from jobserver.protocols.jdbc.opening import CONTEXT
 
@@ -41,12 +41,5 @@ async def post_call(call: Call) -> HttpResponse:
     """
     message, request = thrift.read_call(await call.body()), call.request
     agent = request.headers.get("User-Agent", "")
-    received = request.cookies.get(fetch_cookie.NAME, "")
-    cookie = fetch_cookie.FetchCookie(received) if agent.startswith(fetch_cookie.USER_AGENT) else None
-    jdbc = JdbcCall(
-        request.app[JDBC_PARTS], call.caller, call.name, agent, client=request.remote, cookie=cookie
-    )
-    body = await handlers.respond(jdbc, message)
-    if cookie is None or cookie.value == received:
-        return HttpResponse(200, body, THRIFT)
-    return HttpResponse(200, body, THRIFT, {"Set-Cookie": f"{fetch_cookie.NAME}={cookie.value}; HttpOnly"})
+    jdbc = JdbcCall(request.app[JDBC_PARTS], call.caller, call.name, agent, client=request.remote)
+    return HttpResponse(200, await handlers.respond(jdbc, message), THRIFT)

@@ -25,7 +25,6 @@ from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.jobs.operations import operation_of
 from jobserver.model.jobs.unrecorded import UNRECORDED
 from jobserver.model.replicas import BEHIND
-from jobserver.protocols.jdbc import open_operations
 from jobserver.service.outages import database_monitor, unrecorded
 from jobserver.settings import settings_of
 from tests.contract.conftest import served
@@ -34,7 +33,7 @@ from tests.contract.test_client import command
 from tests.fakes.cluster import FakeCluster, until
 from tests.fakes.driver import FakeDriver, FakeLauncher
 from tests.fakes.hive_binary_client import BinaryClient
-from tests.fakes.hive_client import HiveClient, HiveError, rows_in
+from tests.fakes.hive_client import HiveClient, HiveError
 from tests.fakes.metadata import FakeMetadata
 from tests.fakes.outages import FailingLink, FakeOutageRows
 from tests.integration.protocols.test_thrift_port import CTX, PLAIN, log_of
@@ -317,126 +316,6 @@ async def test_open_jdbc_connections_continue(world, fault):
     world.fail(None)
     await until(lambda: not world.second.service.database.is_lost, "it is back", PATIENCE)
     assert await binary.rest(half) == ROWS[6:]
-
-
-async def java_client(server):
-    return await HiveClient(f"{server.plain.base}/jdbc/ctx", {"User-Agent": "Java/THttpClient/HC"}).open()
-
-
-async def recover(world):
-    world.fail(None)
-    for server in (world.first, world.second):
-        await until(lambda server=server: not server.service.database.is_lost, "it is back", PATIENCE)
-
-
-@pytest.mark.parametrize("fault", FAULTS)
-@pytest.mark.parametrize("fetched", [0, 3])
-async def test_an_open_statement_continues_over_http(world, fault, fetched):
-    client = await java_client(world.second)
-    handle = await client.start("select")
-    rows = await client.fetch(handle, fetched)
-    world.fail(fault)
-    cookies = client.cookies
-    await client.fetch(handle, 3)
-    client.cookies = cookies  # the response was lost
-    rows += rows_in(await client.repeat())
-    assert await client.rows("select") == ROWS
-    assert rows + await client.rest(handle) == ROWS
-
-
-async def test_a_running_statement_continues_over_http(world):
-    client = await java_client(world.second)
-    handle = await client.start("select slowly")
-    await until(lambda: "slowly" in str(world.driver.requests[-1:]), "it runs", PATIENCE)
-    world.fail("down")
-    world.driver.answer(world.driver.requests[-1])
-    assert await client.rest(handle) == ROWS
-
-
-async def test_another_server_repeats_no_rows_that_were_fetched_during_an_outage(world):
-    client = await java_client(world.second)
-    handle, url = await client.start("select"), client.url
-    world.fail("down")
-    assert await client.fetch(handle, 3) == ROWS[:3]
-    await recover(world)
-    client.url = f"{world.first.plain.base}/jdbc/ctx"
-    assert await client.rows("select") == ROWS
-    with pytest.raises(HiveError, match="Run the statement again"):
-        await client.fetch(handle)
-    client.url = url
-    assert await client.rest(handle) == ROWS[3:]
-    handle = await client.start("select")
-    world.fail("down")
-    assert await client.rest(handle) == ROWS
-
-
-@pytest.mark.parametrize("case", ["plain", "start retried", "no cookies"])
-async def test_a_server_repeats_no_rows_that_another_one_has_sent(world, case):
-    client = await java_client(world.second)
-    handle, url = await client.start("select"), client.url
-    client.url = f"{world.first.plain.base}/jdbc/ctx"
-    if case == "start retried":
-        await client.repeat()
-    assert await client.fetch(handle, 3) == ROWS[:3]
-    client.url, client.cookies = url, {} if case == "no cookies" else client.cookies
-    world.fail("down")
-    with pytest.raises(HiveError, match="the database is down"):
-        await client.fetch(handle)
-    await recover(world)
-    assert await client.rest(handle) == ROWS[3:]
-
-
-async def test_a_lost_cookie_repeats_no_rows(world):
-    client = await java_client(world.second)
-    handle = await client.start("select")
-    world.fail("down")
-    assert await client.fetch(handle, 3) == ROWS[:3]
-    await recover(world)
-    client.cookies = {}
-    with pytest.raises(HiveError, match="Run the statement again"):
-        await client.fetch(handle)
-
-
-async def test_a_statement_whose_calls_reach_several_servers_waits_for_the_database(world):
-    client = await java_client(world.second)
-    handle, url = await client.start("select"), client.url
-    client.url = other = f"{world.first.plain.base}/jdbc/ctx"
-    await client.call("GetOperationStatus", {1: handle})
-    client.url = url
-    world.fail("frozen")
-    fetch = asyncio.create_task(client.fetch(handle, 3))
-    await until(lambda: world.second.service.database.is_lost_everywhere, "they agree", PATIENCE)
-    await recover(world)
-    client.url = other
-    assert await fetch + await client.rest(handle) == ROWS
-
-
-async def test_a_status_call_returns_when_the_database_does(world):
-    client = await java_client(world.second)
-    handle = await client.start("select slowly")
-    await until(lambda: world.driver.requests, "it runs", PATIENCE)
-    world.fail("frozen")
-    await until(lambda: world.second.service.database.is_lost_everywhere, "they agree", PATIENCE)
-    status = asyncio.create_task(client.call("GetOperationStatus", {1: handle}))
-    await until(
-        lambda: "jdbc-run-again" in [one.get_name() for one in asyncio.all_tasks()], "it waits", PATIENCE
-    )
-    await recover(world)
-    assert (await asyncio.wait_for(status, PATIENCE))[2] == 1  # RUNNING
-
-
-async def test_other_statements_do_not_evict_a_position_that_the_database_lacks(world, monkeypatch):
-    monkeypatch.setattr(open_operations, "MAX_OPERATIONS", 2)
-    client = await world.binary(world.second)
-    handle = await client.start("select")
-    world.fail("down")
-    assert await client.fetch(handle, 3) == ROWS[:3]
-    for _ in range(3):
-        await client.start("select")
-    await recover(world)
-    for _ in range(3):
-        await client.start("select")
-    assert await client.rest(handle) == ROWS[3:]
 
 
 async def test_a_finished_write_is_closed_without_the_database(world):
