@@ -19,7 +19,7 @@ PROBE = f"/{SITE}/status"
 """Each burst has one request for this path, without a user. No statement changes the number of these rows."""
 AGENTS = ("Mozilla/5.0 (X11; Linux x86_64)", 'a "quoted" \\ agent', "Büro/1.0 日本", None)
 BURST, PAUSE = 60, 15.0
-"""This many requests are sent at a time, with this many seconds in between. Each burst adds a file to every day that it touches."""
+"""This many requests are sent at a time, with this many seconds in between. Each burst adds a file to each of its days."""
 DAYS, RETAINED_DAYS, LATE_DAYS = 3, 14, 30
 """Most requests report an order of the last `DAYS` days. A few are `LATE_DAYS` older, so their rows expire at once."""
 EARLIER_AGES, EARLIER_REQUESTS, EARLIER_AGENT_BYTES = range(DAYS, RETAINED_DAYS - 2), 800, 400
