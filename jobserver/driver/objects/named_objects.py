@@ -31,6 +31,7 @@ from jobserver.driver.storage.late_writes import Lag
 from jobserver.driver.storage.live_version import LiveVersion, ObjectStorage
 from jobserver.driver.storage.options import ObjectOptions
 from jobserver.driver.storage.origins import Recipe
+from jobserver.driver.storage.readers import Readers
 from jobserver.driver.storage.restoration import Restoration
 from jobserver.driver.storage.seals import Seals
 from jobserver.driver.storage.versions import BuildLock, Versions, has_outgrown_record
@@ -276,21 +277,27 @@ class Registry:
 
     def release_stream_lookups(self, wanted: Callable[[NamedObject], bool]) -> None:
         """Unpins the `wanted` replaced versions that Spark has looked up for streaming jobs, which may never end."""
-        refs = {one.ref for one in running_attempts() if one.streams.checkpointed or one.streams.has_queries}
+        refs = _streaming_jobs()
         with self._versions.lock:
             free = self._versions.unpin_lookups(refs, wanted)
         for live in free:
             self._storage.discard(live)
 
-    def erase(self, folders: set[str]) -> list[str]:
+    def readers_of(self, folders: set[str]) -> set[AttemptRef]:
+        """The jobs and view refreshes that pin versions in these folders, except for the caller and streaming jobs."""
+        ignored = _streaming_jobs() | ({attempt.ref} if (attempt := current()) else set())
+        with self._versions.lock:
+            return self._versions.users_of(partial(_is_in, folders)) - ignored
+
+    def erase(self, folders: set[str], readers: Readers) -> list[str]:
         """Frees the replaced versions that only the calling job or a stream pins, and then calls `Cleanup.erase`."""
-        self.release_stream_lookups(lambda old: any(path.rpartition("/")[0] in folders for path in old.paths))
+        self.release_stream_lookups(partial(_is_in, folders))
         if attempt := current():
             with self._versions.lock:
                 free = self._versions.unpin_replaced(attempt.ref)
             while free:  # no variable may keep a version, because that would keep its files
                 self._storage.discard(free.pop())
-        return self._cleanup.erase(folders) if self._cleanup else []
+        return self._cleanup.erase(folders, readers) if self._cleanup else []
 
     # Refresh, rollback and rebuild
 
@@ -475,3 +482,11 @@ class Registry:
 
 def _folder_ids(record: NamedObject) -> list[str]:
     return [segment.id for segment in record.segments] or [record.version]
+
+
+def _streaming_jobs() -> set[AttemptRef]:
+    return {one.ref for one in running_attempts() if one.streams.checkpointed or one.streams.has_queries}
+
+
+def _is_in(folders: set[str], record: NamedObject) -> bool:
+    return any(path.rpartition("/")[0] in folders for path in record.paths)

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from functools import partial
 
 from checkpoint import layout
 from checkpoint.appends import segments_of
@@ -23,6 +24,7 @@ from checkpoint.replicated import live_sources
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.storage import columns
 from jobserver.driver.storage.journal import Journal
+from jobserver.driver.storage.readers import Readers
 from jobserver.driver.storage.retention import inherit
 from jobserver.driver.tables.commits import LOCK_TIMEOUT, Commits, WriteRefused, changed_now
 from jobserver.driver.tables.derived import DerivedFrames, history_of
@@ -42,7 +44,7 @@ class Undo:
     tables: Tables
     derived: DerivedFrames
     journal: Journal
-    erase_computed: Callable[[list[str]], list[str]]
+    erase_computed: Callable[[list[str], Readers], list[str]]
     """Deletes the temporary files that views have computed from these tables and views. Returns why some remain."""
 
     def history(self, name: str) -> list[PastVersion]:
@@ -103,13 +105,14 @@ class Undo:
             self.journal.commit(Changes(discard=[each.version for each in self.erasable(name, retained)]))
         if retained and (kept := self._entries(name)):
             left.append(f"RETAIN keeps {len(kept)} of the older versions")
-        return [*left, *self.registry.erase(folders), *self.erase_computed([name, *views])]
+        readers = Readers(partial(self.registry.readers_of, folders))
+        return [*left, *self.registry.erase(folders, readers), *self.erase_computed([name, *views], readers)]
 
     def purge(self, name: str) -> list[str]:
         """Drops a table together with its history. Returns what still holds its rows."""
         folders = self._folders([name])
         self.registry.remove(name, free=True, keep=Keep.NOTHING)
-        return [*self.registry.erase(folders), *self.erase_computed([name])]
+        return [*self.registry.erase(folders, Readers()), *self.erase_computed([name], Readers())]
 
     def _entries(self, name: str) -> list[PastVersion]:
         return [each for each in reversed(self.journal.history()) if each.name == name.lower()]

@@ -20,6 +20,7 @@ from checkpoint.errors import CheckpointError
 from checkpoint.manifest import NamedObject
 from checkpoint.records import readable
 from jobserver.driver.storage.journal import Journal
+from jobserver.driver.storage.readers import Readers
 from jobserver.driver.storage.references import References
 from jobserver.driver.storage.versions import Versions
 
@@ -34,6 +35,7 @@ FIRST_COLLECTIONS, COLLECT_EVERY = 4, 30
 ERASE_PAUSES = (0.0, 0.0, 0.2, 0.4, 0.8, 1.6)
 """The seconds before each garbage collection of an erasure. Background work may still refer to a version after its last job has
 ended, and only a collection shows when it no longer does."""
+_STILL_READ = "a running job or a session still refers to an older version"
 _UNREAD = ""
 """A key that stands for the files of a postponed erasure that no job reads."""
 
@@ -135,34 +137,40 @@ class Cleanup:
             if self._postponed or self._dropped or self._earlier_leases or self._journal.history():
                 self._schedule()
 
-    def erase(self, folders: Iterable[str]) -> list[str]:
+    def erase(self, folders: Iterable[str], readers: Readers) -> list[str]:
         """Deletes all obsolete files now. Returns why some remain below `folders`, for the timer. Raises CheckpointError.
 
         A table that is in use may replace folders at any moment, so those that are wholly needed at the call are not reported.
         """
         # A reader of a replaced part of a folder keeps the whole folder, including the files that were obsolete before.
         given, spared = set(folders), {key for key in self._needed() if "#" not in key}
-        ids = self._ids_in(given)
+        ids, reasons = self._ids_in(given), []
+        for _ in readers.attempts():
+            if _STILL_READ not in (reasons := self._erase(given, ids, spared)):
+                break
+        return reasons
+
+    def _erase(self, given: set[str], ids: set[str], spared: set[str]) -> list[str]:
         with self._running:
             # Once a renamed table has lost its history, only the earlier erasure knows its former folders.
             below = given.union(*(each for each in self._unerased if each & given))
-            ids |= self._ids_in(below - given)
+            ids = (ids | self._ids_in(below - given)) - spared
             self._forget_plans()
             for pause in ERASE_PAUSES:  # one collection may only release the owner of a cache
-                if not (unpinned := self._still_read(ids) - spared - self._pinned()):
+                if not (unpinned := self._still_read(ids) - self._pinned()):
                     break
                 time.sleep(pause)
                 self._references.collect_if_referenced(unpinned, urgent=True)
-            left = self._still_read(ids) - spared
+            left = self._still_read(ids)
             self._unerased = [each for each in self._unerased if not each & given] + [below]
             may_revert = self._may_need_revert()
             readers = dict(self._journal.leased.readers())  # one may expire during the purge
             is_purged = not may_revert and self._journal.purge(self._in_use, below)
-            left |= self._still_read(ids) - spared  # such a part may have been replaced just before the purge
-            reasons = ["a running job or a session still refers to an older version"] if left else []
+            left |= self._still_read(ids)  # such a part may have been replaced just before the purge
+            reasons = [_STILL_READ] if left else []
             readers |= self._journal.leased.readers()
             older = self._with_other_rows(readers.values())
-            if leased := _among(keys_of(older), ids) - self._needed() - spared:
+            if leased := _among(keys_of(older), ids) - self._needed():
                 reasons.append(_about_readers([each for each in older if keys_of([each]) & leased]))
                 left |= leased
             if not left:

@@ -352,6 +352,11 @@ class Versions:
         self._watched = [live for live in candidates if self._pins.needs_cache(live)]
         return [live for live in candidates if not self._pins.needs_cache(live)]
 
+    def users_of(self, wanted: Callable[[NamedObject], bool]) -> set[AttemptRef]:
+        """The attempts that pin a current or replaced version whose record is `wanted`."""
+        pinned = (live for live in self._in_memory() if live.users)
+        return {ref for live in pinned if live.record and wanted(live.record) for ref in live.users}
+
     def _in_memory(self) -> list[LiveVersion]:
         return [*self._live.values(), *self._retired, *self._watched]
 

@@ -28,6 +28,7 @@ from jobserver.driver.jvm import java_classes
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.stored_rows import read_rows, write_rows
 from jobserver.driver.storage.cleanup import ERASE_PAUSES, start_timer
+from jobserver.driver.storage.readers import Readers
 from jobserver.driver.storage.live_version import LiveVersion
 from jobserver.driver.storage.options import ObjectOptions
 from jobserver.driver.views.plans import TooLarge
@@ -85,13 +86,17 @@ class LargeRows:
         self._add(key, _Files(weakref.ref(plan), origins, partial(context.unpersistRDD, rdd.id(), True)))
         return plan
 
-    def erase(self, origins: set[str], release: Callable[[], None]) -> bool:
+    def erase(self, origins: set[str], release: Callable[[], None], readers: Readers) -> bool:
         """Deletes the existing rows with any of these origins. Returns False if something still refers to them.
 
         `release` drops the driver's own references. It is repeated, because a running computation may add one.
         """
         with self._lock:
             left = {key for key, each in self._files.items() if each.origins & origins}
+        return any(self._erase(left, release) for _ in readers.attempts())
+
+    def _erase(self, left: set[str], release: Callable[[], None]) -> bool:
+        """Removes the keys of the deleted rows from `left`. Returns whether none remains."""
         for pause in ERASE_PAUSES:
             if not left:
                 break

@@ -12,6 +12,7 @@ from checkpoint.records import VIEW, DataSegment, Definition
 from checkpoint.replicated import live_sources
 from checkpoint.view_details import ViewDetails
 from jobserver.driver.storage.live_version import LiveSegment, LiveVersion, PendingSegment
+from jobserver.driver.storage.readers import Readers
 from jobserver.driver.storage.versions import COMPUTED
 
 Inputs = Mapping[str, LiveVersion]
@@ -184,7 +185,7 @@ class ViewEngine(Protocol):
     def cancel(self, group: str) -> None:
         """Cancels the running Spark jobs of a group."""
 
-    def erase(self, origins: set[str], release: Callable[[], None]) -> bool:
+    def erase(self, origins: set[str], release: Callable[[], None], readers: Readers) -> bool:
         """Deletes the temporary files of the views with these IDs or sources, as `LargeRows.erase` does."""
 
 

@@ -31,6 +31,7 @@ from jobserver.driver.spark.stored_rows import FILE_SETTINGS, concatenate, read_
 from jobserver.driver.storage import build_settings, frames
 from jobserver.driver.storage.journal import ContextFolder
 from jobserver.driver.storage.live_version import LiveSegment, LiveVersion, PendingSegment
+from jobserver.driver.storage.readers import Readers
 from jobserver.driver.storage.retention import is_kept
 from jobserver.driver.threads.jobthreads import RunningAttempt
 from jobserver.driver.views.changes import first_unseen
@@ -140,8 +141,8 @@ class SparkViewEngine:
             self.folder.check()  # if the store is unavailable, raise its error instead of Spark's
             raise
 
-    def erase(self, origins: set[str], release: Callable[[], None]) -> bool:
-        return self.large.erase(origins, release)
+    def erase(self, origins: set[str], release: Callable[[], None], readers: Readers) -> bool:
+        return self.large.erase(origins, release, readers)
 
     def frame(self, plan: Any, session: Any = None) -> DataFrame:
         root = self.spark.root

@@ -27,6 +27,7 @@ from jobserver.driver.catalog.statements import Origin
 from jobserver.driver.objects.named_objects import Registry
 from jobserver.driver.storage.cleanup import Scheduler, start_timer
 from jobserver.driver.storage.live_version import LiveVersion
+from jobserver.driver.storage.readers import Readers
 from jobserver.driver.tables.derived import DerivedFrames, history_of, view_id
 from jobserver.driver.tables.rewrites import Rewrites
 from jobserver.driver.threads.jobthreads import RunningAttempt, being_killed, current, work_for
@@ -197,11 +198,11 @@ class Views:
             return None
         return self._await(name, partial(self._compute, stored, attempt.pool if attempt else ""))
 
-    def erase_computed(self, names: list[str]) -> list[str]:
+    def erase_computed(self, names: list[str], readers: Readers) -> list[str]:
         """Implements `Undo.erase_computed`. The views' current rows must be stored."""
         ids = (view_id(self._derived.definition(name)) for name in names)
         origins = {*map(str.lower, names), *filter(None, ids)}
-        if self._engine.erase(origins, partial(self._computed.forget, names)):
+        if self._engine.erase(origins, partial(self._computed.forget, names), readers):
             return []
         return ["a running job or a session still refers to the computed rows of a view"]
 

@@ -1,5 +1,6 @@
 """UNDROP, DESCRIBE HISTORY, RESTORE, VACUUM and PURGE on Spark."""
 
+import json
 from contextlib import suppress
 
 import pytest
@@ -49,6 +50,30 @@ def test_vacuum_spares_and_reports_the_files_that_a_job_still_reads(context):
     spark.sql("delete from numbers where id = 1")
     return [spark.sql("vacuum numbers").first().erased, sorted(row.id for row in old.collect())]
     """) == [False, [0, 1]]
+
+
+def test_vacuum_waits_for_a_job_that_reads_an_older_version(context, tmp_path):
+    context.sql("create table notes as select 'first' s", "update notes set s = 'second'")
+    reader = """
+import os, time
+def run(spark, env, config):
+    rows = env.named_objects.get("notes")
+    open(config["folder"] + "/started", "w").close()
+    while not os.path.exists(config["folder"] + "/continue"):
+        time.sleep(0.05)
+    return rows.first().s
+"""
+    reading = context.driver.start(reader, "job:run", folder=str(tmp_path))
+    assert eventually((tmp_path / "started").exists, LIMIT)
+    context.sql("update notes set s = 'third'")
+    code = "def run(spark, env, config): return list(spark.sql('vacuum notes').first())"
+    erasing = context.driver.start(code, "job:run")
+    assert eventually(lambda: not files_with(context.checkpoint, "first"), LIMIT)
+    assert files_with(context.checkpoint, "second")
+    (tmp_path / "continue").touch()
+    assert json.loads(context.driver.outcome(reading)["result"]) == "second"
+    assert json.loads(context.driver.outcome(erasing)["result"]) == ["notes", True, None]
+    assert not files_with(context.checkpoint, "second")
 
 
 def test_vacuum_spares_only_the_files_that_a_stream_of_another_job_reads(context, tmp_path):

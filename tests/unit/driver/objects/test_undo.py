@@ -42,7 +42,7 @@ class Undoable(Table):
     def __init__(self, *arguments, **options):
         super().__init__(*arguments, **options)
         self.journal.undo_period = 3600
-        self.undo = undo_of(self, lambda names: [])
+        self.undo = undo_of(self, lambda names, readers: [])
 
     def causes(self, name="events"):
         return [each.operation for each in self.undo.history(name)]
@@ -173,7 +173,7 @@ def test_versions_that_the_history_gives_up_are_freed_without_further_commits(
 
 
 def test_a_vacuum_and_a_purge_report_computed_rows_that_are_still_in_use(table):
-    undo = undo_of(table, lambda names: [f"{names} are in use"])
+    undo = undo_of(table, lambda names, readers: [f"{names} are in use"])
     assert undo.vacuum("events") == undo.purge("events") == ["['events'] are in use"]
 
 
