@@ -6,6 +6,7 @@ would not help, because each statement would find a newer one of those versions.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterator
 
@@ -13,7 +14,7 @@ from jobserver.driver.threads.jobthreads import being_killed
 from jobserver.model import AttemptRef
 
 TIMEOUT = 30.0
-"""The seconds after which an erasure stops waiting."""
+"""An erasure stops waiting this many seconds after its first attempt."""
 _CHECK_INTERVAL = 0.1
 
 
@@ -22,13 +23,14 @@ class Readers:
 
     def __init__(self, find: Callable[[], set[AttemptRef]] = set) -> None:
         self._find = find
-        self._deadline = time.monotonic() + TIMEOUT
+        self._deadline = math.inf
 
     def attempts(self) -> Iterator[None]:
         """Yields at once, and again whenever the readers at the previous yield have ended, or the time has just run out."""
         while True:
             earlier = self._find()
             yield
+            self._deadline = min(self._deadline, time.monotonic() + TIMEOUT)
             if not earlier or self._must_stop():
                 return
             while earlier & self._find() and not self._must_stop():

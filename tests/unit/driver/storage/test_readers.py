@@ -37,6 +37,13 @@ def test_a_reader_that_ends_during_an_attempt_causes_another_one(clock):
     assert len([clock.sleep(1) for _ in running(clock, (0, 1)).attempts()]) == 2
 
 
+def test_a_slow_first_attempt_does_not_use_up_the_timeout(clock):
+    attempts = running(clock, (0, 105)).attempts()
+    next(attempts)
+    clock.now = 100
+    assert [clock.now for _ in attempts] == [105]
+
+
 def test_the_steps_of_one_erasure_share_the_timeout(clock):
     shared = running(clock, (0, 1000))
     assert [clock.now for _ in range(2) for _ in shared.attempts()] == [0, TIMEOUT, TIMEOUT]
