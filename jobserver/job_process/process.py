@@ -38,7 +38,7 @@ from jobserver.job_process.output import job_log_handler
 from jobserver.job_process.script import Script, ScriptFailed, arguments, run_exit_handlers
 from jobserver.job_process.values import ValueExchange
 from jobserver.model import ErrorInfo, ResultFormat
-from jobserver.pyspark_compat import catalog_errors
+from jobserver.pyspark_compat import catalog_errors, handles
 from jobserver.pyspark_compat.application import Kind
 from jobserver.pyspark_compat.docstrings import keeping_docstrings
 from jobserver.pyspark_compat.spark_objects import SparkObjects
@@ -112,6 +112,7 @@ class JobProcess:
                 self._control.send({"t": "ready"})
                 if not self._control.has_news(_COLLECT_AFTER):
                     gc.collect()
+                    handles.release_unused(self._spark.context)
             self._control.receive()
         run_exit_handlers()
 

@@ -43,7 +43,7 @@ class JvmHeap:
 
     def collect(self) -> None:
         handles.release_unused(self.spark.context)
-        handles.jvm(self.spark.context).System.gc()
+        self._references().collect(self.spark.java.scala_context)
 
     def detach(self, live: LiveVersion) -> None:
         self.accelerator.release(live)

@@ -106,7 +106,7 @@ class LargeRows:
             with self._lock:
                 self._replaced()
                 handles.release_unused(self._spark.context)
-                handles.jvm(self._spark.context).System.gc()
+                self._references().collect(self._spark.java.scala_context)
                 self._delete_unreferenced()
                 left &= self._files.keys()
         return not left
@@ -154,7 +154,7 @@ class LargeRows:
         overdue = [each for each in replaced if each.sweeps >= 3 and not each.was_collected]
         may_collect = time.monotonic() >= self._collect_at or len(replaced) == len(self._files)
         if overdue and may_collect:  # the JVM's own collections have not sufficed
-            handles.jvm(self._spark.context).System.gc()
+            self._references().collect(self._spark.java.scala_context)
             self._collect_at = time.monotonic() + COLLECTION_INTERVAL
             for each in overdue:
                 each.was_collected = True

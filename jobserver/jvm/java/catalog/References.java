@@ -12,6 +12,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import org.apache.spark.SparkContext;
 
 public final class References {
     static final ReferenceQueue<Object> CLEARED = new ReferenceQueue<>();
@@ -35,6 +36,12 @@ public final class References {
             }
         }
         return String.join("\n", (Iterable<String>) found);
+    }
+
+    /** Collects garbage. An idle listener queue keeps its last event, which can have a query's plan, so this posts another one. */
+    public static void collect(SparkContext context) {
+        context.listenerBus().post(new JobProfiles.Barrier());
+        System.gc();
     }
 
     private static void forgetCleared() {
