@@ -193,10 +193,9 @@ def test_ports(scene):
     assert sorted(
         name for name, text in replies.items() if "Expected SaslMessage" not in text
     ) == scene.expected(replies)
-    processes = [scene.driver, *scene.driver.children(recursive=True)]
-    listening = {
-        one.laddr.port for each in processes for one in each.net_connections() if one.status == "LISTEN"
-    }
+    pids = {each.pid for each in (scene.driver, *scene.driver.children(recursive=True))}
+    sockets = psutil.net_connections()  # a job's process may end meanwhile
+    listening = {one.laddr.port for one in sockets if one.pid in pids and one.status == "LISTEN"}
     assert (
         len(others := sorted(listening - set(scene.ports.values()))) >= 3
     )  # the driver, Py4J and the Spark UI
