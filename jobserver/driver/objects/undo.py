@@ -27,7 +27,7 @@ from jobserver.driver.storage.journal import Journal
 from jobserver.driver.storage.readers import Readers
 from jobserver.driver.storage.retention import inherit
 from jobserver.driver.tables.commits import LOCK_TIMEOUT, Commits, WriteRefused, changed_now
-from jobserver.driver.tables.derived import DerivedFrames, history_of
+from jobserver.driver.tables.derived import DerivedFrames, history_of, view_id
 from jobserver.driver.tables.tables import Tables
 from jobserver.driver.tables.turns import Turns
 from jobserver.driver.threads.jobthreads import current
@@ -91,7 +91,7 @@ class Undo:
 
     def vacuum(self, name: str, retained: float = 0.0) -> list[str]:
         """Erases the `erasable` versions of a table, and the old ones of its views. Returns what still holds older rows."""
-        views, left = self.derived.dependents(name), []
+        view_ids, views, left = self._view_ids(name), self.derived.dependents(name), []
         for view in views:
             history = self.registry.record(history_of(self.derived.definition(view)) or "")
             if history and history.rows and history.name != name:
@@ -105,14 +105,21 @@ class Undo:
             self.journal.commit(Changes(discard=[each.version for each in self.erasable(name, retained)]))
         if retained and (kept := self._entries(name)):
             left.append(f"RETAIN keeps {len(kept)} of the older versions")
-        readers = Readers(partial(self.registry.readers_of, folders))
-        return [*left, *self.registry.erase(folders, readers), *self.erase_computed([name, *views], readers)]
+        readers = Readers(partial(self.registry.has_readers, folders))
+        left += [*self.registry.erase(folders, readers), *self.erase_computed([name, *views], readers)]
+        changed = sorted({view for view, _ in view_ids ^ self._view_ids(name)})
+        return [*left, *(f"the view {view} was created, replaced or dropped meanwhile" for view in changed)]
 
     def purge(self, name: str) -> list[str]:
         """Drops a table together with its history. Returns what still holds its rows."""
         folders = self._folders([name])
         self.registry.remove(name, free=True, keep=Keep.NOTHING)
         return [*self.registry.erase(folders, Readers()), *self.erase_computed([name], Readers())]
+
+    def _view_ids(self, name: str) -> set[tuple[str, str]]:
+        """The names and IDs of the views among `name` and its dependents."""
+        names = [name, *self.derived.dependents(name)]
+        return {(each, found) for each in names if (found := view_id(self.derived.definition(each)))}
 
     def _entries(self, name: str) -> list[PastVersion]:
         return [each for each in reversed(self.journal.history()) if each.name == name.lower()]

@@ -165,8 +165,14 @@ class Cleanup:
             self._unerased = [each for each in self._unerased if not each & given] + [below]
             may_revert = self._may_need_revert()
             readers = dict(self._journal.leased.readers())  # one may expire during the purge
-            is_purged = not may_revert and self._journal.purge(self._in_use, below)
-            left |= self._still_read(ids)  # such a part may have been replaced just before the purge
+            kept = self._in_use()
+
+            def in_use() -> set[str]:
+                kept.update(now := self._in_use())
+                return now
+
+            is_purged = not may_revert and self._journal.purge(in_use, below)
+            left |= _among(kept, ids) - self._needed()  # a part may have been replaced just before the purge
             reasons = [_STILL_READ] if left else []
             readers |= self._journal.leased.readers()
             older = self._with_other_rows(readers.values())

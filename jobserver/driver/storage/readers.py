@@ -1,4 +1,4 @@
-"""Lets an erasure wait for the jobs and view refreshes that are reading its tables. Does not depend on Spark.
+"""Lets an erasure outlast the jobs that are reading its tables. Does not depend on Spark.
 
 If a table keeps changing while queries overlap, one of them reads an older version at almost every moment. Repeating `VACUUM`
 would not help, because each statement would find a newer one of those versions.
@@ -6,35 +6,30 @@ would not help, because each statement would find a newer one of those versions.
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Callable, Iterator
 
 from jobserver.driver.threads.jobthreads import being_killed
-from jobserver.model import AttemptRef
 
-TIMEOUT = 30.0
-"""An erasure stops waiting this many seconds after its first attempt."""
-_CHECK_INTERVAL = 0.1
+PAUSES = (1, 1, 2, 4, 8, 14)
+"""The seconds before each further attempt. There are few, because each one rewrites the context's manifests."""
 
 
 class Readers:
-    """`find` returns the current readers. By default there are none, so nothing waits."""
+    """`exist` tells whether there are readers now. By default there are none, so nothing waits."""
 
-    def __init__(self, find: Callable[[], set[AttemptRef]] = set) -> None:
-        self._find = find
-        self._deadline = math.inf
+    def __init__(self, exist: Callable[[], bool] = bool) -> None:
+        self._exist = exist
+        self._pauses = iter(PAUSES)
 
     def attempts(self) -> Iterator[None]:
-        """Yields at once, and again whenever the readers at the previous yield have ended, or the time has just run out."""
+        """Yields at once, and again after a pause if the previous attempt began with readers. All calls share the pauses."""
         while True:
-            earlier = self._find()
+            had_readers = self._exist()
             yield
-            self._deadline = min(self._deadline, time.monotonic() + TIMEOUT)
-            if not earlier or self._must_stop():
+            if not had_readers or (seconds := next(self._pauses, None)) is None:
                 return
-            while earlier & self._find() and not self._must_stop():
-                time.sleep(_CHECK_INTERVAL)
-
-    def _must_stop(self) -> bool:
-        return time.monotonic() >= self._deadline or being_killed()
+            for _ in range(seconds):
+                if being_killed():
+                    return
+                time.sleep(1)

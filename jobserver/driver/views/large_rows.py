@@ -28,9 +28,9 @@ from jobserver.driver.jvm import java_classes
 from jobserver.driver.spark.root import Spark
 from jobserver.driver.spark.stored_rows import read_rows, write_rows
 from jobserver.driver.storage.cleanup import ERASE_PAUSES, start_timer
-from jobserver.driver.storage.readers import Readers
 from jobserver.driver.storage.live_version import LiveVersion
 from jobserver.driver.storage.options import ObjectOptions
+from jobserver.driver.storage.readers import Readers
 from jobserver.driver.views.plans import TooLarge
 from jobserver.pyspark_compat import handles
 

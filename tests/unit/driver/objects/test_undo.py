@@ -29,6 +29,7 @@ from jobserver.model import AttemptRef
 from jobserver.model.sql.history_statements import HistoryStatement, Verb, is_about_history, parse
 from tests.fakes.files import MemoryFiles, transplant
 from tests.fakes.segments import CONTEXT, SECRET, Frame, Table, schema_of
+from tests.fakes.views import TableWithViews
 
 
 def undo_of(table, erase_computed):
@@ -310,16 +311,35 @@ def test_a_vacuum_ignores_readers_of_versions_that_are_replaced_while_it_waits(
     assert (table.rows(), table.folders()) == ([4], 3 + reads_deleted_rows)
 
 
+@pytest.mark.parametrize("existed", [False, True])
+def test_a_vacuum_reports_a_view_that_is_created_meanwhile_and_may_have_the_deleted_rows(existed):
+    table = TableWithViews(MemoryFiles())
+    table.update([2])
+    if existed:
+        table.create("v", "total events")
+
+    def create_view(*_):
+        table.create("v", "even events")
+        return []
+
+    [reason] = undo_of(table, create_view).vacuum("events")
+    assert reason == "the view v was created, replaced or dropped meanwhile"
+
+
+@pytest.mark.parametrize("reader_ends", [False, True])
 @pytest.mark.parametrize("step", ["_forget_plans", "_may_need_revert"])
 def test_a_vacuum_reports_deleted_rows_in_the_folder_of_a_version_that_is_replaced_meanwhile(
-    table, monkeypatch, step
+    table, monkeypatch, step, reader_ends
 ):
     record, erasure = table.record, table.parts.cleanup
     table.journal.undo_period, deleted = 0, f"{CONTEXT}/{record.path}/part-1"
     table.files.write_new(deleted, b"deleted rows")
     segment = replace(segment_of(record.version, record.files, 1), revision="new")
     table.parts.commits.publish(record, [segment], (), extends=False)
-    table.registry.hold(segment.key, AttemptRef("reader", 1))
+    table.registry.hold(segment.key, reader := AttemptRef("reader", 1))
+    if reader_ends:
+        purge, end = table.journal.purge, table.registry.released_by
+        monkeypatch.setattr(table.journal, "purge", lambda *given: (purge(*given), end(reader))[0])
     monkeypatch.setattr(erasure, step, lambda: table.append([2], replace=True) and None)
     assert table.undo.vacuum("events") == ["a running job or a session still refers to an older version"]
     assert deleted in table.files.content
