@@ -55,7 +55,7 @@ from tests.soak.sessions import Sessions
 from tests.soak.site import PATIENCE, Site, machine
 from tests.soak.story import erasure, oracle, readers
 from tests.soak.story.team import ACCELERATOR_DISK, Team
-from tests.soak.story.visitors import Visitors
+from tests.soak.story.visitors import SITE, Visitors
 from tests.sources.nginx import Nginx, nginx
 
 OUTPUT = Path("build/soak").absolute()
@@ -152,11 +152,13 @@ class Soak:
             print(f"Jobs of {clients.context.name}: {dict(Counter(one.kind for one in clients.history))}")
             yield from clients.check(self._database)
         yield self._isolation()
+        file_starts = self._visitors.server.first_requests(SITE)
         yield oracle.dashboard(
             "dashboard over REST",
             self._local.kills.others(self._over_rest.history),
             self._visitors.visits,
             self.team.arrivals,
+            file_starts,
         )
         on_replica = sum(bool(one.replica) for one in self._over_rest.history)
         answered = f"it answered {on_replica} of {len(self._over_rest.history)} queries over REST"
@@ -166,6 +168,7 @@ class Soak:
             self._local.kills.others(self._over_jdbc),
             self._visitors.visits,
             self.team.arrivals,
+            file_starts,
         )
         yield self.team.check_events()
         yield from self.team.check_tables()

@@ -72,11 +72,15 @@ class Nginx:
 
     def logged(self, folder: str) -> list[str]:
         """The sorted query strings in all files below a folder."""
-        files = (self.folder / folder).rglob("access.log*")
-        texts = (
-            gzip.decompress(one.read_bytes()) if ".gz" in one.name else one.read_bytes() for one in files
-        )
-        return sorted(found for text in texts for found in re.findall(r"\?(n=\d+) ", text.decode()))
+        return sorted(found for text in self._texts(folder) for found in re.findall(r"\?(n=\d+) ", text))
+
+    def first_requests(self, folder: str) -> list[int]:
+        """The number of the first request in each file below a folder."""
+        return [int(found[1]) for text in self._texts(folder) if (found := re.search(r"\?n=(\d+)", text))]
+
+    def _texts(self, folder: str) -> Iterator[str]:
+        for one in (self.folder / folder).rglob("access.log*"):
+            yield (gzip.decompress(one.read_bytes()) if ".gz" in one.name else one.read_bytes()).decode()
 
 
 @contextlib.contextmanager

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import re
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime
@@ -59,20 +60,38 @@ def _text(value: Any) -> str:
 
 
 def dashboard(
-    name: str, reads: Sequence[Operation], visits: Sequence[Visit], arrivals: Mapping[int, float]
+    name: str,
+    reads: Sequence[Operation],
+    visits: Sequence[Visit],
+    arrivals: Mapping[int, float],
+    file_starts: Sequence[int] = (),
 ) -> Check:
     """One client's `reads` count and sum the probes. Each must see the first ones once, and no fewer than before.
 
-    `arrivals` has the times at which another client saw some of the probes, which later reads must include.
+    `arrivals` has the times at which another client saw some of the probes, which later reads must include. `file_starts` has
+    the first request of each log file. A stream may store a file before the end of the previous one, so a read may lack that end.
     """
     probes = [one.n for one in visits if one.path == PROBE]
-    sums = dict(enumerate(itertools.accumulate(probes), 1))
+    sums, starts = [0, *itertools.accumulate(probes)], [bisect_left(probes, n) for n in file_starts]
     failed, counts = [f"{one} failed with {one.error}" for one in reads if not one.acknowledged], [0]
+    complete = overtaken = 0
     for one in (one for one in reads if one.acknowledged):
         [[count, total]] = one.result["rows"]
-        failed += [f"{one} saw {count} probes with the sum {total}"] * (sums.get(count, -1) != total)
-        least = max([counts[-1], *(probes.index(n) + 1 for n, at in arrivals.items() if at < one.begun)])
-        failed += [f"{one} saw {count} probes after {least}"] * ((count or 0) < least)
-        counts.append(count or 0)
+        count = count or 0
+        complete = max([complete, *(probes.index(n) + 1 for n, at in arrivals.items() if at < one.begun)])
+        gaps = [
+            gap
+            for start in starts
+            for gap in range(complete, min(start, count))
+            if (end := start + count - gap) < len(sums) and sums[gap] + sums[end] - sums[start] == total
+        ]
+        if count < len(sums) and sums[count] == total:
+            least, complete = max(counts[-1], complete), max(count, complete)
+        else:
+            failed += [f"{one} saw {count} probes with the sum {total} of {probes[: count + 9]}"] * (not gaps)
+            least, complete, overtaken = counts[-1], min(gaps, default=complete), overtaken + 1
+        failed += [f"{one} saw {count} probes after {least}"] * (count < least)
+        counts.append(count)
     good = f"{len(reads)} queries were correct, and saw {len(set(counts)) - 1} versions of the view"
+    good += f"; {overtaken} lacked the end of a rotated file"
     return judged(name, good, failed, ["it saw no change"] * (len(set(counts)) < 3))

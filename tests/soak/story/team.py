@@ -108,9 +108,11 @@ class Team:
             self._has_stopped.set()
 
     def finish(self) -> None:
-        """Waits for the last statement, and notes what a later backup must contain."""
+        """Waits for the last statement and a complete dbt build, and notes what a later backup must contain."""
         self._has_stopped.wait()
         self._catch_up()
+        if not self._marts:  # a fault has interrupted the last build
+            self._build()
         [[self._stored]] = self._sql(f"select count(*) from requests where day >= '{self._oldest}'")
 
     def _build(self) -> None:

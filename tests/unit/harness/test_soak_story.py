@@ -71,6 +71,26 @@ def test_a_dashboard_must_advance_without_gaps_or_repeats(second, verdict):
 
 
 @pytest.mark.parametrize(
+    ("seen", "verdict"),
+    [
+        ([1, 2, 8], Verdict.OK),
+        ([1, 2, 8, 16], Verdict.OK),
+        ([1, 2, 16], Verdict.FAILED),
+        ([1, 2, 4, 16], Verdict.FAILED),
+        ([1, 8, 16], Verdict.FAILED),
+        ([1, 2, 8, 8], Verdict.FAILED),
+    ],
+)
+def test_a_dashboard_may_lack_only_the_end_of_a_rotated_file_that_nobody_has_seen(seen, verdict):
+    visits = [Visit(n, None, PROBE, None, TODAY, 0, None) for n in (1, 2, 4, 8, 16)]
+    rows = [2, 3], [len(seen), sum(seen)]
+    reads = [Operation(0, "JDBC", True, {}, at, at, "job", {"rows": [row]}) for at, row in enumerate(rows)]
+    assert oracle.dashboard("dashboard", reads, visits, {}, [0, 5]).verdict is verdict
+    assert oracle.dashboard("dashboard", reads, visits, {4: 0.5}, [0, 5]).verdict is Verdict.FAILED
+    assert oracle.dashboard("dashboard", reads, visits, {}, [0]).verdict is Verdict.FAILED
+
+
+@pytest.mark.parametrize(
     ("erased", "remaining", "verdict"),
     [
         (["user1"], "user10", Verdict.OK),
