@@ -6,6 +6,7 @@ would not help, because each statement would find a newer one of those versions.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterator
 
@@ -13,6 +14,8 @@ from jobserver.driver.threads.jobthreads import being_killed
 
 PAUSES = (1, 1, 2, 4, 8, 14)
 """The seconds before each further attempt. There are few, because each one rewrites the context's manifests."""
+TIMEOUT = 30
+"""No attempt begins more than this many seconds after the first one has ended. On a busy machine, each can take that long."""
 
 
 class Readers:
@@ -21,13 +24,16 @@ class Readers:
     def __init__(self, exist: Callable[[], bool] = bool) -> None:
         self._exist = exist
         self._pauses = iter(PAUSES)
+        self._deadline = math.inf
 
     def attempts(self) -> Iterator[None]:
-        """Yields at once, and again after a pause if the previous attempt began with readers. All calls share the pauses."""
+        """Yields at once, and again after a pause if the previous attempt began with readers. All calls share the limits."""
         while True:
             had_readers = self._exist()
             yield
-            if not had_readers or (seconds := next(self._pauses, None)) is None:
+            now = time.monotonic()
+            self._deadline = min(self._deadline, now + TIMEOUT)
+            if not had_readers or (seconds := min(next(self._pauses, 0), int(self._deadline - now))) <= 0:
                 return
             for _ in range(seconds):
                 if being_killed():

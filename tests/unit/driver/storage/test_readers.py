@@ -12,6 +12,7 @@ from jobserver.driver.storage.readers import Readers
 def clock(monkeypatch):
     clock = SimpleNamespace(now=0)
     clock.sleep = lambda seconds: setattr(clock, "now", clock.now + seconds)
+    clock.monotonic = lambda: clock.now
     monkeypatch.setattr(readers, "time", clock)
     return clock
 
@@ -23,6 +24,15 @@ def test_attempts_continue_until_one_begins_without_readers(clock, end, expected
 
 def test_a_reader_that_ends_during_an_attempt_causes_another_one(clock):
     assert len([clock.sleep(1) for _ in Readers(lambda: clock.now < 1).attempts()]) == 2
+
+
+@pytest.mark.parametrize(("duration", "expected"), [(40, [0, 41]), (8, [0, 9, 18, 28, 38])])
+def test_slow_attempts_are_fewer(clock, duration, expected):
+    begun = []
+    for _ in Readers(lambda: True).attempts():
+        begun.append(clock.now)
+        clock.sleep(duration)
+    assert begun == expected
 
 
 def test_the_steps_of_one_erasure_share_the_pauses(clock):
