@@ -17,6 +17,7 @@ import org.apache.spark.sql.catalyst.analysis.UnresolvedRelation;
 import org.apache.spark.sql.catalyst.analysis.UnresolvedTable;
 import org.apache.spark.sql.catalyst.expressions.Expression;
 import org.apache.spark.sql.catalyst.parser.ParseException;
+import org.apache.spark.sql.catalyst.plans.logical.DropColumns;
 import org.apache.spark.sql.catalyst.plans.logical.LocalRelation$;
 import org.apache.spark.sql.catalyst.plans.logical.LogicalPlan;
 import org.apache.spark.sql.catalyst.plans.logical.TableSpecBase;
@@ -61,8 +62,9 @@ final class ConstraintStatements {
 
     /** The table of ADD or DROP CONSTRAINT. Null for other statements. */
     static Object tableOf(LogicalPlan plan) {
-        if (plan.getTagValue(PARSED).isEmpty()
-                && !plan.nodeName().matches("(AlterTable)?(Add|AddCheck|Drop)Constraint")) {
+        // Spark 4.0 copies the tag to the command that replaces the statement.
+        boolean isTagged = plan instanceof DropColumns && plan.getTagValue(PARSED).isDefined();
+        if (!isTagged && !plan.nodeName().matches("(AlterTable)?(Add|AddCheck|Drop)Constraint")) {
             return null;
         }
         Object table = ScalaCollections.list(plan.collectLeaves()).get(0);
