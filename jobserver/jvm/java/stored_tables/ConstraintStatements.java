@@ -63,7 +63,8 @@ final class ConstraintStatements {
     /** The table of ADD or DROP CONSTRAINT. Null for other statements. */
     static Object tableOf(LogicalPlan plan) {
         // Spark 4.0 copies the tag to the command that replaces the statement.
-        boolean isTagged = plan instanceof DropColumns && plan.getTagValue(PARSED).isDefined();
+        boolean isTagged =
+                plan instanceof DropColumns && plan.getTagValue(PARSED).isDefined();
         if (!isTagged && !plan.nodeName().matches("(AlterTable)?(Add|AddCheck|Drop)Constraint")) {
             return null;
         }
