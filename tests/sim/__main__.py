@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import multiprocessing
 import os
 import sys
 import time
@@ -79,7 +80,8 @@ def _fences() -> int:
 
 def _many(generate: Callable[[int], Scenario], first: int, seeds: int, jobs: int, keep: Path | None) -> int:
     began, shown = time.perf_counter(), []
-    with ProcessPoolExecutor(jobs) as processes:
+    # A process that is not forked cannot import the functions of a package's `__main__`.
+    with ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as processes:
         for one in processes.map(partial(_one, generate), range(first, first + seeds), chunksize=CHUNK):
             shown.append(one)
             if one.story:
