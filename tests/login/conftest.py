@@ -2,6 +2,7 @@
 
 import pytest
 
+from scripts.matrix import java_home
 from tests import openldap
 from tests.integration.conftest import start_cluster  # noqa: F401
 from tests.integration.harness.leftovers import no_process_left
@@ -32,6 +33,13 @@ def keycloak(tmp_path_factory):
     provider = Keycloak(tmp_path_factory.mktemp("keycloak"))
     yield provider
     provider.stop()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _java_for_proxy_users():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("JAVA_HOME", str(java_home(17)))
+        yield
 
 
 @pytest.fixture(scope="session")
