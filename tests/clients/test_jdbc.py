@@ -55,7 +55,7 @@ def make(spark, env, config):
 
 
 @contextlib.contextmanager
-def talking(command, home, jars=SPARK_JARS, patience=PATIENCE):
+def talking(command, home, jars=SPARK_JARS):
     """A function that gives the program a line, and returns what follows `=> ` in the next line that begins so."""
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     java = ["java", "-XX:TieredStopAtLevel=1", "-cp", jars, f"-Duser.home={home}"]
@@ -63,13 +63,13 @@ def talking(command, home, jars=SPARK_JARS, patience=PATIENCE):
 
         def ask(line):
             print(line, file=process.stdin, flush=True)
-            deadline = threading.Timer(patience, process.kill)
+            deadline = threading.Timer(PATIENCE, process.kill)
             deadline.start()
             try:
                 for told in process.stdout:
                     if told.startswith("=> "):
                         return told[3:].strip()
-                raise AssertionError(f"the program ended, or did not answer within {patience:g} s: {line}")
+                raise AssertionError(f"the program ended, or did not answer within {PATIENCE:g} s: {line}")
             finally:
                 deadline.cancel()
 

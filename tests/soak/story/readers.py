@@ -110,6 +110,5 @@ def _jdbc(site: Site, server: str) -> Iterator[Callable[[str], str]]:
     url = f"jdbc:hive2://{address}/default;transportMode=http;httpPath=jdbc/{CONTEXT}"
     url += f";ssl=true;sslTrustStore={trusted};trustStorePassword={PASSWORD}"
     program = Path(environments.__file__).with_name("HiveJdbc.java")
-    command = ["-Dfile.encoding=UTF-8", program, url, USER, PASSWORD]
-    with talking(command, site.users.folder, patience=PATIENCE) as ask:
+    with talking(["-Dfile.encoding=UTF-8", program, url, USER, PASSWORD], site.users.folder) as ask:
         yield ask
