@@ -289,9 +289,14 @@ def test_a_replica_passes_on_a_query_that_needs_the_catalog(live):
     def ask():
         reply = sql(live, text)
         assert (rows(reply), reply.get("replica")) == ([[100]], None)
-        return live.job(reply["jobId"])
+        moves = live.get(f"/jobs/{reply['jobId']}/history")
+        failed = [move["attempt"] for move in moves if "could not run the query" in (move["reason"] or "")]
+        return reply["jobId"], failed, moves[-1]["attempt"]
 
-    assert live.eventually(ask, lambda job: "returnedAttempts" in job)["returnedAttempts"] == [1]
+    # Earlier attempts are possible: a query also leaves a driver that is silent for 0.1 s, and a replica that is behind.
+    job_id, failed, last = live.eventually(ask, lambda asked: asked[1])
+    assert failed == [last - 1]
+    assert live.job(job_id)["returnedAttempts"] == list(range(1, last))
 
 
 def test_no_replica_cache_or_accelerator_takes_an_old_version_for_the_current_one(live, busy_owner):
@@ -466,7 +471,8 @@ def test_the_replica_takes_over_and_the_query_of_a_dead_server_runs_again(live, 
     job = live.eventually(
         lambda: live.job(job_id), lambda job: job["status"] == "RUNNING" and "replica" not in job
     )
-    assert job["returnedAttempts"] == [1]
+    running = live.get(f"/jobs/{job_id}/history")[-1]["attempt"]
+    assert job["returnedAttempts"] == list(range(1, running))
     live.ask("DELETE", f"/jobs/{job_id}")
     assert live.agreed(CONTEXT)["last_failover"]["kind"] == "restored-hot"
     sql(live, "insert into sales values (0, 0)")
