@@ -45,6 +45,10 @@ ISOLATED = "spark.sql.artifact.isolation.enabled"
 """The Spark 4 setting that gives a session its own jars, files and class loaders, at the cost of recompiling query code.
 It must be set before the session's first query. We turn it off in all sessions, except those that a job creates in the JVM.
 """
+EXECUTOR_USER = "spark.executorEnv.HADOOP_USER_NAME"
+"""Sets the executors' login user. An executor adopts the driver's user only in its main thread, and on Java 25 its task threads
+do not inherit that user (HADOOP-19906). Hadoop ignores the variable if Kerberos is enabled.
+"""
 _here = threading.local()
 
 
@@ -124,6 +128,7 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
         others[PACKAGES] = config.spark_conf[PACKAGES]
     if not is_local(config.spark_conf.get("spark.master", "local")):
         _add_executor_plugin(config)
+        others[EXECUTOR_USER] = config.spark_conf.get(EXECUTOR_USER) or _hadoop_user(SparkContext)
         others |= yarn_files.prepare(
             handles.jvm(SparkContext), config, s3a.with_store_settings(config, config.spark_conf)
         )
@@ -219,18 +224,16 @@ def check_user(spark: Spark, wanted: str | None) -> None:
 
     SparkSubmit starts as the proxy user and expects new threads to inherit that user. Some Java releases do not support this.
     """
-    if wanted is None:
-        return
-    found = (
-        handles.jvm(spark.context)
-        .org.apache.hadoop.security.UserGroupInformation.getCurrentUser()
-        .getShortUserName()
-    )
-    if found != wanted:
+    if wanted is not None and (found := _hadoop_user(spark.context)) != wanted:
         raise JvmFailed(
             f"Spark would run as {found} instead of {wanted}, because this Java version does not pass the "
             "proxy user to new threads; use Java 17 or 21"
         )
+
+
+def _hadoop_user(context: Any) -> str:
+    users = handles.jvm(context).org.apache.hadoop.security.UserGroupInformation
+    return str(users.getCurrentUser().getShortUserName())
 
 
 def warm_up_sql(spark: Spark) -> None:

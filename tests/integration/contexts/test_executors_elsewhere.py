@@ -29,6 +29,7 @@ SETTINGS = {
     "spark.pyspark.python": PYTHON,
     "spark.executor.memory": "512m",
     "spark.sql.shuffle.partitions": "2",
+    "spark.driver.extraJavaOptions": "-DHADOOP_USER_NAME=analytics",  # the executors would inherit a variable
 }
 WORKER = {
     "SPARK_HOME": str(Path(pyspark.__file__).parent),
@@ -80,6 +81,15 @@ def test_functions_of_dataframes_and_of_rdds_find_their_own_version_of_a_module(
     for _ in range(2):
         assert running.value(version(1)) == [[2, 4], [2, 4], True]
         assert running.value(version(10)) == [[20, 22], [20, 22], True]
+
+
+def test_tasks_access_hadoop_as_the_user_of_the_driver(running: Running) -> None:
+    job = """
+def run(spark, env, config):
+    user = "java_method('org.apache.hadoop.security.UserGroupInformation', 'getCurrentUser')"
+    return spark.range(1).selectExpr(user).first()[0].split()[0]
+"""
+    assert running.value(running.uploads.wheel({"job.py": job})) == "analytics"
 
 
 def test_the_accelerator_loads_from_executors_that_lack_its_classes(running: Running) -> None:
