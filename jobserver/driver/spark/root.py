@@ -47,8 +47,9 @@ It must be set before the session's first query. We turn it off in all sessions,
 """
 EXECUTOR_USER = "spark.executorEnv.HADOOP_USER_NAME"
 """Sets the executors' login user. An executor adopts the driver's user only in its main thread, and on Java 25 its task threads
-do not inherit that user (HADOOP-19906). Hadoop ignores the variable if Kerberos is enabled.
+do not inherit that user (HADOOP-19906). With Kerberos, Hadoop ignores the variable; see `ExecutorTokens.java`.
 """
+PLUGINS = "jobserver.ScopedSerializers,jobserver.ExecutorTokens"
 _here = threading.local()
 
 
@@ -127,7 +128,7 @@ def connect(jvm: Jvm, config: DriverConfig) -> Spark:
     if PACKAGES in config.spark_conf:  # SparkSubmit did not receive `spark.jars.packages`, so add it here
         others[PACKAGES] = config.spark_conf[PACKAGES]
     if not is_local(config.spark_conf.get("spark.master", "local")):
-        _add_executor_plugin(config)
+        _add_executor_plugins(config)
         others[EXECUTOR_USER] = config.spark_conf.get(EXECUTOR_USER) or _hadoop_user(SparkContext)
         others |= yarn_files.prepare(
             handles.jvm(SparkContext), config, s3a.with_store_settings(config, config.spark_conf)
@@ -188,13 +189,13 @@ def _executors_of(context: Any) -> Executors:
     return executors
 
 
-def _add_executor_plugin(config: DriverConfig) -> None:
-    """Gives executors the driver's jar, with `ScopedSerializers.java` as a plugin. Call it before the SparkContext exists."""
+def _add_executor_plugins(config: DriverConfig) -> None:
+    """Gives executors the driver's jar, with the plugins in `PLUGINS`. Call it before the SparkContext exists."""
     handles.connect_gateway()
     jvm = handles.jvm(SparkContext)
     # Use a copy, because executors may fetch the jar at any time, even after an upgrade has removed the original.
     jar = shutil.copyfile(java_classes.jar(config), config.dir.absolute() / "jobserver-plugin.jar")
-    for key, value in (("spark.jars", jar.as_uri()), ("spark.plugins", "jobserver.ScopedSerializers")):
+    for key, value in (("spark.jars", jar.as_uri()), ("spark.plugins", PLUGINS)):
         given = jvm.java.lang.System.getProperty(key)  # the value that SparkSubmit has resolved
         jvm.java.lang.System.setProperty(key, f"{given},{value}" if given else value)
 
