@@ -25,6 +25,11 @@ _JDBC_HINT = (
     "The JDBC driver was not found. Create the context with the driver's Maven coordinates in spark.jars.packages, or with "
     "its jar in spark.jars, and set the option `driver` to the driver's class, such as org.postgresql.Driver."
 )
+_HADOOP_CONNECTION = re.compile(
+    r"Call From \S{1,300} to (\S{1,300}):(\d+) failed on (?:connection|socket timeout) exception"
+    r'|End of File Exception between local host is: "[^"]{1,300}"; destination host is: "([^"]{1,300})":(\d+)'
+)
+"""Hadoop's messages for a refused, silent or closed connection. They give an address, but do not say what it belongs to."""
 
 
 def error_fields(message: str) -> dict[str, Any]:
@@ -42,9 +47,13 @@ def error_fields(message: str) -> dict[str, Any]:
 
 
 def with_hint(error: ErrorInfo) -> ErrorInfo:
-    """Adds advice to the message if the error means that a JDBC driver is missing."""
+    """Adds advice to the message if the error means that a JDBC driver is missing, or that Hadoop has lost a connection."""
     text = f"{error.error_class}: {error.message}\n{error.stack}"
     unknown_class = "ClassNotFoundException" in text and "jdbc.DriverRegistry" in text
     if unknown_class or "SQLException: No suitable driver" in text:
         return replace(error, message=f"{error.message.rstrip()}\n{_JDBC_HINT}")
+    if lost := _HADOOP_CONNECTION.search(error.message[:_EXAMINED]):
+        address = ":".join(filter(None, lost.groups()))
+        hint = f"The Hadoop service at {address}, normally the NameNode of HDFS, is unavailable. Check that it is running."
+        return replace(error, message=f"{error.message.rstrip()}\n{hint}")
     return error
