@@ -2,8 +2,8 @@
 
 import pytest
 
-from scripts.matrix import java_home
 from tests import openldap
+from tests.hadoop.conftest import _java_for_proxy_users  # noqa: F401
 from tests.integration.conftest import start_cluster  # noqa: F401
 from tests.integration.harness.leftovers import no_process_left
 from tests.integration.web_ui.conftest import browser, new_tab  # noqa: F401
@@ -33,13 +33,6 @@ def keycloak(tmp_path_factory):
     provider = Keycloak(tmp_path_factory.mktemp("keycloak"))
     yield provider
     provider.stop()
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _java_for_proxy_users():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("JAVA_HOME", str(java_home(17)))
-        yield
 
 
 @pytest.fixture(scope="session")
