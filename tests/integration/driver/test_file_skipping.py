@@ -43,15 +43,14 @@ GENERATED = """
     spark.conf.set("spark.sql.session.timeZone", "Europe/Berlin")
     spark.conf.set("spark.jobserver.accelerator", str(config["accelerated"]))
     spark.sparkContext.setLocalProperty("spark.scheduler.pool", None if config["accelerated"] else "background")
-    picks = ", ".join(f"sort_array(collect_list(if({each}, id, null)))" for each in config["filters"])
+    filters = config["filters"]
+    picks = ", ".join(f"sort_array(collect_list(if({each}, id, null)))" for each in filters)
     expected = spark.sql(f"select {picks} from ({config['rows']})").first()
-    wrong = []
-    for at in range(0, len(expected), config["batch"]):
-        filters = dict(list(enumerate(config["filters"]))[at : at + config["batch"]])
-        query = " union all ".join(f"select {n} n, id from edges where {each}" for n, each in filters.items())
-        found = spark.sql(query).collect()
-        wrong += [each for n, each in filters.items() if sorted(id for m, id in found if m == n) != expected[n]]
-    return wrong
+    queries = [f"select {n} n, id from edges where {each}" for n, each in enumerate(filters)]
+    if not config["accelerated"]:
+        queries = [" union all ".join(queries)]
+    found = [row for query in queries for row in spark.sql(query).collect()]
+    return [each for n, each in enumerate(filters) if sorted(id for m, id in found if m == n) != expected[n]]
 """
 FROZEN = """
     from pathlib import Path
@@ -137,10 +136,11 @@ def edges(context):
     return f"select *, 130 added from ({first}) union all {second}", columns | {"added": ["7", "130", "159"]}
 
 
-def test_generated_filters_give_the_same_rows_on_spark(context, edges):
+@pytest.mark.parametrize("first", range(0, 120, 10))
+def test_generated_filters_give_the_same_rows_on_spark(context, edges, first):
     query, columns = edges
-    filters = generated_filters(columns, 120)
-    assert context.python(GENERATED, rows=query, filters=filters, accelerated=False, batch=10) == []
+    filters = generated_filters(columns, first + 10)[first:]
+    assert context.python(GENERATED, rows=query, filters=filters, accelerated=False) == []
 
 
 def test_generated_filters_give_the_same_rows_in_the_accelerator(context, edges):
@@ -148,7 +148,7 @@ def test_generated_filters_give_the_same_rows_in_the_accelerator(context, edges)
     assert sum(file.stat().st_size for file in context.files_of("edges")) > DISK
     assert eventually(lambda: engine(context, "select id from edges where int_c = 7") == "DuckDB", LIMIT)
     filters = generated_filters(columns, 160)[120:]
-    assert context.python(GENERATED, rows=query, filters=filters, accelerated=True, batch=1) == []
+    assert context.python(GENERATED, rows=query, filters=filters, accelerated=True) == []
 
 
 @pytest.fixture(scope="module")
