@@ -443,7 +443,9 @@ async def test_an_owner_that_dies_while_it_replaces_its_driver_loses_no_job_and_
         s3.jobs.follow(cluster.store.jobs[driver.started[0].job_id], Until.ENDED, now() + 10)
     )
     await cluster.kill(s2)
-    await asyncio.wait([job])
+    await asyncio.gather(
+        job, return_exceptions=True
+    )  # an unretrieved error would be logged during a later test
     await until(lambda: s3.registry.owned(), "the next server adopts the driver")
     driver.finish(driver.started[0].job_id, '"whole"')
     assert ((await waiting).result, (await waiting).attempt) == ('"whole"', 1)
